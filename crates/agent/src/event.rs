@@ -10,6 +10,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Serialize, Serializer};
 
 use super::level::Level;
+use super::outcome::PromiseOutcome;
 use dsau_policy::PolicyError;
 use dsau_transfer::state::RunSummary;
 
@@ -39,7 +40,7 @@ pub struct PromiseEvent {
     pub other: Other,
     pub class: String,
     /// `kept`, `repaired`, `failed`, `skipped`.
-    pub outcome: &'static str,
+    pub outcome: PromiseOutcome,
     /// Why it failed or was skipped, in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -253,7 +254,7 @@ impl PromiseLog {
     }
 
     pub(super) fn fill(self, told: &mut PromiseEvent) {
-        if matches!(told.outcome, "failed" | "skipped") && told.why.is_none() {
+        if matches!(told.outcome, PromiseOutcome::Failed | PromiseOutcome::Skipped) && told.why.is_none() {
             let why = self.error.or(self.last).or_else(|| self.lines.last().cloned());
             told.why = why.map(|why| why.trim().to_str_lossy().into_owned());
         }
@@ -320,7 +321,7 @@ mod tests {
                 heard.message(*level, text.as_bytes(), false);
             }
             let mut told = PromiseEvent {
-                outcome: "failed",
+                outcome: PromiseOutcome::Failed,
                 ..PromiseEvent::default()
             };
             heard.fill(&mut told);

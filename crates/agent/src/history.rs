@@ -7,6 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use super::job::{Job, boolean};
 use super::level::Level;
+use super::outcome::PromiseOutcome;
 use super::run::{Query, Run, RunParts};
 use super::run_record::FRIEND_DAYS;
 use super::run_state::RunState;
@@ -61,17 +62,17 @@ pub(super) fn show_measure(run: &mut Run<'_>, measure: &Measure, past: RunningAv
 }
 
 /// Records a finished promise.
-pub(super) fn note_promise(run: &mut Run<'_>, job: &Job, action: &str, outcome: &str, took: Duration) {
+pub(super) fn note_promise(run: &mut Run<'_>, job: &Job, action: &str, outcome: PromiseOutcome, took: Duration) {
     let record = &run.effects.state.history;
     let slow = took >= WORTH || WAITING.contains(&action);
-    if outcome != "skipped" && (slow || !record.timed.is_empty()) {
+    if outcome != PromiseOutcome::Skipped && (slow || !record.timed.is_empty()) {
         let name = key_of(&timed_name(&run.query, job, action));
         let record = &mut run.effects.state.history;
         if slow || record.timed.contains(&name) {
             record.times.push((name, took.as_secs_f64()));
         }
     }
-    let done = matches!(outcome, "repaired" | "failed");
+    let done = matches!(outcome, PromiseOutcome::Repaired | PromiseOutcome::Failed);
     let record = &run.effects.state.history;
     if done && !run.effects.dry && run.query.flag(job, "audit", record.audits) {
         let version = run.query.get("cfinputs_version").unwrap_or_default();
@@ -81,7 +82,7 @@ pub(super) fn note_promise(run: &mut Run<'_>, job: &Job, action: &str, outcome: 
             version: version.to_str_lossy().chars().take(100).collect(),
             place: format!("{}:{}", pos.file, pos.line),
             promise: format!("{action}.{}", job.object),
-            outcome: outcome.to_string(),
+            outcome: outcome.name().into(),
         };
         run.effects.state.history.audit.push(entry);
     }

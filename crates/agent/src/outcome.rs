@@ -10,6 +10,29 @@ pub enum Outcome {
     Failed,
 }
 
+/// The worst outcome of a promise's objects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PromiseOutcome {
+    #[default]
+    Kept,
+    Repaired,
+    Failed,
+    Skipped,
+}
+
+impl PromiseOutcome {
+    /// The word in events and in the audit log.
+    pub fn name(self) -> &'static str {
+        match self {
+            PromiseOutcome::Kept => "kept",
+            PromiseOutcome::Repaired => "repaired",
+            PromiseOutcome::Failed => "failed",
+            PromiseOutcome::Skipped => "skipped",
+        }
+    }
+}
+
 /// Objects, counted by outcome, for the message at the end of a phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {

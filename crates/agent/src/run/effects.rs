@@ -14,7 +14,7 @@ use crate::diff;
 use crate::event::PromiseLog;
 use crate::job::{BadAttr, Job};
 use crate::method_call::Called;
-use crate::outcome::{Counts, Outcome, Tally};
+use crate::outcome::{Counts, Outcome, PromiseOutcome, Tally};
 use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, Undo};
@@ -84,12 +84,12 @@ impl OpenPromise {
     }
 
     /// The worst outcome of its objects.
-    pub fn outcome(&self) -> &'static str {
+    pub fn outcome(&self) -> PromiseOutcome {
         match self.objects {
-            Tally { failed: 1.., .. } => "failed",
-            Tally { repaired: 1.., .. } => "repaired",
-            _ if self.left => "skipped",
-            _ => "kept",
+            Tally { failed: 1.., .. } => PromiseOutcome::Failed,
+            Tally { repaired: 1.., .. } => PromiseOutcome::Repaired,
+            _ if self.left => PromiseOutcome::Skipped,
+            _ => PromiseOutcome::Kept,
         }
     }
 }

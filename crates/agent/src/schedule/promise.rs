@@ -11,7 +11,7 @@ use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, seconds};
 use crate::history;
 use crate::job::Job;
 use crate::method_call::is_return;
-use crate::outcome::Tally;
+use crate::outcome::{PromiseOutcome, Tally};
 use crate::run::{OpenPromise, Run};
 use crate::run_state::RunState;
 use dsau_policy::{Phase, Section};
@@ -152,10 +152,10 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
     history::note_promise(run, job, begun.action, outcome, took);
     let effects = &mut run.effects;
     match outcome {
-        "failed" => effects.counts.failed += 1,
-        "repaired" => effects.counts.repaired += 1,
-        "skipped" => effects.counts.skipped += 1,
-        _ => effects.counts.kept += 1,
+        PromiseOutcome::Failed => effects.counts.failed += 1,
+        PromiseOutcome::Repaired => effects.counts.repaired += 1,
+        PromiseOutcome::Skipped => effects.counts.skipped += 1,
+        PromiseOutcome::Kept => effects.counts.kept += 1,
     }
     let Some(heard) = effects.report.heard() else { return };
     let mut whole = begun.earlier.map(|earlier| *earlier).unwrap_or_default();

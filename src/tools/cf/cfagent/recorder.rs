@@ -6,12 +6,13 @@ use std::time::Instant;
 
 use bstr::ByteSlice;
 
+use dsau_agent::PromiseOutcome;
 use dsau_agent::lastgood::{self, PolicySnapshot};
 use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
-use dsau_policy::facts::HostFacts;
 use dsau_transfer::fleet::{Archive, PromiseNote, RunReport};
+use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{CurrentPolicy, Store};
 
@@ -59,10 +60,10 @@ impl Recorder {
     pub fn event(&mut self, event: &Event) {
         match event {
             // The report names a new policy by its ID. In a dry run, fetching it does not count as a change.
-            Event::Promise(promise) if promise.phase == "update" && promise.outcome == "repaired" => {
+            Event::Promise(promise) if promise.phase == "update" && promise.outcome == PromiseOutcome::Repaired => {
                 self.policy_updates += u64::from(promise.dry);
             }
-            Event::Promise(promise) if matches!(promise.outcome, "failed" | "repaired") => {
+            Event::Promise(promise) if matches!(promise.outcome, PromiseOutcome::Failed | PromiseOutcome::Repaired) => {
                 let object = promise.promiser.promiser.as_deref().unwrap_or_default();
                 // For a copy, the destination says more than the source.
                 let object = promise
@@ -75,7 +76,9 @@ impl Recorder {
                 let rule = self.place(&promise.file, promise.line);
                 let why = promise.why.as_deref();
                 // One failed object does not keep others of a promise from being changed.
-                if promise.outcome == "repaired" || promise.objects.is_some_and(|objects| objects.repaired > 0) {
+                if promise.outcome == PromiseOutcome::Repaired
+                    || promise.objects.is_some_and(|objects| objects.repaired > 0)
+                {
                     // One object is named already.
                     let text = if promise.objects.is_some() || std::path::Path::new(object).is_dir() {
                         let messages = promise.messages.iter().map(String::as_str);
@@ -87,7 +90,7 @@ impl Recorder {
                     self.report
                         .add_change(PromiseNote::new(rule.clone(), what.clone(), text));
                 }
-                if promise.outcome == "repaired" {
+                if promise.outcome == PromiseOutcome::Repaired {
                     return;
                 }
                 let mut why = why.unwrap_or("no reason was given").to_string();
