@@ -194,7 +194,7 @@ pub fn session(input: &[u8]) {
 fn harmless(argv: &[BString]) {
     thread_local! {
         static AGENT: clap::Command = {
-            let tool = dsau::tools::ALL.iter().find(|tool| tool.name == "cfagent");
+            let tool = dsau::tools::all().into_iter().find(|tool| tool.name == "cfagent");
             (tool.expect("there is a cfagent").command)()
         };
     }

@@ -8,6 +8,8 @@ fn main() -> io::Result<()> {
     let sources = "../src/bin";
     println!("cargo::rerun-if-changed={sources}");
     let links = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("bin");
+    let target = links.ancestors().nth(5).unwrap_or(&links);
+    println!("cargo::rustc-env=DSAU_TARGET_DIR={}", target.display());
     if links.exists() {
         fs::remove_dir_all(&links)?;
     }

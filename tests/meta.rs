@@ -49,13 +49,11 @@ const MODULES: &[(&str, &[(&str, &[&str])])] = &[
             ("keys", &["fsx"]),
             ("tls", &["keys", "wire"]),
             ("state", &["fsx"]),
-            ("fleet", &["state"]),
-            ("pushes", &["fsx", "state"]),
             ("sync", &["wire", "tls", "keys", "fsx", "dns"]),
         ],
     ),
     ("crates/fanout/src", &[("ssh", &[]), ("fan", &["ssh"])]),
-    ("src", &[("serve", &[]), ("sched", &[]), ("tools", &["serve", "sched"])]),
+    ("src", &[("sched", &[]), ("tools", &["sched"])]),
 ];
 const LOWEST: &[&str] = &["diag", "sys", "text", "log"];
 
@@ -122,7 +120,7 @@ fn imports_follow_the_layers() {
 
 #[test]
 fn each_tool_has_a_program() {
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         let path = root().join(format!("src/bin/{}.rs", tool.name));
         let text = fs::read_to_string(&path).unwrap_or_else(|_| panic!("{} is missing", path.display()));
         let main = match tool.name {
@@ -134,7 +132,7 @@ fn each_tool_has_a_program() {
     }
     assert_eq!(
         rust_files(&root().join("src/bin")).len(),
-        dsau::tools::ALL.len(),
+        dsau::tools::all().len(),
         "a bin without a tool in the table"
     );
 }
@@ -214,7 +212,7 @@ fn described(text: &str) -> BTreeSet<String> {
 #[test]
 fn man_pages_match_the_options() {
     let mut wrong = Vec::new();
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         let (path, text) = page(tool);
         let (table, page) = (options(&(tool.command)()), described(&text));
         // Pages may omit --help and --version.
@@ -282,7 +280,7 @@ fn fan_out_options_are_documented_and_tested() {
         })
     };
     let mut wrong = Vec::new();
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         let fan = [
             "cexec",
             "ccp",
@@ -332,8 +330,7 @@ fn man_pages_are_valid() {
         .args(&pages)
         .output()
     else {
-        assert!(std::env::var_os("CI").is_none(), "mandoc is missing");
-        eprintln!("skipped: mandoc is not installed");
+        testkit::skip("mandoc is not installed");
         return;
     };
     let said = String::from_utf8_lossy(&version.stdout);
@@ -429,7 +426,7 @@ fn man_pages_are_valid() {
 #[test]
 fn every_tool_is_in_dsau_7() {
     let map = fs::read_to_string(root().join("man/dsau.7")).unwrap();
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         assert!(
             map.contains(&format!("Xr {} {}", tool.name, tool.section)) || tool.name == "dsau",
             "{}",
@@ -448,7 +445,7 @@ fn spellings_are_installed_and_documented() {
     for name in names {
         let stands = |line: &str| line.starts_with(".It ") && line.split([' ', ',']).any(|word| word == name);
         assert!(page.lines().any(stands), "{name} is not in spellings(7)");
-        assert!(dsau::tools::ALL.iter().all(|tool| tool.name != name), "{name}");
+        assert!(dsau::tools::all().into_iter().all(|tool| tool.name != name), "{name}");
     }
 }
 

@@ -8,7 +8,7 @@ use clap::Args;
 use clap_complete::Shell;
 
 use super::fan::spellings;
-use super::{ALL, InstallDir, Tool};
+use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
 
 pub static TOOL: Tool = Tool {
@@ -41,8 +41,8 @@ fn command() -> clap::Command {
 
 fn find(name: &OsStr) -> Option<&'static Tool> {
     let base = Path::new(name).file_name()?;
-    ALL.iter()
-        .copied()
+    all()
+        .into_iter()
         .find(|tool| OsStr::new(tool.name) == base && tool.name != TOOL.name)
 }
 
@@ -70,7 +70,10 @@ fn completion(shell: &str, words: &[String]) -> Result<Exit, Fail> {
     let [name] = words else {
         return Err(Fail::usage("--completion takes one tool"));
     };
-    let tool = ALL.iter().find(|tool| tool.name == name).ok_or_else(|| no_tool(name))?;
+    let tool = all()
+        .into_iter()
+        .find(|tool| tool.name == name)
+        .ok_or_else(|| no_tool(name))?;
     let generator: Shell = shell.parse().map_err(Fail::usage)?;
     let _ = Out::stdout().write_all(&super::completion::generate(generator, tool));
     Ok(Exit::Done)
@@ -98,7 +101,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(no_tool(name));
     }
     let mut out = Out::stdout();
-    for tool in ALL.iter().filter(|tool| tool.name != TOOL.name) {
+    for tool in all().into_iter().filter(|tool| tool.name != TOOL.name) {
         let text = if options.list {
             tool.name.to_string()
         } else {

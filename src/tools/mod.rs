@@ -1,6 +1,6 @@
 //! The tools: command lines, and glue to the modules that do the work.
 //!
-//! The multi-call program, completions, checks of man pages, and package lists use the table [`ALL`]. A bin names its own
+//! The multi-call program, completions, checks of man pages, and package lists use the table [`all`]. A bin names its own
 //! [`Tool`] instead, because the table would link every tool into it.
 
 pub mod cf;
@@ -9,6 +9,7 @@ mod completion;
 pub mod csync;
 pub mod dsau;
 pub mod fan;
+pub mod logs;
 mod setup;
 
 use std::ffi::OsString;
@@ -37,48 +38,20 @@ pub struct Tool {
 }
 
 /// All tools, sorted by name.
-pub static ALL: &[&Tool] = &[
-    &fan::ccollate::TOOL,
-    &fan::ccp::TOOL,
-    &fan::cexec::TOOL,
-    &fan::chosts::TOOL,
-    &cf::cfagent::TOOL,
-    &cf::cfexecd::TOOL,
-    &cf::cfkey::TOOL,
-    &cf::cfrun::TOOL,
-    &cf::cfservd::TOOL,
-    &cf::cfshow::TOOL,
-    &fan::ckill::TOOL,
-    &cm::cmapplyconf::TOOL,
-    &cm::cmcheckconf::TOOL,
-    &cm::cmclconfd::TOOL,
-    &cm::cmdeleteconf::TOOL,
-    &cm::cmgetconf::TOOL,
-    &cm::cmhaltcl::TOOL,
-    &cm::cmhaltnode::TOOL,
-    &cm::cmhaltpkg::TOOL,
-    &cm::cmhaltserv::TOOL,
-    &cm::cmmakepkg::TOOL,
-    &cm::cmmodnet::TOOL,
-    &cm::cmmodpkg::TOOL,
-    &cm::cmquerycl::TOOL,
-    &cm::cmruncl::TOOL,
-    &cm::cmrunnode::TOOL,
-    &cm::cmrunpkg::TOOL,
-    &cm::cmrunserv::TOOL,
-    &cm::cmserviced::TOOL,
-    &cm::cmversion::TOOL,
-    &cm::cmviewcl::TOOL,
-    &fan::cps::TOOL,
-    &csync::crender::TOOL,
-    &fan::csshsetup::TOOL,
-    &csync::csync_dispatcher::TOOL,
-    &csync::csync_mon::TOOL,
-    &csync::csync_wizard::TOOL,
-    &fan::cuptime::TOOL,
-    &fan::cwall::TOOL,
-    &dsau::TOOL,
-];
+pub fn all() -> Vec<&'static Tool> {
+    let mut tools = [
+        cf::TOOLS,
+        cm::TOOLS,
+        cm::package::TOOLS,
+        csync::TOOLS,
+        fan::TOOLS,
+        logs::TOOLS,
+    ]
+    .concat();
+    tools.push(&dsau::TOOL);
+    tools.sort_by_key(|tool| tool.name);
+    tools
+}
 
 /// The `main` of a bin.
 pub fn run(tool: &'static Tool) -> ExitCode {

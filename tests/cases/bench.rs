@@ -21,17 +21,13 @@ use crate::said::{Places, compare};
 
 const SETTLING: Duration = Duration::from_millis(200);
 
-/// What the machine lacks for a case. Where everything is expected to be there (`CI`), nothing is left out.
+/// What the machine lacks for a case.
 pub fn lacking(case: &Case) -> Option<&str> {
     let there = |need: &str| match need {
         "root" => nix::unistd::geteuid().is_root(),
         program => Path::new(program).exists(),
     };
-    let mut lacking = case.needs.iter().filter(|need| !there(need));
-    lacking
-        .next()
-        .filter(|_| std::env::var_os("CI").is_none())
-        .map(String::as_str)
+    case.needs.iter().map(String::as_str).find(|need| !there(need))
 }
 
 /// The helpers of a case; ended when it ends.

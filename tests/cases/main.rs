@@ -41,8 +41,11 @@ fn main() {
             }
             let name = format!("{topic}: {}", case.name);
             let place = format!("tests/cases/{topic}.case:{}", case.line);
-            trials.push(match bench::lacking(&case) {
-                Some(_) => Trial::test(name, || Ok(())).with_ignored_flag(true),
+            trials.push(match bench::lacking(&case).map(String::from) {
+                Some(need) => Trial::test(name.clone(), move || {
+                    testkit::skip(format_args!("needs {need} ({name})"));
+                    Ok(())
+                }),
                 None => Trial::test(name, move || {
                     bench::judge(&case).map_err(|report| Failed::from(format!("{place}\n{report}")))
                 }),

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::policy_fixture::PolicyFixture;
+use support::policy::PolicyFixture;
 
 const ACCESS: &str = "system.posix_acl_access";
 const DEFAULT: &str = "system.posix_acl_default";
@@ -16,7 +16,10 @@ fn fixture() -> Option<PolicyFixture> {
     match xattr::set(fixture.path("probe"), ACCESS, &probe) {
         Ok(()) => Some(fixture),
         Err(error) => {
-            eprintln!("skipped: no access lists in {}: {error}", fixture.path("").display());
+            testkit::skip(format_args!(
+                "no access lists in {}: {error}",
+                fixture.path("").display()
+            ));
             None
         }
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     hosts

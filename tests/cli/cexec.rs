@@ -3,7 +3,7 @@
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     hosts.tool("cexec").args(args).output().unwrap()

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     let dir = hosts.dir.path();

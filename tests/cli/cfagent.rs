@@ -12,125 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use tempfile::TempDir;
-
-/// A machine of its own: a root prefix with an inputs directory, and a folder W for what policies are about.
-pub struct Lab {
-    top: TempDir,
-}
-
-pub struct Ran {
-    pub status: i32,
-    pub out: String,
-    pub err: String,
-}
-
-impl Lab {
-    pub fn new() -> Lab {
-        let lab = Lab {
-            top: tempfile::tempdir().unwrap(),
-        };
-        fs::create_dir_all(lab.inputs()).unwrap();
-        fs::create_dir(lab.w()).unwrap();
-        fs::set_permissions(lab.w(), fs::Permissions::from_mode(0o755)).unwrap();
-        lab
-    }
-
-    pub fn root(&self) -> &Path {
-        self.top.path()
-    }
-
-    fn work(&self) -> PathBuf {
-        self.top.path().join("var/opt/dsau/cfengine")
-    }
-
-    pub fn inputs(&self) -> PathBuf {
-        self.work().join("inputs")
-    }
-
-    pub fn w(&self) -> PathBuf {
-        self.top.path().join("W")
-    }
-
-    /// Writes a policy file; `W` stands for the folder.
-    pub fn policy(&self, name: &str, text: &str) {
-        let text = text.replace("W/", &format!("{}/", self.w().display()));
-        fs::write(self.inputs().join(name), text).unwrap();
-    }
-
-    pub fn file(&self, name: &str, content: &str, mode: u32) -> PathBuf {
-        let path = self.w().join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        match mode & 0o111 {
-            0 => fs::write(&path, content).unwrap(),
-            _ => support::write_program(&path, content),
-        }
-        fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
-        path
-    }
-
-    pub fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.w().join(name)).unwrap()
-    }
-
-    pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(assert_cmd::cargo::cargo_bin!("cfagent"));
-        command
-            .args(args)
-            .env("DSAU_ROOT", self.top.path())
-            .env_remove("CFINPUTS");
-        command
-    }
-
-    /// Runs the agent. Paths and the host's prefix are shortened in what it printed.
-    pub fn run(&self, args: &[&str]) -> Ran {
-        let output = self.command(args).output().unwrap();
-        let shorten = |bytes: &[u8]| {
-            let text = String::from_utf8_lossy(bytes);
-            let text = text.replace(&self.w().display().to_string(), "W");
-            let text = text.replace(&self.inputs().display().to_string(), "I");
-            let lines = text.lines().map(|line| match line.strip_prefix("cfengine:") {
-                Some(rest) => rest.split_once(": ").map_or(rest, |(_, said)| said),
-                None => line,
-            });
-            lines.collect::<Vec<_>>().join("\n")
-        };
-        Ran {
-            status: output.status.code().unwrap(),
-            out: shorten(&output.stdout),
-            err: shorten(&output.stderr),
-        }
-    }
-
-    /// Everything below W.
-    fn snapshot(&self) -> Vec<String> {
-        tree(&self.w())
-    }
-}
-
-/// Everything below a directory: path, type and mode, modification time, content or target.
-fn tree(top: &Path) -> Vec<String> {
-    fn walk(dir: &Path, out: &mut Vec<String>) {
-        let mut entries: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-        entries.sort();
-        for path in entries {
-            let meta = fs::symlink_metadata(&path).unwrap();
-            let content = match (meta.is_file(), meta.is_symlink()) {
-                (true, _) => format!("{:?}", fs::read(&path).unwrap()),
-                (_, true) => format!("{:?}", fs::read_link(&path).unwrap()),
-                _ => String::new(),
-            };
-            let times = (meta.mtime(), meta.mtime_nsec());
-            out.push(format!("{path:?} {:o} {times:?} {content}", meta.mode()));
-            if meta.is_dir() {
-                walk(&path, out);
-            }
-        }
-    }
-    let mut out = Vec::new();
-    walk(top, &mut out);
-    out
-}
+use support::agent::{Client, Ran, tree};
 
 /// The policy of the golden transcript, as far as its actions are files, links and copy.
 const GOLDEN: &str = r"
@@ -155,8 +37,8 @@ copy:
   W/a dest=W/exists type=checksum mode=600
 ";
 
-fn golden() -> Lab {
-    let lab = Lab::new();
+fn golden() -> Client {
+    let lab = Client::new();
     lab.policy("cfagent.conf", GOLDEN);
     lab.file("a", "new\n", 0o606);
     lab.file("b", "", 0o777);
@@ -250,7 +132,7 @@ fn a_dry_run_touches_nothing_and_shows_what_would_change() {
 
 #[test]
 fn names_with_blanks_line_feeds_and_bytes_that_are_no_text_are_copied_and_purged() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( copy )\ncopy:\n W/src dest=W/dst r=inf purge=true type=checksum\n",
@@ -277,7 +159,7 @@ fn names_with_blanks_line_feeds_and_bytes_that_are_no_text_are_copied_and_purged
 
 #[test]
 fn pushed_run_ignores_short_intervals() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( copy shellcommands )\ncopy:\n W/a dest=W/b type=checksum\n\
@@ -295,7 +177,7 @@ fn pushed_run_ignores_short_intervals() {
 
 #[test]
 fn most_special_golden_file_wins() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( copy )\nclasses:\n web = ( any )\n\
@@ -323,7 +205,7 @@ fn most_special_golden_file_wins() {
 
 #[test]
 fn missing_file_of_the_command_line_is_an_error() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let ran = lab.run(&["-K", "-f", "/no/such.cf"]);
     assert_eq!(ran.status, 1);
     let text = "there is no policy file /no/such.cf, so nothing was done";
@@ -332,7 +214,7 @@ fn missing_file_of_the_command_line_is_an_error() {
 
 #[test]
 fn the_action_sequence_decides_and_its_suffixes_hold_only_while_they_run() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( files.first files )\nfiles:\n !first::\n W/b mode=600 action=fixall\n first::\n W/a mode=600 action=fixall\n",
@@ -351,7 +233,7 @@ fn the_action_sequence_decides_and_its_suffixes_hold_only_while_they_run() {
 
 #[test]
 fn a_class_that_a_later_rule_sets_brings_another_pass_and_abort_classes_end_the_run() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let text = "control:\n actionsequence = ( files copy )\n addinstallable = ( copied )\nfiles:\n copied::\n W/late mode=600 action=fixall\ncopy:\n W/a dest=W/b define=copied\n";
     lab.policy("cfagent.conf", text);
     lab.file("a", "", 0o600);
@@ -379,7 +261,7 @@ fn a_class_that_a_later_rule_sets_brings_another_pass_and_abort_classes_end_the_
 
 #[test]
 fn promises_that_failed_show_in_the_status_only_when_asked() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( files )\nfiles:\n W/none mode=600 action=fixall\n",
@@ -390,7 +272,7 @@ fn promises_that_failed_show_in_the_status_only_when_asked() {
 
 #[test]
 fn variables_are_asked_for_and_wrong_usage_ends_with_one() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( files )\n colour = ( green )\n",
@@ -433,7 +315,7 @@ fn a_damaged_memory_is_set_aside_and_said() {
 
 #[test]
 fn watched_content_that_changed_is_an_alert_until_it_is_accepted() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let text = "control:\n actionsequence = ( files )\n CHECKSUMfiles:\n W/f checksum=md5 action=warnall\n";
     lab.policy("cfagent.conf", &text.replace("CHECKSUM", "\n"));
     lab.file("f", "one", 0o644);
@@ -458,7 +340,7 @@ fn watched_content_that_changed_is_an_alert_until_it_is_accepted() {
 
 #[test]
 fn backups_are_stamped_or_moved_to_the_repository_as_the_policy_says() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let text = "control:\n actionsequence = ( copy )\ncopy:\n W/a dest=W/b type=checksum BACKUP\n";
     for (how, wanted) in [
         ("", "b.cfsaved"),
@@ -494,7 +376,7 @@ fn backups_are_stamped_or_moved_to_the_repository_as_the_policy_says() {
 
 #[test]
 fn a_purge_spares_what_could_not_be_listed_and_never_follows_links() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy("cfagent.conf", "control:\n actionsequence = ( copy )\ncopy:\n W/src dest=W/dst r=inf purge=true\n W/none dest=W/other r=inf purge=true\n");
     lab.file("src/keep", "", 0o644);
     lab.file("dst/gone/deep", "", 0o644);
@@ -508,7 +390,7 @@ fn a_purge_spares_what_could_not_be_listed_and_never_follows_links() {
 
 #[test]
 fn hard_links_of_a_tree_stay_hard_links() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( copy )\ncopy:\n W/src dest=W/dst r=inf\n",
@@ -523,7 +405,7 @@ fn hard_links_of_a_tree_stay_hard_links() {
 
 #[test]
 fn killed_at_any_moment_every_file_is_the_old_one_or_the_new_one() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( copy )\ncopy:\n W/src dest=W/dst r=inf type=checksum backup=false\n",
@@ -565,7 +447,7 @@ fn killed_at_any_moment_every_file_is_the_old_one_or_the_new_one() {
 
 #[test]
 fn policy_files_that_others_may_write_are_refused_where_the_policy_or_the_command_line_says_so() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let text = "control:\n actionsequence = ( files )\nfiles:\n W/f mode=600 action=fixall\n";
     lab.policy("cfagent.conf", text);
     fs::set_permissions(lab.inputs().join("cfagent.conf"), fs::Permissions::from_mode(0o666)).unwrap();
@@ -583,7 +465,7 @@ fn policy_files_that_others_may_write_are_refused_where_the_policy_or_the_comman
 
 #[test]
 fn a_policy_may_begin_with_the_agent_as_its_interpreter() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "x.cf",
         "control:\n actionsequence = ( files )\nfiles:\n W/f mode=600 action=fixall\n",

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use assert_cmd::Command;
 use predicates::prelude::*;
 
-use crate::cfservd::{Host, Master, free_port};
+use support::server::{Host, Master, free_port};
 
 const AGENT: &str = "#!/bin/sh\necho \"agent: $*\"\necho\necho second\n";
 

@@ -6,19 +6,19 @@ use std::path::PathBuf;
 use assert_cmd::Command;
 use predicates::prelude::*;
 
-use super::cfagent::Lab;
+use support::agent::Client;
 
-fn state(lab: &Lab) -> PathBuf {
+fn state(lab: &Client) -> PathBuf {
     lab.root().join("var/opt/dsau/cfengine/state")
 }
 
-fn cfshow(lab: &Lab, args: &[&str]) -> Command {
+fn cfshow(lab: &Client, args: &[&str]) -> Command {
     let mut command = Command::new(assert_cmd::cargo::cargo_bin!("cfshow"));
     command.env("DSAU_ROOT", lab.root()).env("TZ", "UTC").args(args);
     command
 }
 
-fn shown(lab: &Lab, args: &[&str]) -> Vec<String> {
+fn shown(lab: &Client, args: &[&str]) -> Vec<String> {
     let output = cfshow(lab, args).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{args:?}: {output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
@@ -33,7 +33,7 @@ const DAY: &str = "[A-Z][a-z]{2} [A-Z][a-z]{2} [ 0-9][0-9] [0-9:]{5}";
 
 #[test]
 fn a_machine_that_never_ran_an_agent_has_nothing_to_show() {
-    let lab = Lab::new();
+    let lab = Client::new();
     for view in ["-l", "-c", "-C", "-p", "-s", "-a", "-A", "--last"] {
         assert!(shown(&lab, &[view]).is_empty(), "{view}");
     }
@@ -42,7 +42,7 @@ fn a_machine_that_never_ran_an_agent_has_nothing_to_show() {
 
 #[test]
 fn locks_show_when_each_promise_was_looked_after() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( shellcommands )\nshellcommands:\n \"/bin/true lk\"\n",
@@ -66,7 +66,7 @@ fn locks_show_when_each_promise_was_looked_after() {
 
 #[test]
 fn checksums_are_shown_under_the_algorithm_that_was_used() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( files )\nfiles:\n W/sum checksum=md5 action=warnall\n W/gone checksum=md5 action=warnall\n",
@@ -84,7 +84,7 @@ fn checksums_are_shown_under_the_algorithm_that_was_used() {
 
 #[test]
 fn a_running_agent_is_shown_as_active_and_one_that_ended_is_not() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( shellcommands )\nshellcommands:\n \"/bin/sh -c 'echo here; read line < W/fifo'\"\n",
@@ -110,7 +110,7 @@ fn a_running_agent_is_shown_as_active_and_one_that_ended_is_not() {
 
 #[test]
 fn the_last_runs_are_shown_in_words() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let store = dsau::state::Store::open(&state(&lab)).unwrap();
     let run = |began, status| dsau::state::RunSummary {
         began,
@@ -143,7 +143,7 @@ fn the_last_runs_are_shown_in_words() {
 
 #[test]
 fn wrong_use_says_what_is_possible() {
-    let lab = Lab::new();
+    let lab = Client::new();
     cfshow(&lab, &[])
         .assert()
         .code(2)
@@ -161,7 +161,7 @@ fn wrong_use_says_what_is_possible() {
 
 #[test]
 fn a_file_can_be_named_and_a_damaged_one_is_told_and_left_alone() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let file = lab.file("promises", "junk", 0o600);
     let name = file.to_str().unwrap().to_string();
     cfshow(&lab, &["-l", "-f", &name])

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 use crate::agent_once::{self, Said};
-use crate::cfservd::{Host, Master};
+use support::server::{Host, Master};
 
 /// Longer than a stamp is too young to be relied on.
 const SETTLED: Duration = Duration::from_millis(300);
@@ -160,8 +160,7 @@ fn is_root() -> bool {
     if nix::unistd::geteuid().is_root() {
         return true;
     }
-    assert!(std::env::var_os("CI").is_none(), "must run as root");
-    eprintln!("skipped: not root");
+    testkit::skip("not root");
     false
 }
 
@@ -379,8 +378,7 @@ fn a_transfer_that_failed_is_a_failed_promise_is_said_and_counts() {
         .args([site.here("d"), site.here("d")])
         .status();
     if !mounted.is_ok_and(|status| status.success()) {
-        assert!(std::env::var_os("CI").is_none(), "mounts must be possible");
-        return eprintln!("skipped: no mounts");
+        return testkit::skip("no mounts");
     }
     let failed = [site.run(), site.run()];
     let gone = std::process::Command::new("umount").arg(site.here("d")).status();

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn run(args: &[&str], input: &str) -> Output {
     let hosts = Hosts::new();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 const OURS: &[&str] = &["cexec", "ccp", "chosts", "ccollate", "ckill"];
 
@@ -132,8 +132,7 @@ fn no_option_of_the_other_tools_is_missing_from_the_table() {
         ),
     ] {
         let Ok(output) = Command::new(tool).arg(ask).output() else {
-            assert!(std::env::var_os("CI").is_none(), "{tool} is missing");
-            eprintln!("skipped: {tool} is not installed");
+            testkit::skip(format_args!("{tool} is not installed"));
             continue;
         };
         let mut said = output.stdout;

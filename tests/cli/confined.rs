@@ -14,7 +14,7 @@ use dsau::sync::{Remote, connect};
 use dsau::sys::confine;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
-use crate::cfservd::{Host, Master};
+use support::server::{Host, Master};
 
 const POLICY: &str = "control:\n AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/srv 127.0.0.2\n";
 

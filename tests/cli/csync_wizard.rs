@@ -8,7 +8,7 @@ use dsau::diag::Exit;
 use dsau::wizard::{Action, Answers};
 use predicates::prelude::*;
 
-use crate::wizard_site::Site;
+use support::wizard::Site;
 
 /// Collapses white space.
 fn words(text: &str) -> String {

@@ -209,7 +209,7 @@ fn document(name: &str) -> String {
 /// Without what pages and guide write in different ways: the tool in front, an end that is left open.
 fn core(message: &str) -> String {
     let mut text = message.replace('…', "...");
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         text = text
             .strip_prefix(&format!("{}: ", tool.name))
             .unwrap_or(&text)
@@ -338,7 +338,7 @@ fn every_option_that_a_document_gives_one_of_our_tools_exists() {
             for word in command.split_whitespace() {
                 let plain = word.trim_matches(['(', ')', '\'', ';']);
                 let plain = plain.rsplit('/').next().unwrap_or(plain);
-                if let Some(found) = dsau::tools::ALL.iter().find(|tool| tool.name == plain) {
+                if let Some(found) = dsau::tools::all().into_iter().find(|tool| tool.name == plain) {
                     tool = Some((found.name, (found.command)()));
                 } else if matches!(plain, "--" | "|" | "&&" | "#") {
                     tool = None;

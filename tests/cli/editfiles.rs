@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, symlink};
 
-use crate::policy_fixture::{PolicyFixture, exists};
+use support::policy::{PolicyFixture, exists};
 
 const ONE: &str = "control:\n actionsequence = ( editfiles )\neditfiles:\n";
 
@@ -91,8 +91,7 @@ fn a_link_of_somebody_else_is_not_followed() {
     symlink(fixture.path("secret"), fixture.path("f")).unwrap();
     let policy = format!("{ONE} {{ @T@/f\n AppendIfNoSuchLine \"b\"\n }}\n");
     if !nix::unistd::geteuid().is_root() {
-        assert!(std::env::var_os("CI").is_none(), "needs root");
-        eprintln!("skipped: giving a link away needs root");
+        testkit::skip("giving a link away needs root");
         return;
     }
     std::os::unix::fs::lchown(fixture.path("f"), Some(4711), None).unwrap();

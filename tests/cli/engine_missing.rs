@@ -31,7 +31,7 @@ const COMMANDS: [&str; 19] = [
 
 #[test]
 fn every_command_names_the_missing_packages() {
-    let mut tools: Vec<&str> = dsau::tools::ALL.iter().map(|tool| tool.name).collect();
+    let mut tools: Vec<&str> = dsau::tools::all().into_iter().map(|tool| tool.name).collect();
     // cmmakepkg only writes a file.
     tools.retain(|name| name.starts_with("cm") && *name != "cmmakepkg");
     tools.sort_unstable();

@@ -1,6 +1,6 @@
 //! `cfagent --explain WORD`: who has to do with a path, a class or a variable.
 
-use super::policy_fixture::PolicyFixture;
+use support::policy::PolicyFixture;
 
 const POLICY: &str = "control:
   actionsequence = ( copy files )

@@ -28,7 +28,7 @@ use self::disk::Disk;
 use self::moment::{Dice, Lengths, PARTS, Part, Watch};
 use self::tree::{DIRS, Tree};
 use crate::agent_once;
-use crate::cfservd::{Host, Master, all};
+use support::server::{Host, Master, all};
 
 const CLIENT: &str = "127.0.0.2";
 
@@ -48,8 +48,7 @@ fn root_here() -> bool {
     if nix::unistd::geteuid().is_root() {
         return true;
     }
-    assert!(std::env::var_os("CI").is_none(), "must run as root");
-    eprintln!("skipped: not root");
+    testkit::skip("not root");
     false
 }
 
@@ -362,8 +361,7 @@ fn rights_that_are_taken_away_leave_old_files_and_new_ones_and_the_next_run_comp
     site.before = vec!["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--"];
     let may = Command::new("setpriv").args(&site.before[1..]).arg("true").status();
     if !may.is_ok_and(|status| status.success()) {
-        assert!(std::env::var_os("CI").is_none(), "setpriv must work");
-        return eprintln!("skipped: no setpriv");
+        return testkit::skip("no setpriv");
     }
     let all = |site: &Site, mode: u32| {
         for dir in site.dirs() {
@@ -376,7 +374,7 @@ fn rights_that_are_taken_away_leave_old_files_and_new_ones_and_the_next_run_comp
 #[test]
 fn a_clock_that_is_set_leaves_old_files_and_new_ones_and_the_next_run_completes() {
     if std::env::var_os("DSAU_FAULTS_CLOCK").is_none() {
-        return eprintln!("skipped: DSAU_FAULTS_CLOCK does not say that the clock of this machine may be set");
+        return testkit::skip_optional("DSAU_FAULTS_CLOCK does not say that the clock of this machine may be set");
     }
     let Some(mut site) = Site::new(false) else { return };
     site.harmless = true;

@@ -11,7 +11,7 @@ use dsau::state::{Contact, CurrentPolicy, Hosts, Store};
 use dsau::sync::{Options, Remote, connect};
 
 use crate::agent_once;
-use crate::cfservd::{Host, Master};
+use support::server::{Host, Master};
 
 fn standing(host: &Host) -> CurrentPolicy {
     let file = host.paths().state().join(CurrentPolicy::FILE);

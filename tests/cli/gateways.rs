@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 /// Runs cexec where a host that is logged in to finds the suite, or not.
 fn run(hosts: &Hosts, suite: bool, args: &[&str], input: &str) -> Output {

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
 use std::process::Output;
 
-use crate::cfagent::Lab;
+use support::agent::Client;
 
 /// The user need not exist.
 const USER: u32 = 12345;
@@ -15,13 +15,12 @@ fn root() -> bool {
     if fs::metadata("/proc/self").unwrap().uid() == 0 {
         return true;
     }
-    assert!(std::env::var_os("CI").is_none(), "must run as root");
-    eprintln!("skipped: not root");
+    testkit::skip("not root");
     false
 }
 
-fn begin(sequence: &str, rules: &str) -> Lab {
-    let lab = Lab::new();
+fn begin(sequence: &str, rules: &str) -> Client {
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         &format!("control:\n actionsequence = ( {sequence} )\n{rules}\n"),
@@ -30,7 +29,7 @@ fn begin(sequence: &str, rules: &str) -> Lab {
 }
 
 /// W/home belongs to the user; W/etc belongs to root and has one file.
-fn two_folders(lab: &Lab) {
+fn two_folders(lab: &Client) {
     lab.file("etc/shadow", "secret", 0o600);
     fs::set_permissions(lab.w().join("etc"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(lab.w().join("home")).unwrap();
@@ -175,7 +174,7 @@ fn fifo_as_insert_file_does_not_block() {
 }
 
 /// Runs a shell script in its own mount namespace, in directory W. `$A` is the agent.
-fn in_a_namespace(lab: &Lab, script: &str) -> Option<Output> {
+fn in_a_namespace(lab: &Client, script: &str) -> Option<Output> {
     let agent = lab.command(&[]);
     let mut shell = std::process::Command::new("unshare");
     shell.args(["-m", "sh", "-ec", script]).current_dir(lab.w());
@@ -189,8 +188,7 @@ fn in_a_namespace(lab: &Lab, script: &str) -> Option<Output> {
         .args(["-m", "sh", "-c", "mount -t tmpfs none /mnt"])
         .output();
     if !possible.is_ok_and(|ran| ran.status.success()) {
-        assert!(std::env::var_os("CI").is_none(), "needs mount namespaces");
-        eprintln!("skipped: no mount namespaces");
+        testkit::skip("no mount namespaces");
         return None;
     }
     Some(shell.output().unwrap())
@@ -299,7 +297,7 @@ fn copies_work_with_few_descriptors() {
 
 #[test]
 fn failed_policy_update_is_rolled_back() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let update = format!(
         "control:\n actionsequence = ( copy )\ncopy:\n {}/master dest={} r=inf type=checksum backup=false\n",
         lab.w().display(),

@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use rexpect::process::WaitStatus;
 use rexpect::session::{PtySession, spawn_command};
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 const UP: &str = "\x1b[A";
 const LEFT: &str = "\x1b[D";

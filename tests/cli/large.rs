@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use dsau::sys::Paths;
 
 use crate::agent_once::{self, Said};
-use crate::cfservd::{Host, Master};
+use support::server::{Host, Master};
 
 const SIZE: usize = 24_000_000;
 

@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use dsau::policy::CHECKS;
 
-use super::policy_fixture::PolicyFixture;
+use support::policy::PolicyFixture;
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -124,17 +124,8 @@ fn every_check_stands_in_the_manual_page() {
 /// Real policies: no file makes it panic or hang, whatever it says.
 #[test]
 fn no_policy_of_the_corpus_makes_it_panic() {
-    let shared = std::env::var_os("DSAU_SHARED").map_or_else(|| support::project().join("../shared"), Into::into);
-    let corpus = shared.join("corpus/cf2");
-    let Ok(table) = fs::read_to_string(corpus.join("ORACLE.tsv")) else {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "there is no corpus at {}",
-            corpus.display()
-        );
-        println!("skipped: there is no corpus at {}", corpus.display());
-        return;
-    };
+    let Some(corpus) = testkit::corpus("cf2") else { return };
+    let table = fs::read_to_string(corpus.join("ORACLE.tsv")).unwrap();
     let root = tempfile::tempdir().unwrap();
     for row in table.lines().skip(1) {
         let file = corpus.join(row.split('\t').next().unwrap());

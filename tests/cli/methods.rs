@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::policy_fixture::{PolicyFixture, Said, exists};
+use support::policy::{PolicyFixture, Said, exists};
 
 /// A method that returns what it was given, and says it.
 const ECHO: &str = "control:
@@ -275,7 +275,7 @@ fn a_dry_run_says_what_is_called_and_what_it_would_do_and_changes_nothing() {
 #[test]
 fn a_method_runs_as_its_owner_in_its_directory_and_its_root() {
     if !nix::unistd::geteuid().is_root() {
-        return eprintln!("skipped: changing the user needs root");
+        return testkit::skip("changing the user needs root");
     }
     let method = "control:\n MethodName = ( Who )\n MethodParameters = ( null )\n actionsequence = ( shellcommands )\n\
                   shellcommands:\n \"/usr/bin/id -u\" useshell=false\n \"/usr/bin/id -G\" useshell=false\n \"/bin/pwd\"\n";

@@ -1,7 +1,7 @@
 //! The NFS model: what stands in fstab, what is mounted, what is taken away again. No server is
 //! needed: `nfstype` is tmpfs where something is really mounted, which takes any word for a source.
 
-use crate::policy_fixture::{PolicyFixture, exists};
+use support::policy::{PolicyFixture, exists};
 
 const MODEL: &str = "control:\n actionsequence = ( SEQ )\n domain = ( example.org )\n HomePattern = ( u? )\n\
     homeservers:\n nexus\nbinservers:\n cube.example.org\n\

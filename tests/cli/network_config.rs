@@ -1,6 +1,6 @@
 //! `netconfig`, `mailcheck` and `checktimezone`: the network in a name space of its own.
 
-use crate::policy_fixture::{PolicyFixture, Said, exists};
+use support::policy::{PolicyFixture, Said, exists};
 
 /// An interface with two addresses of one network, and a default route through it.
 const NET: &str = "ip link set lo up; ip link add d0 type veth peer name d1; ip addr add 10.9.0.5/24 brd 10.9.0.255 dev d0

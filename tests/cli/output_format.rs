@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn cexec(hosts: &Hosts, args: &[&str]) -> Output {
     hosts.tool("cexec").args(args).output().unwrap()

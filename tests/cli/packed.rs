@@ -10,8 +10,8 @@ use dsau::tls::{Deadline, Identity, ServerStream};
 use dsau::wire::{self, Code, Reply};
 
 use crate::agent_once::{self, Said};
-use crate::cfservd::{Host, Master};
 use crate::large::{Proxy, noise};
+use support::server::{Host, Master};
 
 /// A server, a client, and a counting proxy between them.
 struct Site {

@@ -117,20 +117,10 @@ fn functions_are_evaluated_and_access_rules_are_accepted() {
     assert!(mark.exists());
 }
 
-/// Must show 7 of the main job: what the original accepts is accepted.
 #[test]
 fn every_policy_the_original_accepts_passes_the_check() {
-    let shared = std::env::var_os("DSAU_SHARED").map_or_else(|| support::project().join("../shared"), Into::into);
-    let corpus = shared.join("corpus/cf2");
-    let Ok(table) = fs::read_to_string(corpus.join("ORACLE.tsv")) else {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "there is no corpus at {}",
-            corpus.display()
-        );
-        println!("skipped: there is no corpus at {}", corpus.display());
-        return;
-    };
+    let Some(corpus) = testkit::corpus("cf2") else { return };
+    let table = fs::read_to_string(corpus.join("ORACLE.tsv")).unwrap();
     let root = tempfile::tempdir().unwrap();
     let mut refused = Vec::new();
     // Files that set where commands come from run some: those are left to the tests of the language.

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 /// Runs a script with the tools in its PATH and without globbing. The group `web` is n[1-3].
 fn script(hosts: &Hosts, text: &str) -> Output {

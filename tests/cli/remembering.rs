@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use dsau::state::{Direction, History, Hosts, RunningAverage, Sighting, Store};
 
-use super::cfagent::Lab;
+use support::agent::Client;
 
-fn store(lab: &Lab) -> Store {
+fn store(lab: &Client) -> Store {
     Store::open(&lab.root().join("var/opt/dsau/cfengine/state")).unwrap()
 }
 
-fn control(lab: &Lab, text: &str) {
+fn control(lab: &Client, text: &str) {
     lab.policy("cfagent.conf", &format!("control:\n{text}"));
 }
 
@@ -21,7 +21,7 @@ fn now() -> i64 {
 
 #[test]
 fn a_class_of_set_state_holds_in_later_runs_until_it_is_unset_or_its_time_is_up() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let policy = " actionsequence = ( shellcommands )\nshellcommands:\n held::\n  \"/bin/echo it holds\"\n\
                   alerts:\n set::\n  SetState(held,60,Preserve)\n again::\n  SetState(held,120,Reset)\n unset::\n  UnsetState(held)\n";
     control(&lab, policy);
@@ -63,7 +63,7 @@ fn a_class_of_set_state_holds_in_later_runs_until_it_is_unset_or_its_time_is_up(
 
 #[test]
 fn a_state_function_that_is_wrong_is_told_with_its_place() {
-    let lab = Lab::new();
+    let lab = Client::new();
     for (call, wanted) in [
         ("SetState(a,x,Reset)", "SetState: 'x' is no number"),
         (
@@ -92,7 +92,7 @@ fn a_state_function_that_is_wrong_is_told_with_its_place() {
 
 #[test]
 fn a_changed_checksum_sets_a_class_for_an_hour_and_is_told_until_updates_are_on() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let policy = |updates: &str| {
         control(
             &lab,
@@ -126,7 +126,7 @@ fn a_changed_checksum_sets_a_class_for_an_hour_and_is_told_until_updates_are_on(
 
 #[test]
 fn checksum_purge_forgets_files_that_are_gone() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let policy = |purge: &str| {
         control(
             &lab,
@@ -161,7 +161,7 @@ fn checksum_purge_forgets_files_that_are_gone() {
     assert_eq!(lab.run(&["-KI"]).out, "");
 }
 
-fn seen(lab: &Lab, direction: Direction, host: (&str, &str), hours: &[i64]) {
+fn seen(lab: &Client, direction: Direction, host: (&str, &str), hours: &[i64]) {
     let written = store(lab).update(Hosts::FILE, |hosts: &mut Hosts| {
         for hour in hours {
             hosts.add(&Sighting {
@@ -179,7 +179,7 @@ fn seen(lab: &Lab, direction: Direction, host: (&str, &str), hours: &[i64]) {
 
 #[test]
 fn friends_that_are_away_for_long_and_longer_than_usual_are_told() {
-    let lab = Lab::new();
+    let lab = Client::new();
     seen(&lab, Direction::Out, ("srv", "10.0.0.1"), &[32, 31, 30]);
     seen(&lab, Direction::In, ("weekly", "10.0.0.2"), &[400, 230, 30]);
     seen(&lab, Direction::In, ("ignored", "10.0.0.3"), &[30]);
@@ -196,7 +196,7 @@ fn friends_that_are_away_for_long_and_longer_than_usual_are_told() {
 
 #[test]
 fn cfshow_tells_who_was_in_touch_in_the_recorded_form() {
-    let lab = Lab::new();
+    let lab = Client::new();
     seen(&lab, Direction::Out, ("localhost", "127.0.0.1"), &[3, 2]);
     let shown = assert_cmd::Command::new(assert_cmd::cargo::cargo_bin!("cfshow"))
         .env("DSAU_ROOT", lab.root())
@@ -212,7 +212,7 @@ fn cfshow_tells_who_was_in_touch_in_the_recorded_form() {
 
 #[test]
 fn runs_leave_their_classes_their_slow_promises_and_what_was_measured() {
-    let lab = Lab::new();
+    let lab = Client::new();
     control(
         &lab,
         " actionsequence = ( files shellcommands )\n Auditing = ( on )\n cfinputs_version = ( 1.2 )\nfiles:\n W/f mode=600 action=fixall\n W/no mode=600 action=fixall\n\
@@ -252,7 +252,7 @@ fn runs_leave_their_classes_their_slow_promises_and_what_was_measured() {
 
 #[test]
 fn the_machine_is_measured_against_what_is_usual() {
-    let lab = Lab::new();
+    let lab = Client::new();
     control(
         &lab,
         " actionsequence = ( shellcommands )\nshellcommands:\n DiskFree_high_anomaly.RootProcs_low_dev2.Users_normal::\n\
@@ -279,7 +279,7 @@ fn the_machine_is_measured_against_what_is_usual() {
 
 #[test]
 fn what_is_remembered_is_private() {
-    let lab = Lab::new();
+    let lab = Client::new();
     control(
         &lab,
         " actionsequence = ( shellcommands )\nshellcommands:\n \"/bin/true\"\n",

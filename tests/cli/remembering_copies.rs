@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn run(hosts: &Hosts, dir: &Path, args: &[&str]) -> Output {
     hosts.tool("ccp").current_dir(dir).args(args).output().unwrap()

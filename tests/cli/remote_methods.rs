@@ -11,8 +11,8 @@ use dsau::facts::{self, Machine};
 use dsau::fsx::{Deliver, Entry, Select, Source, SourceError};
 use dsau::sync::{self, Remote};
 
-use crate::cfservd::{Host, Master};
-use crate::policy_fixture::exists;
+use support::policy::exists;
+use support::server::{Host, Master};
 
 /// The method: it leaves a line in `ran` each time, and returns more than it is asked for.
 const ECHO: &str = "control:

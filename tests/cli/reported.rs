@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::policy_fixture::{PolicyFixture, Said};
+use support::policy::{PolicyFixture, Said};
 
 /// Runs a policy three times after a script has made its files, and gives the first and the last run.
 fn repeated(setup: &str, actions: &str, rules: &str) -> (PolicyFixture, Said, Said) {

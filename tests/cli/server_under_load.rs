@@ -19,9 +19,9 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, bind};
 
-use crate::cfservd::{Host, Master};
 use crate::confined::children;
 use crate::malformed::{self, Request};
+use support::server::{Host, Master};
 
 const SERVER: &str = "127.0.0.1";
 const HALF_OPEN: usize = 10_000;
@@ -33,11 +33,7 @@ fn in_own_network(test: fn()) {
     let run = move || {
         let up = || Command::new("ip").args(["link", "set", "lo", "up"]).status();
         if unshare(CloneFlags::CLONE_NEWNET).is_err() || !up().is_ok_and(|status| status.success()) {
-            assert!(
-                std::env::var_os("CI").is_none(),
-                "name spaces must be possible, and ip(8) there"
-            );
-            return eprintln!("skipped: no network of its own");
+            return testkit::skip("no network of its own");
         }
         test();
     };

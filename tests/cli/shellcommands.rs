@@ -1,6 +1,6 @@
 //! `shellcommands` as policies use it.
 
-use crate::policy_fixture::{PolicyFixture, exists};
+use support::policy::{PolicyFixture, exists};
 
 fn policy(rules: &str) -> String {
     format!("control:\n actionsequence = ( shellcommands )\n addinstallable = ( good bad )\nshellcommands:\n{rules}")

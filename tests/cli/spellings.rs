@@ -5,7 +5,7 @@ use std::process::Output;
 
 use assert_cmd::Command;
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 /// Groups for both sides.
 const GROUPS: &str = "web: n[1-3]\ndb: n[5,7]\nrack1: n[1-2,5]\nall: n[1-9],x1\n";
@@ -39,8 +39,7 @@ impl Both {
     /// `None` if the tool is not installed.
     fn of(tool: &str) -> Option<Self> {
         if std::process::Command::new(tool).arg("-h").output().is_err() {
-            assert!(std::env::var_os("CI").is_none(), "{tool} is missing");
-            eprintln!("skipped: {tool} is not installed");
+            testkit::skip(format_args!("{tool} is not installed"));
             return None;
         }
         Some(Both::ours())
@@ -572,11 +571,6 @@ fn pdcp_and_clush_copy_both_ways() {
     // Unlike pdcp, a failed copy sets the exit status.
     let output = both.spelled("pdcp", &["-w", "n1", "file", "nowhere/"], &[], "");
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
-    let help = both.hosts.tool("ccp").arg("--help").output().unwrap();
-    if !out(&help).contains("--rcopy") {
-        eprintln!("skipped: ccp cannot copy back yet");
-        return;
-    }
     std::fs::create_dir(at("back")).unwrap();
     ok("rpdcp", &["-w", "n[1-2]", "copy", "back"]);
     assert_eq!(
@@ -590,11 +584,6 @@ fn pdcp_and_clush_copy_both_ways() {
 #[test]
 fn missing_command_opens_a_prompt() {
     let both = Both::ours();
-    let help = both.hosts.tool("cexec").arg("--help").output().unwrap();
-    if !out(&help).contains("--interactive") {
-        eprintln!("skipped: cexec cannot ask for commands yet");
-        return;
-    }
     for tool in ["pdsh", "clush"] {
         let output = both.spelled(tool, &["-w", "n[1-2]"], &[], "echo one $HOST\n");
         assert_eq!(

@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::fake_ssh::Hosts;
+use support::fake_ssh::Hosts;
 
 fn run(hosts: &Hosts, tool: &str, args: &[&str]) -> (String, String, Option<i32>) {
     let Output { stdout, stderr, status } = hosts.tool(tool).args(args).output().unwrap();

@@ -11,19 +11,17 @@ use dsau::sys::Paths;
 use regex::Regex;
 
 use crate::agent_once;
-use crate::cfservd::{Host, Master};
+use support::server::{Host, Master};
 
 const FILES: usize = 400;
 /// Longer than a stamp is too young to be relied on.
 const SETTLED: Duration = Duration::from_millis(300);
 
 fn traces() -> bool {
-    let there = Command::new("strace")
+    Command::new("strace")
         .args(["-o", "/dev/null", "true"])
         .status()
-        .is_ok_and(|status| status.success());
-    assert!(there || std::env::var_os("CI").is_none(), "strace does not work here");
-    there
+        .is_ok_and(|status| status.success())
 }
 
 /// Where a client copied a tree of so many files to, and the system calls of a run that finds nothing to do.
@@ -78,7 +76,7 @@ fn resolved(calls: &[String], below: &Path) -> HashMap<String, usize> {
 #[test]
 fn a_sync_with_nothing_to_do_costs_two_calls_a_file_and_resolves_no_path_of_the_copy_twice() {
     if !traces() {
-        return eprintln!("skipped: strace does not work here");
+        return testkit::skip("strace does not work here");
     }
     let (one, few) = kept(FILES);
     let (two, many) = kept(2 * FILES);
@@ -126,7 +124,7 @@ const INTERRUPTS: [&str; 9] = [
 #[test]
 fn calls_that_are_interrupted_are_made_again_by_both_sides() {
     if !traces() {
-        return eprintln!("skipped: strace does not work here");
+        return testkit::skip("strace does not work here");
     }
     let (server, client) = (Host::new("127.0.0.1"), Host::new("127.0.0.1"));
     server.meets(&client);

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::symlink;
 
-use crate::policy_fixture::{PolicyFixture, exists};
+use support::policy::{PolicyFixture, exists};
 
 fn policy(action: &str, rules: &str) -> String {
     format!("control:\n actionsequence = ( {action} )\n{action}:\n{rules}")
@@ -89,8 +89,7 @@ fn a_warning_leaves_the_file_as_it_is() {
 #[test]
 fn a_process_that_is_missing_is_started() {
     if !std::path::Path::new("/bin/ps").exists() {
-        assert!(std::env::var_os("CI").is_none(), "needs ps");
-        eprintln!("skipped: no /bin/ps");
+        testkit::skip("no /bin/ps");
         return;
     }
     let fixture = PolicyFixture::new();
@@ -113,7 +112,7 @@ fn a_process_that_is_missing_is_started() {
 #[test]
 fn a_package_manager_is_asked_and_told_in_one_command() {
     if !std::path::Path::new("/usr/bin/dpkg-query").exists() {
-        eprintln!("skipped: no dpkg");
+        testkit::skip("no dpkg");
         return;
     }
     let fixture = PolicyFixture::new();

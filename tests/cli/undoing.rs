@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::PathBuf;
 
-use super::cfagent::Lab;
+use support::agent::Client;
 
 /// A policy that changes something of every kind.
 const POLICY: &str = "control:\n actionsequence = ( directories files links copy editfiles tidy disable )\n\
@@ -16,8 +16,8 @@ const POLICY: &str = "control:\n actionsequence = ( directories files links copy
     tidy:\n W/tidy pattern=*.tmp age=0 r=inf\n\
     disable:\n W/disabled\n";
 
-fn filled() -> Lab {
-    let lab = Lab::new();
+fn filled() -> Client {
+    let lab = Client::new();
     lab.policy("cfagent.conf", POLICY);
     for (name, text, mode) in [
         ("mode", "m", 0o644),
@@ -41,7 +41,7 @@ fn filled() -> Lab {
 }
 
 /// What counts of everything below W: kind, mode and content, not times of directories.
-fn state(lab: &Lab) -> Vec<String> {
+fn state(lab: &Client) -> Vec<String> {
     fn walk(dir: PathBuf, out: &mut Vec<String>) {
         let mut entries: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
         entries.sort();
@@ -71,7 +71,7 @@ fn state(lab: &Lab) -> Vec<String> {
     out
 }
 
-fn undo_dir(lab: &Lab) -> PathBuf {
+fn undo_dir(lab: &Client) -> PathBuf {
     lab.root().join("var/opt/dsau/cfengine/state/undo")
 }
 
@@ -189,7 +189,7 @@ fn what_somebody_changed_since_is_named_and_nothing_is_undone_unless_it_is_force
 
 #[test]
 fn a_backup_that_is_missing_is_told_and_the_rest_comes_back_when_it_is_forced() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( editfiles )\neditfiles:\n { W/a\n  AppendIfNoSuchLine \"x\"\n }\n { W/b\n  AppendIfNoSuchLine \"x\"\n }\n",
@@ -329,7 +329,7 @@ fn while_an_agent_is_at_work_nothing_is_undone() {
 
 #[test]
 fn the_policy_that_runs_has_a_name_that_changes_with_it() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let none = lab.run(&["--generation"]);
     assert_eq!(none.status, 1);
     assert!(
@@ -365,7 +365,7 @@ fn the_policy_that_runs_has_a_name_that_changes_with_it() {
 
 #[test]
 fn on_a_full_disk_the_run_goes_on_and_says_that_it_cannot_be_undone() {
-    let fixture = super::policy_fixture::PolicyFixture::new();
+    let fixture = support::policy::PolicyFixture::new();
     fixture.put("f", "old line\n", 0o600);
     let script = "state=../var/opt/dsau/cfengine/state; mkdir -p $state; mount -t tmpfs -o size=8k none $state\n\
                   dd if=/dev/zero of=$state/full bs=1k 2>/dev/null || true\n\"$@\"";
@@ -385,7 +385,7 @@ fn on_a_full_disk_the_run_goes_on_and_says_that_it_cannot_be_undone() {
 
 #[test]
 fn what_a_script_made_of_an_edited_file_comes_back_and_one_that_changes_nothing_leaves_no_record() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.file("script", "#!/bin/sh\ngrep -q more $1 || echo more >>$1\n", 0o755);
     lab.policy(
         "cfagent.conf",

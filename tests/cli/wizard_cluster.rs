@@ -4,9 +4,9 @@ use std::fs;
 
 use dsau::diag::Exit;
 
-use crate::wizard_cluster_site::{MEMBERS, PACKAGE};
 use crate::wizard_crash::{NEVER, killed};
-use crate::wizard_site::Site;
+use support::wizard::Site;
+use support::wizard_cluster::{MEMBERS, PACKAGE};
 
 const MAIN: &str = "var/opt/dsau/cfengine_master/inputs/cf.main";
 const HOSTS: &str = "var/opt/dsau/cfengine_master/inputs/cfrun.hosts";

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::wizard_site::Site;
+use support::wizard::Site;
 
 /// Tells the child its directory, its input and the number of the event at which it is killed.
 const ORDER: &str = "DSAU_TEST_WIZARD_DIES";

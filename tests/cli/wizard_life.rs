@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use dsau::diag::Exit;
 use dsau::wizard::{Action, Answers};
 
-use crate::wizard_site::Site;
+use support::wizard::Site;
 
 const INPUTS: &str = "var/opt/dsau/cfengine_master/inputs";
 

@@ -6,9 +6,9 @@ use dsau::diag::Exit;
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::wizard_cluster::{again, available, highly_available, types, words};
-use crate::wizard_cluster_site::MEMBERS;
 use crate::wizard_crash::{NEVER, killed};
-use crate::wizard_site::Site;
+use support::wizard::Site;
+use support::wizard_cluster::MEMBERS;
 
 const WORK: &str = "var/opt/dsau/cfengine";
 const INPUTS: &str = "var/opt/dsau/cfengine_master/inputs";

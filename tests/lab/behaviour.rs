@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::harness::{Lab, Ran, Shared, ended};
+use support::lab::{Lab, Ran, Shared, ended};
 
 /// Four hosts that the master reaches.
 static HOSTS: Shared = Shared::new(|| Lab::trusted(5));

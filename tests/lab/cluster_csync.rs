@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::time::Instant;
 
-use crate::harness::Lab;
+use support::lab::Lab;
 
 const HOSTS: [&str; 6] = ["n1", "n2", "n3", "n4", "client1", "client2"];
 

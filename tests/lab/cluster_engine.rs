@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use support::wait_for;
 
-use crate::harness::{Lab, ended};
+use support::lab::{Lab, ended};
 
 /// Starts the engine, and returns when Pacemaker has been started; the cluster forms later.
 const START: &str = r#"

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::Lab;
+use support::lab::Lab;
 
 #[test]
 fn clients_finish_from_the_next_owner() {

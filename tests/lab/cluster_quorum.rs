@@ -2,7 +2,7 @@
 
 use support::wait_for;
 
-use crate::harness::{Lab, ended};
+use support::lab::{Lab, ended};
 
 /// Typed on n1.
 const CLUSTER: &str = "cd /root; printf '#!/bin/sh\\necho lab\\n' >ask; chmod 755 ask

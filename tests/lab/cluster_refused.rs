@@ -1,6 +1,6 @@
 //! Cluster and package files with a mistake: each is refused with its place, and nothing changes on any node.
 
-use crate::harness::Lab;
+use support::lab::Lab;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::Lab;
+use support::lab::Lab;
 
 const ANSWERS: &str = "HA=y\nVOLUME_GROUP=none\nLOGICAL_VOLUME=/dev/shared0\nFILE_SYSTEM=/csync\nMOUNT_OPTIONS=\"-o rw\"\n\
                        FILE_SYSTEM_TYPE=ext4\nIP_ADDRESS=10.78.2.1\nSUBNET=10.78.0.0/16\nMANAGE_CLIENTS=y\nCLIENT=client1\n";

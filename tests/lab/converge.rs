@@ -1,7 +1,7 @@
 //! A master and its clients converge and stay converged.
 
-use crate::harness::Lab;
-use crate::site::{self, FILES};
+use support::lab::Lab;
+use support::lab_site::{self as site, FILES};
 
 const ACTIONS: &str = r#"
 copy:

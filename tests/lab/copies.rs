@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use crate::copy::{fast, pause, quiet, resume, slow, strays};
-use crate::harness::{Lab, Ran, Shared, ended};
 use crate::sixteen::{cluster, named, told, trouble};
+use support::lab::{Lab, Ran, Shared, ended};
 
 static CLUSTER: Shared = Shared::new(cluster);
 

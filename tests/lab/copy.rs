@@ -1,7 +1,7 @@
 //! `ccp` on real hosts: dead hosts, full disks, interrupted copies, fetching, relays.
 
 use crate::fanout::{ASK, trusted};
-use crate::harness::Lab;
+use support::lab::Lab;
 
 /// Temporary files of copies below a directory of a host.
 pub fn strays(lab: &Lab, host: &str, dir: &str) -> String {

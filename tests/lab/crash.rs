@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::harness::Lab;
-use crate::site::{self, FILES, INPUTS};
+use support::lab::Lab;
+use support::lab_site::{self as site, FILES, INPUTS};
 
 const COUNT: usize = 2000;
 

@@ -1,7 +1,7 @@
 //! The daily work with a site: what a push did, what failed where and why, how all hosts are, and the way back.
 
-use crate::harness::{DOMAIN, Lab};
-use crate::site::{self, FILES, INPUTS};
+use support::lab::{DOMAIN, Lab};
+use support::lab_site::{self as site, FILES, INPUTS};
 
 fn motd(lab: &Lab, text: &str) {
     lab.write("master", &format!("{FILES}/etc/motd"), text);

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::harness::Lab;
 use crate::manual::way_in;
+use support::lab::Lab;
 
 /// The commands of a document and their hosts.
 fn typed(name: &str) -> Vec<(String, String)> {
@@ -62,7 +62,7 @@ fn manual_setup_works_as_written() {
     let lines: Vec<(String, String)> = typed("manual.md")
         .into_iter()
         .map(|(host, line)| {
-            let line = line.replace("example.com", crate::harness::DOMAIN);
+            let line = line.replace("example.com", support::lab::DOMAIN);
             (
                 host,
                 line.replace("192.0.2.1", "10.78.1.1").replace("192.0.2.2", "10.78.1.2"),
@@ -71,7 +71,7 @@ fn manual_setup_works_as_written() {
         .collect();
     assert!(lines.len() > 30, "{} lines", lines.len());
     let Some(lab) = Lab::up(2) else { return };
-    way_in(&lab, "client1", &format!("master.{}", crate::harness::DOMAIN));
+    way_in(&lab, "client1", &format!("master.{}", support::lab::DOMAIN));
     type_in(&lab, &lines);
     for name in ["cf.main", "cfagent.conf", "cfservd.conf", "update.conf"] {
         assert_eq!(
@@ -86,7 +86,7 @@ fn manual_setup_works_as_written() {
     // The wizard takes over the site and keeps policies and keys (manual.md, With the wizard).
     let state = "cd /var/opt/dsau && cat cfengine/ppkeys/localhost.pub cfengine_master/inputs/cf.main | sha256sum";
     let before = lab.ok("master", state);
-    way_in(&lab, "master", &format!("client1.{}", crate::harness::DOMAIN));
+    way_in(&lab, "master", &format!("client1.{}", support::lab::DOMAIN));
     lab.write("master", "/root/answers", "CLIENT=client1\n");
     lab.ok("master", "csync_wizard -f /root/answers && csync_wizard --check");
     assert_eq!(lab.ok("master", state), before);

@@ -1,6 +1,6 @@
 //! Fan-out tools on real hosts, with real sshd and passwords, and one dead host.
 
-use crate::harness::{Lab, Ran, ended};
+use support::lab::{Lab, Ran, ended};
 
 /// Answers password questions of ssh with the password of the lab.
 pub const ASK: &str = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force";

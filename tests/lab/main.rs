@@ -2,6 +2,7 @@
 //! what they skip; with `CI` set they fail instead.
 
 mod behaviour;
+mod cluster_commands;
 mod cluster_csync;
 mod cluster_engine;
 mod cluster_faults;
@@ -14,17 +15,23 @@ mod copy;
 mod crash;
 mod daily;
 mod documents;
+mod examples;
 mod fanout;
-mod harness;
+mod logs;
 mod manual;
+mod master_daily;
 mod methods;
+mod modular;
 mod network;
+mod overview;
 mod policy;
+mod rollout;
 mod selftest;
-mod site;
+mod services;
 mod sixteen;
 mod ssh_config;
 mod stdin;
+mod system;
 mod trust;
 mod wizard;
 mod wizard_many;

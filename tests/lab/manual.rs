@@ -1,6 +1,6 @@
 //! The standalone master and its clients, set up by hand as in share/doc/manual.md.
 
-use crate::harness::{Lab, Ran};
+use support::lab::{Lab, Ran};
 
 const INPUTS: &str = "/var/opt/dsau/cfengine_master/inputs";
 
@@ -207,8 +207,8 @@ fn standalone_master_is_set_up_by_hand() {
 
 #[test]
 fn cron_line_runs_the_agent() {
-    let Some(lab) = crate::site::up(1) else { return };
-    crate::site::actions(&lab, "shellcommands:\n  from_cfexecd::\n    \"/bin/echo hourly\"\n");
+    let Some(lab) = support::lab_site::up(1) else { return };
+    support::lab_site::actions(&lab, "shellcommands:\n  from_cfexecd::\n    \"/bin/echo hourly\"\n");
     lab.ok("client1", "/var/opt/dsau/cfengine/bin/cfexecd -F");
     let said = lab.read("client1", "/var/opt/dsau/cfengine/outputs/previous");
     assert!(said.contains("hourly"), "{said}");
@@ -225,7 +225,7 @@ fn cron_line_runs_the_agent() {
             "cd {INPUTS} && sed -i '/^## Example cron/,/^$/s/^#\\([^#]\\)/\\1/' cf.main && CFINPUTS=$PWD cfagent -p"
         ),
     );
-    crate::site::converge(&lab, "client1");
+    support::lab_site::converge(&lab, "client1");
     assert!(
         lab.read("client1", "/var/spool/cron/crontabs/root")
             .contains("0 * * * * /var/opt/dsau/cfengine/bin/cfexecd -F\n")
@@ -234,7 +234,7 @@ fn cron_line_runs_the_agent() {
 
 #[test]
 fn cfexecd_follows_schedule_and_mails() {
-    let Some(lab) = crate::site::up(1) else { return };
+    let Some(lab) = support::lab_site::up(1) else { return };
     lab.write(
         "client1",
         "/usr/sbin/sendmail",
@@ -245,11 +245,11 @@ fn cfexecd_follows_schedule_and_mails() {
         "master",
         &format!("sed -i 's/EmailMaxLines *= ( 0 )/EmailMaxLines = ( 2 )/; s/Min00_05/any/' {INPUTS}/cfagent.conf"),
     );
-    crate::site::actions(
+    support::lab_site::actions(
         &lab,
         "shellcommands:\n  scheduled_run::\n    \"/bin/echo one\"\n    \"/bin/echo two\"\n    \"/bin/echo three\"\n",
     );
-    crate::site::converge(&lab, "client1");
+    support::lab_site::converge(&lab, "client1");
     assert!(lab.ok("client1", "cfexecd -p").contains("schedule = ( any )"));
     lab.ok("client1", "cfexecd -q");
     lab.wait("client1", "grep -q truncated /var/mail/sent");

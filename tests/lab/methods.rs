@@ -1,7 +1,7 @@
 //! Methods on another host.
 
-use crate::harness::{DOMAIN, Lab};
-use crate::site::{self, WORK};
+use support::lab::{DOMAIN, Lab};
+use support::lab_site::{self as site, WORK};
 
 const METHOD: &str = "control:
    MethodName = ( Room )

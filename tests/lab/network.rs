@@ -1,8 +1,8 @@
 //! Refused connections and requests, with the messages on both sides: unknown and changed keys, paths outside the
 //! admitted ones, cfrun without rights.
 
-use crate::harness::{Lab, Ran};
-use crate::site::{self, FILES, WORK};
+use support::lab::{Lab, Ran};
+use support::lab_site::{self as site, FILES, WORK};
 
 /// The content of a file that no rule admits.
 const SECRET: &str = "the master's own secret";

@@ -1,7 +1,7 @@
 //! Broken policies: clients report the place, use the last valid policy, and recover without help.
 
-use crate::harness::Lab;
-use crate::site::{self, INPUTS, WORK};
+use support::lab::Lab;
+use support::lab_site::{self as site, INPUTS, WORK};
 
 /// A site whose policy maintains a file that shows which policy ran.
 fn keeping(word: &str) -> Option<Lab> {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::harness::Lab;
+use support::lab::Lab;
 
 #[test]
 fn hosts_resolve_each_other() {

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use crate::harness::{Lab, Ran, Shared, ended};
+use support::lab::{Lab, Ran, Shared, ended};
 
 static CLUSTER: Shared = Shared::new(cluster);
 

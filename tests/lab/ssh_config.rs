@@ -2,7 +2,7 @@
 //! host's alone.
 
 use crate::fanout::trusted;
-use crate::harness::Lab;
+use support::lab::Lab;
 
 /// Runs a command, hands on standard input, and copies a file there and back.
 fn works(lab: &Lab, host: &str, what: &str) {

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::process::Child;
 
-use crate::harness::{Lab, Ran, Shared, ended};
+use support::lab::{Lab, Ran, Shared, ended};
 
 /// Two hosts where `op` may use sudo with a password. The master counts the starts of ssh.
 static HOSTS: Shared = Shared::new(|| {

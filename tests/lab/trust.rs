@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use rexpect::session::spawn_command;
 
-use crate::harness::Lab;
+use support::lab::Lab;
 
 /// Answers password questions of ssh with the password of the lab.
 const ASK: &str = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force";

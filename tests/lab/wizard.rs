@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use rexpect::session::{PtySession, spawn_command};
 
-use crate::harness::{DOMAIN, Lab};
+use support::lab::{DOMAIN, Lab};
 
 /// Time limit for the next screen, in milliseconds.
 const PATIENCE: u64 = 120_000;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{DOMAIN, Lab};
+use support::lab::{DOMAIN, Lab};
 
 const CLIENTS: usize = 19;
 const DEAD: [usize; 2] = [7, 19];

@@ -11,7 +11,7 @@ fn completion(shell: &str, tool: &str) -> String {
 #[test]
 fn completions_have_every_option() {
     let mut wrong = Vec::new();
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         let texts = ["bash", "zsh", "fish"].map(|shell| (shell, completion(shell, tool.name)));
         let command = (tool.command)();
         for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
@@ -49,7 +49,7 @@ fn shells_accept_the_completions() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    for tool in dsau::tools::ALL {
+    for tool in dsau::tools::all() {
         for shell in ["bash", "zsh", "fish"] {
             let file = dir.path().join(shell);
             std::fs::write(&file, completion(shell, tool.name)).unwrap();

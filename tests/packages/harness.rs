@@ -19,12 +19,8 @@ pub fn able(programs: &[&str]) -> bool {
     if !nix::unistd::geteuid().is_root() {
         lacks.push("root".into());
     }
-    assert!(
-        lacks.is_empty() || std::env::var_os("CI").is_none(),
-        "missing: {lacks:?}"
-    );
     if !lacks.is_empty() {
-        eprintln!("skipped: needs {lacks:?}");
+        testkit::skip(format_args!("needs {lacks:?}"));
     }
     lacks.is_empty()
 }

@@ -26,7 +26,7 @@ fn released(kind: &str) -> Option<PathBuf> {
         .current_dir(project())
         .status();
     if !known.unwrap().success() {
-        eprintln!("skipped: there is no commit {RELEASED}");
+        testkit::skip(format_args!("there is no commit {RELEASED}"));
         return None;
     }
     std::fs::create_dir_all(&dir).unwrap();

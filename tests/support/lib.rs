@@ -1,15 +1,20 @@
-//! What the tests share.
+//! The fixtures of all integration tests.
 
-use std::path::Path;
+#![allow(clippy::new_without_default)]
+
+pub mod agent;
+pub mod fake_ssh;
+pub mod lab;
+pub mod lab_site;
+pub mod policy;
+pub mod server;
+pub mod wizard;
+pub mod wizard_cluster;
+
 use std::time::{Duration, Instant};
 
 pub use dsau::sys::samples::write_program;
-
-/// The root of the project.
-pub fn project() -> &'static Path {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.parent().unwrap_or(tests)
-}
+pub use testkit::project;
 
 /// How long a test waits for something that must happen: far longer than a slow and busy machine takes.
 pub const PATIENCE: Duration = Duration::from_secs(300);

@@ -3,10 +3,8 @@
 #![forbid(unsafe_code)]
 
 pub mod dns;
-pub mod fleet;
 pub mod fsx;
 pub mod keys;
-pub mod pushes;
 pub mod state;
 pub mod sync;
 pub mod tls;

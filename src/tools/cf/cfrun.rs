@@ -16,13 +16,13 @@ use std::path::PathBuf;
 use bstr::BString;
 use clap::Args;
 
-use crate::serve::changes_task;
 use crate::tools::cf::policy_check;
 use crate::tools::{InstallDir, Tool};
 use calls::{DEFAULT_PARALLEL, FailureKind, MAX_PARALLEL, Run};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
+use dsau_server::changes_task;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::sync;
 use history::HistoryOptions;

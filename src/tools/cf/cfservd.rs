@@ -19,12 +19,12 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use self::policy::{Policy, time};
 use super::policy_report::PolicyQuery;
-use crate::serve::{self, Server, Timeouts, UnprivilegedUser};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::pid_file::PidFile;
 use dsau_policy::PolicyError;
+use dsau_server::{Server, Timeouts, UnprivilegedUser};
 use dsau_transfer::keys::{KeyError, KeyStore};
 use dsau_transfer::state;
 use dsau_transfer::tls::Identity;
@@ -91,9 +91,9 @@ fn command() -> clap::Command {
 const NETWORK_USERS: &[&str] = &["dsau", "nobody"];
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
-    if args.get(1).is_some_and(|word| word == serve::NETWORK_PROCESS_ARG) {
+    if args.get(1).is_some_and(|word| word == dsau_server::NETWORK_PROCESS_ARG) {
         let not_ours = "this is how cfservd starts the process that talks to the network";
-        return serve::network_process()
+        return dsau_server::network_process()
             .map(|()| Exit::Done)
             .map_err(|e| Fail::new(Exit::Usage, not_ours).because(e));
     }

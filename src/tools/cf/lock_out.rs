@@ -2,10 +2,10 @@
 //! user, address or master there, no later push could mend it.
 
 use super::policy_reader::{PolicyReader, policy_host};
-use crate::serve::{Config, Peer};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_policy::Program;
+use dsau_server::{Config, Peer};
 use dsau_wizard::names::{NameService, SystemNameService};
 
 /// Fails if clients with the new policy could not be reached any more, although they can with the policy in force, of which the

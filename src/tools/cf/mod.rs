@@ -12,9 +12,19 @@ mod policy_reader;
 pub mod policy_report;
 pub mod undo_history;
 
+use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_base::sys::pid_file::{PidFile, PidFileError};
+
+pub static TOOLS: &[&Tool] = &[
+    &cfagent::TOOL,
+    &cfexecd::TOOL,
+    &cfkey::TOOL,
+    &cfrun::TOOL,
+    &cfservd::TOOL,
+    &cfshow::TOOL,
+];
 
 /// Locks the PID file of a daemon; there is one of each per host.
 fn take_pid_file(paths: &Paths, daemon: &str) -> Result<PidFile, Fail> {

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
-use crate::serve::Config;
 use dsau_base::sys::Paths;
 use dsau_policy::facts::{self, HostFacts, Machine};
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Program};
+use dsau_server::Config;
 
 /// The facts of this machine, read once for all files.
 pub struct PolicyReader<'a> {
@@ -30,7 +30,7 @@ impl<'a> PolicyReader<'a> {
         let context = facts::initial_context(&self.host, &facts::now());
         let mut machine = Machine::new(self.paths, self.host.clone()).with_inputs(inputs);
         let options = policy::Options::default();
-        crate::serve::load("cfservd.conf".into(), &options, context, &mut machine).map(|(config, _)| Some(config))
+        dsau_server::load("cfservd.conf".into(), &options, context, &mut machine).map(|(config, _)| Some(config))
     }
 
     /// The programs of update.conf and cfagent.conf.

@@ -8,19 +8,14 @@ pub mod cmgetconf;
 pub mod cmhaltcl;
 pub mod cmhaltnode;
 pub mod cmhaltpkg;
-pub mod cmhaltserv;
-pub mod cmmakepkg;
-pub mod cmmodnet;
 pub mod cmmodpkg;
 pub mod cmquerycl;
 pub mod cmruncl;
 pub mod cmrunnode;
 pub mod cmrunpkg;
-pub mod cmrunserv;
-pub mod cmserviced;
 pub mod cmversion;
 pub mod cmviewcl;
-mod control_script;
+pub mod package;
 mod probes;
 
 use std::ffi::{OsStr, OsString};
@@ -41,6 +36,24 @@ use dsau_cluster::control::{ClusterNodes, ControlError, Packages, ProposalError,
 use dsau_cluster::engine::Engine;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
 use dsau_cluster::node::{Member, MemberError, connect, missing, root_ssh, this_node};
+
+pub static TOOLS: &[&Tool] = &[
+    &cmapplyconf::TOOL,
+    &cmcheckconf::TOOL,
+    &cmclconfd::TOOL,
+    &cmdeleteconf::TOOL,
+    &cmgetconf::TOOL,
+    &cmhaltcl::TOOL,
+    &cmhaltnode::TOOL,
+    &cmhaltpkg::TOOL,
+    &cmmodpkg::TOOL,
+    &cmquerycl::TOOL,
+    &cmruncl::TOOL,
+    &cmrunnode::TOOL,
+    &cmrunpkg::TOOL,
+    &cmversion::TOOL,
+    &cmviewcl::TOOL,
+];
 
 /// The cluster that this node is configured in.
 pub(super) struct Site {

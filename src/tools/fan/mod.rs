@@ -24,7 +24,20 @@ mod table;
 mod target_options;
 pub(in crate::tools) mod targets;
 
+use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
+
+pub static TOOLS: &[&Tool] = &[
+    &ccollate::TOOL,
+    &ccp::TOOL,
+    &cexec::TOOL,
+    &chosts::TOOL,
+    &ckill::TOOL,
+    &cps::TOOL,
+    &csshsetup::TOOL,
+    &cuptime::TOOL,
+    &cwall::TOOL,
+];
 
 /// The fan-out could not start: no descriptors, no signal handlers.
 fn cannot_run(error: std::io::Error) -> Fail {

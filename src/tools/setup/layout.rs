@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap_complete::Shell;
 
-use crate::tools::ALL;
+use crate::tools::all;
 use crate::tools::fan::spellings;
 use dsau_base::sys::Paths;
 
@@ -115,7 +115,7 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
         let path = format!("/var/opt/dsau/cfengine/bin/{name}");
         entries.push(Entry::link(path, format!("/opt/dsau/sbin/{name}")));
     }
-    for tool in ALL {
+    for tool in all() {
         // bash-completion has files of these two names for another suite.
         let bash = match tool.name {
             "cfagent" | "cfrun" => "/opt/dsau/share/bash-completion/",

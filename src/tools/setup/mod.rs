@@ -14,7 +14,7 @@ use clap::Args;
 use nix::sys::stat::{Mode, umask};
 
 use self::layout::{Content, Entry};
-use super::{ALL, InstallDir, Tool};
+use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::{Paths, replace_link};
 use dsau_transfer::fsx::{self, Wanted};
@@ -239,7 +239,7 @@ pub(super) fn is_requested(args: &[OsString]) -> bool {
 
 /// The links in the directories of programs.
 fn tools() -> impl Iterator<Item = (&'static str, &'static str)> {
-    ALL.iter().map(|tool| {
+    all().into_iter().map(|tool| {
         let directory = if tool.place == InstallDir::Bin { "bin" } else { "sbin" };
         (tool.name, directory)
     })

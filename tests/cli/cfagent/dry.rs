@@ -55,8 +55,8 @@ alerts:
   SetState(dry_class,60,Reset)
 ";
 
-fn everything() -> Lab {
-    let lab = Lab::new();
+fn everything() -> Client {
+    let lab = Client::new();
     for (name, mode) in [
         ("mode", 0o600),
         ("touched", 0o644),
@@ -156,7 +156,7 @@ fn a_dry_run_with_diffs_shows_every_change_and_makes_none() {
 
 #[test]
 fn a_run_with_diffs_shows_what_it_changes_and_a_second_one_nothing() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.file("mode", "x", 0o600);
     lab.policy(
         "p.cf",

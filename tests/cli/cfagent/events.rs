@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::*;
 
 /// A run with `--json`: its events. Standard output must be nothing but JSON.
-fn events(lab: &Lab, args: &[&str]) -> (Ran, Vec<Value>) {
+fn events(lab: &Client, args: &[&str]) -> (Ran, Vec<Value>) {
     let mut all = vec!["--json", "-q"];
     all.extend_from_slice(args);
     let ran = lab.run(&all);
@@ -55,8 +55,8 @@ links:
   W/link -> W/nothing
 ";
 
-fn some() -> Lab {
-    let lab = Lab::new();
+fn some() -> Client {
+    let lab = Client::new();
     for name in ["right", "wrong", "source/a", "source/b", "one"] {
         lab.file(name, name, 0o644);
     }
@@ -193,7 +193,7 @@ fn a_dry_run_tells_what_would_come_of_each_promise() {
 
 #[test]
 fn a_promise_that_is_held_back_says_by_what() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( shellcommands files.x )\nshellcommands:\n '/bin/true'\n\
@@ -215,7 +215,7 @@ fn a_promise_that_is_held_back_says_by_what() {
 
 #[test]
 fn names_that_are_no_text_survive_in_hexadecimal() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let name = std::ffi::OsStr::from_bytes(b"caf\xe9");
     fs::write(lab.w().join(name), "x").unwrap();
     let mut text = format!("control:\n actionsequence = ( files )\nfiles:\n {}/", lab.w().display()).into_bytes();
@@ -228,7 +228,7 @@ fn names_that_are_no_text_survive_in_hexadecimal() {
 
 #[test]
 fn every_error_in_a_policy_is_an_event_also_where_it_is_only_checked() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "p.cf",
         "control:\n actionsequence = ( fils )\nfiles:\n W/a modes=600\n W/b onwer=root\n",
@@ -246,7 +246,7 @@ fn every_error_in_a_policy_is_an_event_also_where_it_is_only_checked() {
 
 #[test]
 fn a_wrong_word_in_the_action_sequence_is_told_with_its_place_before_it_is_reached() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "p.cf",
         "control:\n actionsequence = ( shellcommands fils module:x $(y) )\nshellcommands:\n '/bin/echo ran'\n",
@@ -274,7 +274,7 @@ fn a_wrong_word_in_the_action_sequence_is_told_with_its_place_before_it_is_reach
 
 #[test]
 fn a_run_that_a_class_aborts_tells_what_was_done_until_then() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "p.cf",
         "control:\n actionsequence = ( shellcommands )\n AbortClasses = ( enough )\n AddInstallable = ( enough )\n\
@@ -289,7 +289,7 @@ fn a_run_that_a_class_aborts_tells_what_was_done_until_then() {
 
 #[test]
 fn a_run_that_a_signal_ends_leaves_whole_lines_and_no_summary() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "p.cf",
         "control:\n actionsequence = ( shellcommands )\nshellcommands:\n '/bin/true'\n '/bin/sleep 30'\n",
@@ -321,7 +321,7 @@ fn a_run_that_a_signal_ends_leaves_whole_lines_and_no_summary() {
 
 #[test]
 fn events_and_answers_do_not_share_standard_output() {
-    let lab = Lab::new();
+    let lab = Client::new();
     for args in [&["--json", "-z"][..], &["--json", "-a"], &["--json", "-Q", "x"]] {
         let ran = lab.run(args);
         assert_eq!((ran.status, ran.out.as_str()), (1, ""), "{args:?}");

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_new_policy_that_does_not_parse_is_told_and_the_last_good_one_runs() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let good = "control:\n actionsequence = ( files )\nimport:\n cf.main\n";
     lab.policy("cfagent.conf", good);
     lab.policy("cf.main", "files:\n W/f mode=600 action=fixall\n");
@@ -44,7 +44,7 @@ fn a_new_policy_that_does_not_parse_is_told_and_the_last_good_one_runs() {
 
 #[test]
 fn a_broken_update_conf_is_repaired_by_the_last_good_one() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let update = format!(
         "control:\n actionsequence = ( copy )\ncopy:\n {}/master dest={} r=inf type=checksum backup=false\n",
         lab.w().display(),
@@ -68,7 +68,7 @@ fn a_broken_update_conf_is_repaired_by_the_last_good_one() {
 
 #[test]
 fn a_broken_policy_without_a_last_good_one_ends_with_one() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy("update.conf", "control:\n actionsequence = ( files\n");
     lab.policy(
         "cfagent.conf",
@@ -81,7 +81,7 @@ fn a_broken_policy_without_a_last_good_one_ends_with_one() {
 
 #[test]
 fn killed_while_the_policy_is_updated_all_of_its_files_are_of_one_version() {
-    let lab = Lab::new();
+    let lab = Client::new();
     let update = format!(
         "control:\n actionsequence = ( copy )\ncopy:\n {}/master dest={} r=inf type=checksum backup=false\n",
         lab.w().display(),
@@ -142,7 +142,7 @@ fn killed_while_the_policy_is_updated_all_of_its_files_are_of_one_version() {
 }
 
 /// A master in W/master whose files are fetched into the inputs directory, which update.conf does from there.
-fn fetching(lab: &Lab) -> String {
+fn fetching(lab: &Client) -> String {
     let update = format!(
         "control:\n actionsequence = ( copy )\ncopy:\n {}/master dest={} r=inf type=checksum backup=false\n",
         lab.w().display(),
@@ -153,7 +153,7 @@ fn fetching(lab: &Lab) -> String {
     update
 }
 
-fn sends_mode(lab: &Lab, mode: &str) {
+fn sends_mode(lab: &Client, mode: &str) {
     let policy = format!(
         "control:\n actionsequence = ( files )\nfiles:\n {}/f mode={mode} action=fixall\n",
         lab.w().display()
@@ -164,7 +164,7 @@ fn sends_mode(lab: &Lab, mode: &str) {
 #[test]
 fn an_update_conf_that_arrives_broken_is_told_by_the_run_that_fetches_it_and_one_that_arrives_mended_ends_the_trouble()
 {
-    let lab = Lab::new();
+    let lab = Client::new();
     let update = fetching(&lab);
     sends_mode(&lab, "600");
     lab.file("f", "", 0o644);
@@ -219,7 +219,7 @@ fn an_update_conf_that_arrives_broken_is_told_by_the_run_that_fetches_it_and_one
 
 #[test]
 fn a_dry_run_of_a_broken_update_conf_says_so_and_changes_nothing() {
-    let lab = Lab::new();
+    let lab = Client::new();
     fetching(&lab);
     sends_mode(&lab, "600");
     lab.file("f", "", 0o600);
@@ -235,7 +235,7 @@ fn a_dry_run_of_a_broken_update_conf_says_so_and_changes_nothing() {
 
 #[test]
 fn a_file_that_is_imported_at_times_only_has_a_last_good_version_too() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n actionsequence = ( files )\nimport:\n night::\n  cf.night\n",
@@ -255,7 +255,7 @@ fn a_file_that_is_imported_at_times_only_has_a_last_good_version_too() {
 
 #[test]
 fn a_new_policy_that_secure_input_refuses_leaves_the_last_good_one_in_force() {
-    let lab = Lab::new();
+    let lab = Client::new();
     lab.policy(
         "cfagent.conf",
         "control:\n SecureInput = ( on )\n actionsequence = ( files )\nfiles:\n W/f mode=600 action=fixall\n",
@@ -279,10 +279,9 @@ fn killed_between_any_two_steps_of_an_update_the_policy_is_the_old_one_or_the_ne
         .status()
         .is_ok_and(|status| status.success());
     if !traces {
-        assert!(std::env::var_os("CI").is_none(), "strace does not work here");
-        return eprintln!("skipped: strace does not work here");
+        return testkit::skip("strace does not work here");
     }
-    let lab = Lab::new();
+    let lab = Client::new();
     fetching(&lab);
     let send = |version: usize| {
         for name in ["a", "b", "sub/c"] {

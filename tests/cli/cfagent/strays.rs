@@ -5,7 +5,7 @@ use super::*;
 /// Of a process that there cannot be: the highest number Linux can give is 2^22.
 const LEFT: &str = ".dsau-new.4194305-0123456789abcdef";
 
-fn names(lab: &Lab) -> Vec<String> {
+fn names(lab: &Client) -> Vec<String> {
     let names = fs::read_dir(lab.w().join("dst")).unwrap();
     let mut names: Vec<String> = names
         .map(|name| name.unwrap().file_name().into_string().unwrap())
@@ -15,8 +15,8 @@ fn names(lab: &Lab) -> Vec<String> {
 }
 
 /// A copy of two names of one file.
-fn copied(attributes: &str) -> Lab {
-    let lab = Lab::new();
+fn copied(attributes: &str) -> Client {
+    let lab = Client::new();
     let copy = format!("control:\n actionsequence = ( copy )\ncopy:\n W/src dest=W/dst r=inf {attributes}\n");
     lab.policy("cfagent.conf", &copy);
     lab.file("src/one", "x", 0o644);

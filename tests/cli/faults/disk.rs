@@ -20,8 +20,7 @@ impl Disk {
             MsFlags::empty(),
             Some(&options[..]),
         ) {
-            assert!(std::env::var_os("CI").is_none(), "mounts must be possible: {error}");
-            eprintln!("skipped: no mounts");
+            testkit::skip(format_args!("cannot mount: {error}"));
             return None;
         }
         Some(Disk(at.to_path_buf()))

@@ -233,8 +233,7 @@ mod tests {
         let file = dir.path().join("k.pub");
         fs::write(&file, format!("{KEY}\n")).unwrap();
         let Ok(out) = std::process::Command::new("ssh-keygen").arg("-lf").arg(&file).output() else {
-            assert!(std::env::var_os("CI").is_none(), "ssh-keygen is missing");
-            eprintln!("skipped: no ssh-keygen");
+            testkit::skip("no ssh-keygen");
             return;
         };
         let shown = String::from_utf8_lossy(&out.stdout).into_owned();

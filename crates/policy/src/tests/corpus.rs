@@ -1,28 +1,10 @@
 //! Real policies and recorded predicates, if the folder exists (`DSAU_SHARED`, else `../shared`).
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bstr::ByteSlice;
 
 use super::*;
-
-fn corpus() -> Option<PathBuf> {
-    let shared = match std::env::var_os("DSAU_SHARED") {
-        Some(dir) => PathBuf::from(dir),
-        None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"),
-    };
-    let dir = shared.join("corpus/cf2");
-    if dir.is_dir() {
-        return Some(dir);
-    }
-    assert!(
-        std::env::var_os("CI").is_none(),
-        "there is no corpus at {}",
-        dir.display()
-    );
-    println!("skipped: there is no corpus at {}", dir.display());
-    None
-}
 
 fn check(dir: &Path, file: &str) -> Result<Program, Vec<PolicyError>> {
     let path = dir.join(file);
@@ -40,7 +22,7 @@ fn check(dir: &Path, file: &str) -> Result<Program, Vec<PolicyError>> {
 
 #[test]
 fn corpus_policies_load_as_in_cfengine_2() {
-    let Some(dir) = corpus() else { return };
+    let Some(dir) = testkit::corpus("cf2") else { return };
     let table = std::fs::read_to_string(dir.join("ORACLE.tsv")).unwrap();
     let (mut accepted, mut refused) = (0, Vec::new());
     for row in table.lines().skip(1) {
@@ -66,7 +48,7 @@ fn corpus_policies_load_as_in_cfengine_2() {
 
 #[test]
 fn class_predicates_match_recordings() {
-    let Some(dir) = corpus() else { return };
+    let Some(dir) = testkit::corpus("cf2") else { return };
     let text = std::fs::read(dir.join("OBSERVED_classes.json")).unwrap();
     let json: serde_json::Value = serde_json::from_slice(&text).unwrap();
     let cases = json["cases"].as_array().unwrap();

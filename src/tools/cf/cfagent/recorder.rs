@@ -11,7 +11,7 @@ use dsau_agent::lastgood::{self, PolicySnapshot};
 use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
-use dsau_transfer::fleet::{Archive, PromiseNote, RunReport};
+use dsau_master::fleet::{Archive, PromiseNote, RunReport};
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{CurrentPolicy, Store};

@@ -12,7 +12,7 @@ use crate::tools::fan::output::progress::ProgressLine;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
-use dsau_transfer::fleet::RunReport;
+use dsau_master::fleet::RunReport;
 use dsau_transfer::fsx::SourceError;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::RunCounts;

@@ -11,7 +11,7 @@ use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
-use dsau_transfer::pushes::{Change, Push, PushLog};
+use dsau_master::pushes::{Change, Push, PushLog};
 
 /// Paths of one push in the list.
 const MAX_PATHS: usize = 3;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::calls::{CallResult, FailureKind};
 use super::select::folded;
 use dsau_base::hosts::CfrunHost;
-use dsau_transfer::fleet::{PromiseNote, RunReport};
+use dsau_master::fleet::{PromiseNote, RunReport};
 
 /// The summary names the hosts with a policy if there are at most this many.
 const MAX_NAMED_HOSTS: usize = 5;

@@ -12,7 +12,7 @@ use super::outcome::{names, report_of};
 use crate::tools::fan::output::options::with_mark;
 use dsau_base::diag::{Out, harmless};
 use dsau_base::hosts::CfrunHost;
-use dsau_transfer::fleet::RunReport;
+use dsau_master::fleet::RunReport;
 
 /// Output that waits for equal output of other hosts, in bytes. Beyond that it is printed.
 const MAX_HELD: usize = 64 << 20;

@@ -9,12 +9,12 @@ use bstr::BString;
 use jiff::Zoned;
 use log::{error, info, warn};
 
-use crate::serve::{Config, Server, load};
 use dsau_agent::lastgood::{PolicySnapshot, Reader};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::split;
 use dsau_policy::facts::{HostFacts, Machine, initial_context};
 use dsau_policy::{self as policy, PolicyError, Program};
+use dsau_server::{Config, Server, load};
 use dsau_transfer::state;
 
 /// File name of the last valid policy in the state directory.

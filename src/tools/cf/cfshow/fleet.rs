@@ -13,10 +13,10 @@ use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, Out, harmless};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
-use dsau_policy::facts::HostFacts;
-use dsau_transfer::fleet::{
+use dsau_master::fleet::{
     self, Archive, ExpectedHost, HostState, HostView, LastChange, MasterTree, PromiseNote, Sources,
 };
+use dsau_policy::facts::HostFacts;
 use dsau_transfer::fsx::{Dir, Wanted, write_whole};
 use dsau_transfer::state::{Hosts, Store};
 use dsau_transfer::sync;

@@ -1,20 +1,10 @@
 //! Compares the engine with recorded results of cfengine 2, where these exist.
 
-use std::path::PathBuf;
-
 use super::tests::{MemoryFile, go};
 
 /// Test data outside the project.
 fn corpus() -> Option<Vec<serde_json::Value>> {
-    let shared = std::env::var_os("DSAU_SHARED").map_or_else(
-        || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../shared"),
-        PathBuf::from,
-    );
-    let path = shared.join("corpus/cf2/OBSERVED_editfiles.json");
-    let Ok(text) = std::fs::read_to_string(&path) else {
-        eprintln!("skipped: no corpus at {}", path.display());
-        return None;
-    };
+    let text = std::fs::read_to_string(testkit::corpus("cf2/OBSERVED_editfiles.json")?).unwrap();
     let all: serde_json::Value = serde_json::from_str(&text).unwrap();
     Some(all["cases"].as_array().unwrap().clone())
 }

@@ -439,7 +439,7 @@ mod tests {
     #[test]
     fn dpkg_compares_versions() {
         if !std::path::Path::new("/usr/bin/dpkg").exists() {
-            eprintln!("skipped: no dpkg");
+            testkit::skip("no dpkg");
             return;
         }
         assert_eq!(order(Manager::Dpkg, "1.0~rc1".into(), "1.0".into()), Ok(Ordering::Less));

@@ -324,8 +324,7 @@ mod tests {
     #[test]
     fn ps_lists_processes() {
         if !std::path::Path::new("/bin/ps").exists() {
-            assert!(std::env::var_os("CI").is_none(), "needs ps");
-            eprintln!("skipped: no /bin/ps");
+            testkit::skip("no /bin/ps");
             return;
         }
         assert!(!ps(&OPTIONS.into()).unwrap().lines.is_empty());

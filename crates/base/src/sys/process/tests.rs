@@ -140,8 +140,7 @@ fn no_descriptor_is_inherited() {
 #[test]
 fn other_user_has_no_groups_of_root() {
     if !Uid::effective().is_root() {
-        assert!(std::env::var_os("CI").is_none(), "needs root");
-        eprintln!("skipped: changing the user needs root");
+        testkit::skip("changing the user needs root");
         return;
     }
     let mut command = sh("id -u; id -g; id -G");

@@ -13,7 +13,7 @@ fn quorum(conf: &str) -> String {
 fn accepted(conf: &str) {
     let Ok(name) = nix::unistd::gethostname() else { return };
     if Command::new("corosync").arg("-v").output().is_err() {
-        eprintln!("skipped: Corosync is not installed");
+        testkit::skip("Corosync is not installed");
         return;
     }
     let top = tempfile::tempdir().unwrap();

@@ -45,11 +45,7 @@ fn user_attributes_are_copied() {
     let path = top.path().join("f");
     fs::write(&path, "old").unwrap();
     if xattr::set(&path, "user.note", b"kept").is_err() {
-        assert!(
-            std::env::var_os("CI").is_none(),
-            "this file system must carry user attributes"
-        );
-        eprintln!("skipped: no user attributes on this file system");
+        testkit::skip("no user attributes on this file system");
         return;
     }
     let dir = Dir::open(top.path()).unwrap();

@@ -1,0 +1,447 @@
+//! The life of one connection: access rules, handshake, requests and replies, end.
+//!
+//! The memory it needs has a bound whatever the client sends: one request at a time, at most one frame of it, one
+//! manifest, one buffer of content.
+
+mod agent;
+mod chunks;
+mod transfer;
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use bstr::BString;
+use nix::unistd::{Gid, Group, Uid, User};
+
+use super::admission::ConnectionSlot;
+use super::config::Config;
+use super::context::ServerContext;
+use super::files::TreeReader;
+use super::identity::identify;
+use super::privsep::{self, ClientChannel, ProxiedClient};
+use super::reject::log_failed_handshake;
+use super::rules::{Peer, grants};
+use super::session::{Refusal, Session, SessionAction};
+use super::timeouts::{LINGER, REJECT};
+use dsau_base::sys::Paths;
+use dsau_master::fleet::{Archive, RunReport};
+use dsau_transfer::keys::PublicKey;
+use dsau_transfer::tls::{Deadline, TlsError, refuse};
+use dsau_transfer::wire::{self, Code, Reply, Request};
+
+/// How often ALIVE is sent while a request is worked on. With the shortest `TimeOut` of cfagent.conf(5) a
+/// client gives up after three seconds of silence.
+const ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// What BUSY tells a client: try again after this many seconds.
+const RETRY_AFTER: u16 = 5;
+
+/// A connection before the handshake.
+pub(super) enum IncomingConnection {
+    Direct(TcpStream),
+    /// The stream of messages with the network process.
+    Proxied(UnixStream),
+}
+
+impl IncomingConnection {
+    fn reject(self) {
+        match self {
+            IncomingConnection::Direct(tcp) => refuse(tcp, false, REJECT),
+            IncomingConnection::Proxied(stream) => privsep::reject(&stream, false),
+        }
+    }
+
+    /// Returns the channel and the key that the client has proved to hold.
+    fn handshake(self, context: &ServerContext) -> Result<(ClientChannel, PublicKey), TlsError> {
+        match self {
+            IncomingConnection::Direct(tcp) => {
+                let deadline = Deadline::after(context.timeouts.handshake);
+                let (stream, key) = context.identity.accept(tcp, deadline)?;
+                Ok((ClientChannel::Direct(Box::new(stream)), key))
+            }
+            IncomingConnection::Proxied(stream) => {
+                let mut client = ProxiedClient::new(stream, &context.timeouts)?;
+                let key = client.handshake(&context.identity)?;
+                Ok((ClientChannel::Proxied(client), key))
+            }
+        }
+    }
+}
+
+/// Serves a connection from the access rules to its end, on its own thread.
+pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming: IncomingConnection, address: IpAddr) {
+    let config = context.config();
+    let mut peer = Peer {
+        address,
+        names: Vec::new(),
+    };
+    // A stranger causes a DNS look-up only where the rules for connections contain names.
+    let names_first = config.names_needed_to_connect();
+    if names_first {
+        peer.names = context.names.of(address, context.timeouts.dns);
+    }
+    if let Err(why) = check_connection_access(&mut slot, &config, &peer, context.timeouts.slot) {
+        ::log::warn!("{address}: refused: {why}");
+        if config.refuses_connection(&peer).is_some() {
+            record_refusal(context, address, "root", why, now());
+        }
+        return incoming.reject();
+    }
+    let (channel, key) = match incoming.handshake(context) {
+        Ok(connected) => connected,
+        Err(error) => return log_failed_handshake(address, &error),
+    };
+    if !names_first && config.names_needed() {
+        peer.names = context.names.of(address, context.timeouts.dns);
+    }
+    let connection = Connection {
+        context,
+        slot: &mut slot,
+        channel,
+        client: peer.address.to_string(),
+        peer,
+        key,
+        session: Session::default(),
+        fetched_tree: None,
+    };
+    connection.run();
+}
+
+/// Applies AllowConnectionsFrom, DenyConnectionsFrom and AllowMultipleConnectionsFrom, in this order as in cfengine 2.
+fn check_connection_access(
+    slot: &mut ConnectionSlot,
+    config: &Config,
+    peer: &Peer,
+    timeout: Duration,
+) -> Result<(), &'static str> {
+    if let Some(reason) = config.refuses_connection(peer) {
+        return Err(reason);
+    }
+    if !grants(&config.multiple, peer) && !slot.claim_address(peer.address, timeout) {
+        return Err("Denying repeated connection (AllowMultipleConnectionsFrom)");
+    }
+    Ok(())
+}
+
+/// Whether runs of this user are runs of its host: those of root. If the server runs as another user, as in tests, those of that
+/// user count too.
+fn is_agent_user(user: &str) -> bool {
+    let own = || User::from_uid(nix::unistd::geteuid()).ok().flatten();
+    user == "root" || own().is_some_and(|own| own.name == user)
+}
+
+/// Records for `cfshow --fleet` why the agent of a known client was refused.
+fn record_refusal(context: &ServerContext, address: IpAddr, user: &str, reason: &str, now: i64) {
+    let is_known = || matches!(context.keys.trusted(user, address), Ok(Some(_)));
+    if context.config().last_seen && is_agent_user(user) && is_known() {
+        context.sightings.add_refusal(address, reason.to_string(), now);
+    }
+}
+
+/// Seconds since the epoch.
+fn now() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
+}
+
+/// A connection after the handshake.
+struct Connection<'a> {
+    context: &'a ServerContext,
+    slot: &'a mut ConnectionSlot,
+    channel: ClientChannel,
+    peer: Peer,
+    key: PublicKey,
+    session: Session,
+    /// The tree of the FETCH that is under way.
+    fetched_tree: Option<TreeReader>,
+    /// The client's address and key file, for the log.
+    client: String,
+}
+
+impl Connection<'_> {
+    /// Handles requests until the client closes the connection, is refused, or exceeds a timeout.
+    fn run(mut self) {
+        loop {
+            let timeouts = &self.context.timeouts;
+            let timeout = if self.session.awaits_hello() {
+                timeouts.handshake
+            } else {
+                timeouts.idle
+            };
+            if self.channel.set_timeout(timeout).is_err() {
+                return;
+            }
+            let (id, request) = match self.read_request() {
+                Ok(Some(read)) => read,
+                Ok(None) => {
+                    ::log::debug!("{}: connection closed", self.client);
+                    return self.channel.close();
+                }
+                Err(error) => return self.fail(&error),
+            };
+            let config = self.context.config();
+            match self.handle(&config, id, request) {
+                Ok(true) => {}
+                Ok(false) => return self.channel.close_and_linger(LINGER),
+                Err(error) => return self.fail(&error),
+            }
+        }
+    }
+
+    fn read_request(&mut self) -> io::Result<Option<(u32, Request)>> {
+        let Some((header, payload)) = self.channel.read_frame()? else {
+            return Ok(None);
+        };
+        let request =
+            Request::decode(header, &payload).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        Ok(Some((header.id, request)))
+    }
+
+    /// Ends the connection after an error.
+    fn fail(mut self, error: &io::Error) {
+        match error.kind() {
+            ErrorKind::TimedOut => ::log::info!("{}: time-out, connection closed", self.client),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                ::log::debug!("{}: connection lost", self.client);
+            }
+            ErrorKind::InvalidData => {
+                ::log::warn!("{}: refused: broken protocol: {error}", self.client);
+                let reply = Reply::Error {
+                    code: Code::Protocol,
+                    text: format!("broken protocol: {error}").into(),
+                };
+                let _ = self.reply(0, &reply);
+                return self.channel.close_and_linger(LINGER);
+            }
+            _ => ::log::warn!("{}: {error}", self.client),
+        }
+        self.channel.close();
+    }
+
+    /// Handles one request. `false` ends the connection.
+    fn handle(&mut self, config: &Config, id: u32, request: Request) -> io::Result<bool> {
+        let now = now();
+        let (context, peer, key) = (self.context, &self.peer, &self.key);
+        let (mut greeted, mut recognized) = (None, None);
+        let action = self.session.handle(config, now, id, request, &mut |user| {
+            greeted = Some(user.to_string());
+            recognized = Some(identify(config, &context.keys, peer, user, key)?);
+            Ok(())
+        });
+        if let Some(recognized) = recognized {
+            let file = recognized.file.file_name().unwrap_or_default().to_string_lossy();
+            self.client = format!("{} ({file})", self.peer.address);
+            if let Some(note) = recognized.note {
+                ::log::warn!("{}: {note}", self.client);
+            }
+        }
+        match action {
+            SessionAction::Welcome { version, features } => return self.welcome(config, now, id, version, features),
+            SessionAction::Policy(policy) => {
+                if config.last_seen {
+                    self.context.sightings.add_policy(&self.peer, policy, now);
+                }
+            }
+            SessionAction::Report(report) => self.file_report(&report, now),
+            SessionAction::Wait => self.fetched_tree = None,
+            SessionAction::Manifest { root, known, select } => {
+                self.send_manifest(config, id, root.as_ref(), known, &select)?;
+            }
+            SessionAction::Files { root, files, last } => self.send_files(config, id, root.as_ref(), &files, last)?,
+            SessionAction::Owners { users, groups } => self.reply(id, &owner_names(&users, &groups))?,
+            SessionAction::Cut { root, file } => self.send_chunk_list(config, id, root.as_ref(), &file)?,
+            SessionAction::Ranges { root, file, ranges } => {
+                self.send_ranges(config, id, root.as_ref(), &file, &ranges)?;
+            }
+            SessionAction::Exec { argv, announce } => self.run_agent(config, id, argv, announce)?,
+            SessionAction::Irrelevant => {
+                let name = self.peer.names.first().cloned();
+                let name = name.unwrap_or_else(|| self.peer.address.to_string());
+                let line = format!("Hello {name} ({}), nothing relevant to do here...", self.peer.address);
+                self.reply(id, &Reply::Line(line.into()))?;
+                self.reply(id, &Reply::Exit { status: 0 })?;
+            }
+            SessionAction::Refuse(refusal) => {
+                if let Some(user) = greeted {
+                    record_refusal(context, self.peer.address, &user, &refusal.log, now);
+                }
+                let close = refusal.close;
+                self.refuse(id, refusal)?;
+                return Ok(!close);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Files the report of a run under the client's key.
+    fn file_report(&self, report: &[u8], now: i64) {
+        let user = self.session.user();
+        if !is_agent_user(user) {
+            return ::log::debug!("{}: the report of {user} does not count", self.client);
+        }
+        let Some(report) = RunReport::decode(report) else {
+            return ::log::warn!("{}: sent a report that cannot be read", self.client);
+        };
+        let name = self.peer.names.first().map(String::as_str).unwrap_or_default();
+        let archive = Archive::below(&Paths::from_env().state());
+        let address = self.peer.address.to_string();
+        if let Err(error) = archive.file(&self.key.spki(), &address, name, report, now) {
+            ::log::warn!("{}: its report cannot be kept: {error}", self.client);
+        }
+    }
+
+    /// Answers the HELLO of a client that was recognized. `false` when MaxConnections is reached.
+    fn welcome(&mut self, config: &Config, now: i64, id: u32, version: u16, features: u32) -> io::Result<bool> {
+        if !self.slot.authenticate(config.max_connections) {
+            let text = "Server is currently too busy -- increase MaxConnections or Splaytime?";
+            let refusal = Refusal::request(Code::Busy, text, text);
+            if !self.session.fleet() {
+                self.refuse(id, refusal)?;
+                return Ok(false);
+            }
+            self.log_refusal(&refusal);
+            let text = text.into();
+            self.reply(
+                id,
+                &Reply::Busy {
+                    again: RETRY_AFTER,
+                    text,
+                },
+            )?;
+            return Ok(false);
+        }
+        self.channel.set_authenticated()?;
+        if config.last_seen {
+            self.context
+                .sightings
+                .add(self.peer.address, self.peer.names.first(), now);
+        }
+        ::log::log!(
+            if config.log_all {
+                ::log::Level::Info
+            } else {
+                ::log::Level::Debug
+            },
+            "{}: connected as {}",
+            self.client,
+            self.session.user()
+        );
+        let welcome = Reply::Welcome {
+            version,
+            features,
+            time: now,
+            program: BString::from(concat!("cfservd ", env!("CARGO_PKG_VERSION"))),
+        };
+        self.reply(id, &welcome)?;
+        if features & wire::PACKED != 0 {
+            self.channel.start_packing()?;
+        }
+        Ok(true)
+    }
+
+    fn reply(&mut self, id: u32, reply: &Reply) -> io::Result<()> {
+        reply
+            .encode(id, self.channel.buffer())
+            .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+        self.flush_when_large()
+    }
+
+    /// The timeout starts anew for each piece, so it limits how slowly a client may read, not how much.
+    fn flush_when_large(&mut self) -> io::Result<()> {
+        self.channel.set_timeout(self.context.timeouts.write)?;
+        self.channel.flush_when_large()
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.channel.set_timeout(self.context.timeouts.write)?;
+        self.channel.flush()
+    }
+
+    /// Refuses a request: the client gets the short text, the log the full reason.
+    fn refuse(&mut self, id: u32, refusal: Refusal) -> io::Result<()> {
+        self.log_refusal(&refusal);
+        let reply = Reply::Error {
+            code: refusal.code,
+            text: truncate(refusal.text),
+        };
+        self.reply(id, &reply)
+    }
+
+    fn log_refusal(&self, refusal: &Refusal) {
+        match refusal.code {
+            Code::Missing | Code::Changed => ::log::debug!("{}: {}", self.client, refusal.log),
+            _ => ::log::warn!("{}: refused: {}", self.client, refusal.log),
+        }
+    }
+
+    /// Refuses one file of a request.
+    fn refuse_file(&mut self, id: u32, refusal: &Refusal) -> io::Result<()> {
+        self.log_refusal(refusal);
+        self.send_file_error(id, refusal)
+    }
+
+    fn send_file_error(&mut self, id: u32, refusal: &Refusal) -> io::Result<()> {
+        let reply = Reply::FileError {
+            code: refusal.code,
+            text: truncate(refusal.text.clone()),
+        };
+        self.reply(id, &reply)
+    }
+}
+
+/// Sends ALIVE every [`ALIVE_INTERVAL`] while files are read, so that the client does not time out.
+struct KeepAlive {
+    last: Instant,
+    /// The error that ended the connection.
+    failed: Option<ErrorKind>,
+}
+
+impl Default for KeepAlive {
+    fn default() -> Self {
+        KeepAlive {
+            last: Instant::now(),
+            failed: None,
+        }
+    }
+}
+
+impl KeepAlive {
+    fn tick(&mut self, connection: &mut Connection<'_>, id: u32) -> io::Result<()> {
+        match self.failed {
+            None if self.last.elapsed() >= ALIVE_INTERVAL => {
+                self.last = Instant::now();
+                let sent = connection
+                    .reply(id, &Reply::Alive)
+                    .and_then(|()| connection.channel.flush());
+                sent.inspect_err(|e| self.failed = Some(e.kind()))
+            }
+            None => Ok(()),
+            Some(kind) => Err(kind.into()),
+        }
+    }
+}
+
+/// Cuts a text to what fits in a frame.
+fn truncate(text: String) -> BString {
+    let mut text = text.into_bytes();
+    text.truncate(wire::MAX_TEXT);
+    text.into()
+}
+
+/// The names that this machine has for the owners of files; empty where there is none.
+fn owner_names(users: &[u32], groups: &[u32]) -> Reply {
+    let name =
+        |name: Option<String>| BString::from(name.filter(|name| name.len() <= wire::MAX_NAME).unwrap_or_default());
+    let user = |uid: &u32| User::from_uid(Uid::from_raw(*uid)).ok().flatten().map(|user| user.name);
+    let group = |gid: &u32| {
+        Group::from_gid(Gid::from_raw(*gid))
+            .ok()
+            .flatten()
+            .map(|group| group.name)
+    };
+    Reply::Owners {
+        users: users.iter().map(|uid| name(user(uid))).collect(),
+        groups: groups.iter().map(|gid| name(group(gid))).collect(),
+    }
+}

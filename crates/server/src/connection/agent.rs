@@ -1,0 +1,99 @@
+//! Runs the agent for cfrun(8) and sends its output line by line.
+
+use std::io;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::SystemTime;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::{ALIVE_INTERVAL, Connection};
+use crate::config::Config;
+use crate::exec::{self, AgentEvent};
+use crate::files::AccessView;
+use crate::session::Refusal;
+use dsau_base::sys::process::PUSHED;
+use dsau_master::fleet::MAX_REPORT;
+use dsau_transfer::wire::{self, Code, Reply};
+
+impl Connection<'_> {
+    /// The program must be admitted to the client like a file.
+    pub(super) fn run_agent(
+        &mut self,
+        config: &Config,
+        id: u32,
+        argv: Vec<BString>,
+        announce: Option<BString>,
+    ) -> io::Result<()> {
+        let program = argv.first().cloned().unwrap_or_default();
+        let admitted = {
+            let view = AccessView::new(&config.access, &self.peer, self.session.user());
+            view.open(program.as_ref())
+        };
+        if let Err(refusal) = admitted {
+            let log = format!("cfrunCommand {}", refusal.log);
+            return self.refuse(id, Refusal::request(Code::Refused, exec::REFUSED, log));
+        }
+        ::log::info!("{}: runs {}", self.client, bstr::join(" ", &argv).as_bstr());
+        let mut env = config.env.clone();
+        // The agent marks the lines of its report with this word, which no command that it runs can know.
+        let mark = exec::report_mark();
+        env.push((PUSHED.into(), mark.clone().into()));
+        let argv = exec::with_launcher(&config.launcher, &env, argv);
+        let started = SystemTime::now();
+        let events = match exec::start(argv, &env) {
+            Ok(events) => events,
+            Err(error) => return self.refuse_start(id, program.as_ref(), &error),
+        };
+        if let Some(line) = announce {
+            self.send_line(id, &line)?;
+        }
+        let mut report = Vec::new();
+        loop {
+            match events.recv_timeout(ALIVE_INTERVAL) {
+                Ok(AgentEvent::Line(line)) => {
+                    if let Some(piece) = line.strip_prefix(mark.as_bytes()) {
+                        let piece = piece.strip_prefix(b" ").unwrap_or(piece);
+                        if report.len() + piece.len() <= MAX_REPORT {
+                            report.extend_from_slice(piece);
+                        }
+                        continue;
+                    }
+                    self.send_line(id, &line)?;
+                    // A user watches the output: no line waits for the next one.
+                    self.channel.flush()?;
+                }
+                Ok(AgentEvent::Exit(status)) => {
+                    if let Some(summary) = self.session.fleet().then(|| exec::run_summary(started)).flatten() {
+                        self.reply(id, &Reply::Ran(summary))?;
+                    }
+                    if self.session.reports() && !report.is_empty() {
+                        self.reply(id, &Reply::Report(report.into()))?;
+                    }
+                    return self.reply(id, &Reply::Exit { status });
+                }
+                Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program.as_ref(), &error),
+                Err(RecvTimeoutError::Timeout) => {
+                    self.reply(id, &Reply::Alive)?;
+                    self.channel.flush()?;
+                }
+                Err(RecvTimeoutError::Disconnected) => {
+                    return self.refuse_start(id, program.as_ref(), &io::Error::other("it went away"));
+                }
+            }
+        }
+    }
+
+    fn refuse_start(&mut self, id: u32, program: &BStr, error: &io::Error) -> io::Result<()> {
+        let refusal = Refusal::request(
+            Code::Failed,
+            "the agent cannot be started",
+            format!("cfrunCommand {program}: {error}"),
+        );
+        self.refuse(id, refusal)
+    }
+
+    fn send_line(&mut self, id: u32, line: &[u8]) -> io::Result<()> {
+        line.chunks(wire::MAX_TEXT)
+            .try_for_each(|piece| self.reply(id, &Reply::Line(piece.into())))
+    }
+}

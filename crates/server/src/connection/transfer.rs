@@ -1,0 +1,141 @@
+//! Sends manifests and whole files.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+
+use bstr::BStr;
+
+use super::{Connection, KeepAlive};
+use crate::config::Config;
+use crate::files::{AccessView, TreeReader, check_sent, copy_checked};
+use crate::session::Refusal;
+use crate::trees::unread_reply;
+use dsau_transfer::fsx::Select;
+use dsau_transfer::wire::{self, Code, FileRequest, Reply};
+
+/// Files of this size or more are sent by the network process from a descriptor: the monitor does not read them, but
+/// has to wait for an answer. Smaller ones go through the socket without that wait.
+const MIN_BY_DESCRIPTOR: u64 = 256 * 1024;
+
+impl Connection<'_> {
+    pub(super) fn send_manifest(
+        &mut self,
+        config: &Config,
+        id: u32,
+        root: &BStr,
+        known: Option<[u8; 32]>,
+        select: &Select,
+    ) -> io::Result<()> {
+        let (peer, user, context) = (self.peer.clone(), self.session.user().to_string(), self.context);
+        let view = AccessView::new(&config.access, &peer, &user);
+        let mut keep_alive = KeepAlive::default();
+        let manifest = view.open(root).and_then(|opened| {
+            let mut tick = || keep_alive.tick(self, id);
+            view.manifest(&opened, root, select, (&context.trees, &context.digests), &mut tick)
+        });
+        if let Some(kind) = keep_alive.failed {
+            return Err(kind.into());
+        }
+        let manifest = match manifest {
+            Ok(manifest) => manifest,
+            Err(refusal) => return self.refuse(id, refusal),
+        };
+        let digest = match manifest.digest() {
+            Ok(digest) => digest,
+            Err(error) => {
+                let text = format!("{root} cannot be listed: {error}");
+                return self.refuse(id, Refusal::request(Code::Limit, text.clone(), text));
+            }
+        };
+        if known == Some(digest) {
+            return self.reply(id, &Reply::Unchanged);
+        }
+        let mut rest = manifest.entries();
+        while !rest.is_empty() {
+            let put = wire::put_entries(self.channel.buffer(), id, rest, &mut |_| ())
+                .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+            rest = rest.get(put..).unwrap_or_default();
+            self.flush_when_large()?;
+        }
+        for (path, why) in manifest.unread() {
+            self.reply(id, &unread_reply(path, why))?;
+        }
+        let count = manifest.entries().len() as u64;
+        ::log::debug!("{}: sent the manifest of {root}, {count} entries", self.client);
+        self.reply(id, &Reply::ManifestEnd { count, digest })
+    }
+
+    pub(super) fn send_files(
+        &mut self,
+        config: &Config,
+        id: u32,
+        root: &BStr,
+        files: &[FileRequest],
+        last: bool,
+    ) -> io::Result<()> {
+        let peer = self.peer.clone();
+        let user = self.session.user().to_string();
+        let view = AccessView::new(&config.access, &peer, &user);
+        if self.fetched_tree.is_none() {
+            match view.open(root) {
+                Ok(opened) => self.fetched_tree = Some(TreeReader::new(opened)),
+                // The client expects an answer for each file.
+                Err(refusal) => {
+                    self.log_refusal(&refusal);
+                    for _ in files {
+                        self.send_file_error(id, &refusal)?;
+                    }
+                }
+            }
+        }
+        if let Some(mut tree) = self.fetched_tree.take() {
+            self.context.digests.invalidate_if_clock_stepped_back();
+            let mut buffer = vec![0; wire::MAX_DATA];
+            for want in files {
+                match view.file(&mut tree, want) {
+                    Ok(file) => {
+                        // The compression ratio leaks content (CRIME, BREACH). A file that is not world-readable never
+                        // shares a compressed block with data from somebody else.
+                        let alone = self.session.packed() && !is_world_readable(&file)?;
+                        if alone {
+                            self.flush()?;
+                        }
+                        self.send_file(id, want, &file, &mut buffer)?;
+                        if alone {
+                            self.flush()?;
+                        }
+                    }
+                    Err(refusal) => self.refuse_file(id, &refusal)?,
+                }
+            }
+            self.fetched_tree = Some(tree);
+        }
+        if last {
+            self.fetched_tree = None;
+            self.reply(id, &Reply::FetchEnd)?;
+        }
+        Ok(())
+    }
+
+    fn send_file(&mut self, id: u32, want: &FileRequest, file: &File, buffer: &mut [u8]) -> io::Result<()> {
+        self.reply(id, &Reply::File { size: want.size })?;
+        let digests = &self.context.digests;
+        let sent = match self.channel.as_proxied() {
+            Some(client) if want.size >= MIN_BY_DESCRIPTOR => check_sent(file, want, digests, &mut |with_digest| {
+                client.send_file(id, file, want.size, with_digest)
+            })?,
+            _ => copy_checked(file, want, digests, buffer, &mut |piece| {
+                wire::put_data(self.channel.buffer(), id, piece);
+                self.flush_when_large()
+            })?,
+        };
+        match sent {
+            Ok(digest) => self.reply(id, &Reply::FileEnd { digest }),
+            Err(refusal) => self.refuse_file(id, &refusal),
+        }
+    }
+}
+
+fn is_world_readable(file: &File) -> io::Result<bool> {
+    Ok(dsau_base::sys::at::file_meta(file)?.mode() & 0o004 != 0)
+}

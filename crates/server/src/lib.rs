@@ -1,0 +1,64 @@
+//! The server `cfservd`: access rules and the session as a pure state machine, and the code that runs it for each
+//! client.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `rules` | host patterns, admit and deny rules, the decision about a path |
+//! | `config` | the settings of cfservd.conf, read from a policy program |
+//! | `identity` | which stored key a client's key is |
+//! | `session` | what each request of a client leads to; no I/O |
+//! | `server` | the listening port and the configuration in force |
+//! | `context` | the state that all connections share |
+//! | `acceptor` | the accept loop |
+//! | `pending` | connections whose first TLS record is incomplete |
+//! | `admission` | connection limits |
+//! | `connection` | the life of one connection: access, handshake, requests, replies |
+//! | `files` | opening what was granted, manifests, content |
+//! | `trees` | a cache of directory trees |
+//! | `chunks` | a cache of the chunk lists of large files; parts of files |
+//! | `single_flight` | a cache whose values are computed once while others wait |
+//! | `exec` | starting the agent for cfrun |
+//! | `sightings` | clients that were served, until the daemon writes them down |
+//! | `client_names` | a cache of host names |
+//! | `descriptors` | the limit of open files |
+//! | `privsep` | privilege separation: the network process and its monitor |
+//! | `timeouts`, `threads`, `reject` | time limits, client threads, log messages about rejected clients |
+
+#![forbid(unsafe_code)]
+
+mod acceptor;
+mod admission;
+mod chunks;
+mod client_names;
+mod config;
+mod connection;
+mod context;
+mod descriptors;
+mod exec;
+mod files;
+mod identity;
+mod pending;
+mod privsep;
+mod reject;
+mod rules;
+mod server;
+mod session;
+mod sightings;
+mod single_flight;
+#[cfg(test)]
+mod tests;
+mod threads;
+mod timeouts;
+mod trees;
+
+pub use config::Config;
+pub use exec::changes_task;
+pub use rules::Peer;
+pub use session::{Refusal, Session, SessionAction};
+
+pub use config::load;
+pub use privsep::{NETWORK_PROCESS_ARG, UnprivilegedUser, main as network_process};
+#[cfg(test)]
+pub(crate) use rules::{AccessRule, HostPattern};
+pub use server::Server;
+pub use timeouts::Timeouts;

@@ -1,0 +1,370 @@
+//! The network process: accepts connections, speaks TLS, passes on requests that are well-formed, and sends what the
+//! monitor says.
+
+use std::cell::RefCell;
+use std::ffi::CStr;
+use std::fs::File;
+use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::net::{IpAddr, TcpListener, TcpStream};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use log::{LevelFilter, Log, Metadata, Record};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::Signal;
+
+use super::message::{
+    ControlMessage, FdStream, MAX_CONTROL, MessageKind, ReceivedFds, StartParameters, encode_error, read_message,
+};
+use crate::acceptor::{Acceptor, ServeConnection};
+use crate::admission::ConnectionSlot;
+use crate::reject::{log_failed_handshake, log_server_full};
+use crate::timeouts::{LINGER, REJECT, Timeouts};
+use dsau_base::digest::Blake3;
+use dsau_base::sys::{confine, fd_passing};
+use dsau_transfer::tls::{Deadline, KeylessServer, ServerStream, SignFn, refuse};
+use dsau_transfer::wire::{self, Header, Request};
+
+/// How often the monitor gets a progress message while a file is sent.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The name that ps(1) shows; the monitor's is `cfservd`.
+const PROCESS_NAME: &CStr = c"cfservd-net";
+
+/// Runs the network process until the monitor ends. Standard input is the control socket.
+pub fn main() -> io::Result<()> {
+    confine::close_others()?;
+    let _ = nix::sys::prctl::set_name(PROCESS_NAME);
+    let control = io::stdin().as_fd().try_clone_to_owned()?;
+    let mut buffer = [0; MAX_CONTROL];
+    let (count, fds) = fd_passing::receive(control.as_fd(), &mut buffer, true)?;
+    let (parameters, listener) = parse_start(buffer.get(..count).unwrap_or_default(), fds)
+        .ok_or_else(|| io::Error::new(ErrorKind::InvalidInput, "the first message is not a start message"))?;
+    match start(&control, &parameters, listener) {
+        Ok((context, acceptor, missing)) => {
+            send_control(&control, ControlMessage::Ready, missing.as_bytes())?;
+            context.run(&acceptor)
+        }
+        Err(error) => send_control(&control, ControlMessage::StartFailed, error.to_string().as_bytes()),
+    }
+}
+
+fn parse_start(packet: &[u8], fds: Vec<OwnedFd>) -> Option<(StartParameters, TcpListener)> {
+    let [listener] = <[OwnedFd; 1]>::try_from(fds).ok()?;
+    match ControlMessage::parse(packet)? {
+        (ControlMessage::Start, body) => Some((StartParameters::decode(body)?, TcpListener::from(listener))),
+        _ => None,
+    }
+}
+
+/// Sends a message to the monitor; a text that does not fit is cut.
+fn send_control(control: &impl AsFd, kind: ControlMessage, text: &[u8]) -> io::Result<()> {
+    let text = text.get(..MAX_CONTROL - 16).unwrap_or(text);
+    fd_passing::send(control.as_fd(), &kind.packet(text), &[], true).map(|_| ())
+}
+
+/// Enters the sandbox.
+fn start(
+    control: &OwnedFd,
+    parameters: &StartParameters,
+    listener: TcpListener,
+) -> io::Result<(Arc<NetworkContext>, Acceptor, String)> {
+    let tls = KeylessServer::new(parameters.key).map_err(io::Error::other)?;
+    // Before the sandbox: it calls getrlimit(2), which the filter of system calls forbids.
+    let acceptor = Acceptor::new(listener)?;
+    // These signals are meant for the monitor, and this process ends with it.
+    confine::ignore(&[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGPIPE])?;
+    let missing = confine::confine(parameters.uid, parameters.gid)?;
+    LogForwarder::init(control.try_clone()?, parameters.log_level);
+    let context = NetworkContext {
+        control: control.try_clone()?,
+        tls,
+        timeouts: Timeouts::default(),
+        max_connections: AtomicUsize::new(parameters.max_connections),
+    };
+    Ok((Arc::new(context), acceptor, missing.join("; ")))
+}
+
+/// Sends log messages to the monitor, which writes them to the log.
+struct LogForwarder(OwnedFd);
+
+impl LogForwarder {
+    fn init(control: OwnedFd, level: LevelFilter) {
+        if log::set_boxed_logger(Box::new(LogForwarder(control))).is_ok() {
+            log::set_max_level(level);
+        }
+        std::panic::set_hook(Box::new(|info| log::error!("a fault of the program: {info}")));
+    }
+}
+
+impl Log for LogForwarder {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target().starts_with("dsau")
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if self.enabled(record.metadata()) {
+            let level = u8::try_from(record.level() as usize).unwrap_or(u8::MAX);
+            let text = record.args().to_string();
+            let _ = send_control(&self.0, ControlMessage::Log, &[&[level], text.as_bytes()].concat());
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// The state that all connections share.
+struct NetworkContext {
+    control: OwnedFd,
+    tls: KeylessServer,
+    timeouts: Timeouts,
+    max_connections: AtomicUsize,
+}
+
+impl NetworkContext {
+    /// Accepts connections until the monitor closes the control socket.
+    fn run(self: Arc<Self>, acceptor: &Acceptor) -> io::Result<()> {
+        let context = self.clone();
+        let serve: ServeConnection = Arc::new(move |slot, tcp, address| {
+            ClientProxy::serve(&context, slot, tcp, address);
+        });
+        let mut wait = None;
+        loop {
+            let mut polled = [
+                PollFd::new(acceptor.readiness_fd(), PollFlags::POLLIN),
+                PollFd::new(self.control.as_fd(), PollFlags::POLLIN),
+            ];
+            let timeout = wait.map_or(PollTimeout::NONE, |wait| {
+                PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX)
+            });
+            let _ = poll(&mut polled, timeout);
+            let mut buffer = [0; MAX_CONTROL];
+            match fd_passing::receive(self.control.as_fd(), &mut buffer, false) {
+                Ok((0, _)) => return Ok(()),
+                Ok((count, _)) => self.handle_control(buffer.get(..count).unwrap_or_default()),
+                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
+                Err(_) => {}
+            }
+            let max_connections = self.max_connections.load(Ordering::Relaxed);
+            wait = acceptor.accept(max_connections, &self.timeouts, &serve);
+        }
+    }
+
+    fn handle_control(&self, packet: &[u8]) {
+        if let Some((ControlMessage::SetMaxConnections, body)) = ControlMessage::parse(packet)
+            && let Ok(number) = body.try_into().map(u32::from_be_bytes)
+        {
+            let number = usize::try_from(number).unwrap_or(usize::MAX);
+            self.max_connections.store(number, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The stream to the monitor for one connection.
+struct MonitorChannel {
+    from: BufReader<FdStream>,
+    fds: ReceivedFds,
+    /// The body of the last message.
+    body: Vec<u8>,
+}
+
+impl MonitorChannel {
+    fn new(stream: UnixStream) -> Self {
+        let (from, fds) = FdStream::new(stream);
+        MonitorChannel {
+            from,
+            fds,
+            body: Vec::new(),
+        }
+    }
+
+    /// Hands a connection over to the monitor.
+    fn open(context: &NetworkContext, tcp: &TcpStream) -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let packet = ControlMessage::NewConnection.packet(&[]);
+        fd_passing::send(context.control.as_fd(), &packet, &[tcp.as_fd(), theirs.as_fd()], true)?;
+        Ok(MonitorChannel::new(ours))
+    }
+
+    fn send(&self, kind: MessageKind, body: &[u8]) -> io::Result<()> {
+        self.from.get_ref().get_ref().write_all(&kind.message(body))
+    }
+
+    fn read(&mut self, expected: &[MessageKind]) -> io::Result<Option<MessageKind>> {
+        read_message(&mut self.from, expected, &mut self.body)
+    }
+}
+
+/// One client after the handshake, driven by the monitor.
+struct ClientProxy<'a> {
+    timeouts: &'a Timeouts,
+    slot: ConnectionSlot,
+    stream: ServerStream,
+}
+
+impl ClientProxy<'_> {
+    /// Serves a connection to its end, on its own thread.
+    fn serve(context: &NetworkContext, slot: ConnectionSlot, tcp: TcpStream, address: IpAddr) {
+        let mut monitor = match MonitorChannel::open(context, &tcp) {
+            Ok(monitor) => monitor,
+            Err(error) => return log::error!("{address}: refused: it cannot be handed over: {error}"),
+        };
+        let nonce = match monitor.read(&[MessageKind::Proceed, MessageKind::Denied, MessageKind::Full]) {
+            Ok(Some(MessageKind::Proceed)) => <[u8; 32]>::try_from(monitor.body.as_slice()),
+            // The monitor has logged why.
+            Ok(Some(MessageKind::Denied)) => return refuse(tcp, false, REJECT),
+            Ok(Some(_)) => {
+                log_server_full(address, context.max_connections.load(Ordering::Relaxed));
+                return refuse(tcp, true, REJECT);
+            }
+            Ok(None) => return,
+            Err(error) => return log::error!("{address}: refused: {error}"),
+        };
+        let Ok(nonce) = nonce else {
+            return;
+        };
+        let monitor = Rc::new(RefCell::new(monitor));
+        let signer = monitor.clone();
+        let sign: SignFn = Box::new(move |message| {
+            let mut monitor = signer.borrow_mut();
+            monitor.send(MessageKind::Sign, message)?;
+            match monitor.read(&[MessageKind::Sign])? {
+                Some(_) => Ok(monitor.body.clone()),
+                None => Err(ErrorKind::UnexpectedEof.into()),
+            }
+        });
+        let deadline = Deadline::after(context.timeouts.handshake);
+        let (stream, proof) = match context.tls.accept(tcp, deadline, nonce, sign) {
+            Ok(accepted) => accepted,
+            Err(error) => return log_failed_handshake(address, &error),
+        };
+        let mut monitor = monitor.borrow_mut();
+        let body = [&proof.signature[..], &proof.transcript].concat();
+        if proof.signature.len() != 64 || monitor.send(MessageKind::ClientProof, &body).is_err() {
+            return;
+        }
+        let client = ClientProxy {
+            timeouts: &context.timeouts,
+            slot,
+            stream,
+        };
+        client.run(&mut monitor);
+    }
+
+    /// Handles the monitor's messages until it closes the connection or has ended.
+    fn run(mut self, monitor: &mut MonitorChannel) {
+        const EXPECTED: &[MessageKind] = &[
+            MessageKind::SendBytes,
+            MessageKind::ReadRequest,
+            MessageKind::SendFile,
+            MessageKind::Authenticated,
+            MessageKind::StartPacking,
+            MessageKind::Close,
+            MessageKind::CloseAndLinger,
+        ];
+        loop {
+            let done = match monitor.read(EXPECTED) {
+                Ok(Some(MessageKind::SendBytes)) => self.send_bytes(&monitor.body),
+                Ok(Some(MessageKind::ReadRequest)) => self.read_request(monitor),
+                Ok(Some(MessageKind::SendFile)) => self.send_file(monitor),
+                Ok(Some(MessageKind::Authenticated)) => {
+                    // The monitor has applied MaxConnections already.
+                    self.slot.authenticate(usize::MAX);
+                    Ok(())
+                }
+                Ok(Some(MessageKind::StartPacking)) => self.stream.pack(),
+                Ok(Some(MessageKind::Close)) => return self.stream.close(),
+                Ok(Some(_)) => return self.stream.close_after(LINGER),
+                Ok(None) | Err(_) => return,
+            };
+            if let Err(error) = done {
+                let sent = monitor.send(MessageKind::ClientFailed, &encode_error(&error));
+                // After a malformed request the monitor still sends the client an error.
+                if error.kind() != ErrorKind::InvalidData || sent.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
+        self.stream.arm(Deadline::after(timeout))
+    }
+
+    fn send_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.set_timeout(self.timeouts.write)?;
+        self.stream.send(bytes)
+    }
+
+    /// Reads a request and passes it on if it is well-formed.
+    fn read_request(&mut self, monitor: &mut MonitorChannel) -> io::Result<()> {
+        let timeout = monitor
+            .body
+            .first_chunk()
+            .map_or(0, |millis| u64::from_be_bytes(*millis));
+        self.set_timeout(Duration::from_millis(timeout))?;
+        let Some(header) = wire::read_header(&mut self.stream, wire::MAX_REQUEST)? else {
+            return monitor.send(MessageKind::ClientClosed, &[]);
+        };
+        let mut frame = header.bytes().to_vec();
+        frame.resize(wire::HEADER + header.len, 0);
+        let payload = frame.get_mut(wire::HEADER..).unwrap_or_default();
+        self.stream.read_exact(payload)?;
+        Request::decode(header, payload).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        monitor.send(MessageKind::Request, &frame)
+    }
+
+    /// Sends a file that the monitor has opened.
+    fn send_file(&mut self, monitor: &mut MonitorChannel) -> io::Result<()> {
+        let malformed = || io::Error::from(ErrorKind::InvalidInput);
+        let [a, b, c, d, size @ .., with_digest] = monitor.body.as_slice() else {
+            return Err(malformed());
+        };
+        let (id, with_digest) = (u32::from_be_bytes([*a, *b, *c, *d]), *with_digest != 0);
+        let size = size.try_into().map(u64::from_be_bytes).map_err(|_| malformed())?;
+        let mut file = File::from(monitor.fds.borrow_mut().pop_front().ok_or_else(malformed)?);
+        // One frame, read in place. With its header it fills whole TLS records.
+        let mut frame = vec![0; wire::MAX_DATA];
+        let mut hasher = Blake3::new();
+        let mut sent = 0;
+        let mut last_progress = (0, Instant::now());
+        while sent < size {
+            let Some((header, piece)) = frame.split_first_chunk_mut::<{ wire::HEADER }>() else {
+                break;
+            };
+            let len = usize::try_from(size - sent).unwrap_or(usize::MAX).min(piece.len());
+            let piece = piece.get_mut(..len).unwrap_or_default();
+            let read = match file.read(piece) {
+                // The monitor sees by the number of bytes that the file was too short or not readable.
+                Ok(0) => break,
+                Ok(read) => read,
+                Err(e) if e.kind() == ErrorKind::Interrupted => continue,
+                Err(_) => break,
+            };
+            *header = Header::data(read, id);
+            if with_digest {
+                hasher.update(piece.get(..read).unwrap_or_default());
+            }
+            self.set_timeout(self.timeouts.write)?;
+            self.stream.send(frame.get(..wire::HEADER + read).unwrap_or_default())?;
+            sent += read as u64;
+            if last_progress.1.elapsed() >= PROGRESS_INTERVAL && sent >= last_progress.0 + wire::MAX_DATA as u64 {
+                monitor.send(MessageKind::FileProgress, &sent.to_be_bytes())?;
+                last_progress = (sent, Instant::now());
+            }
+        }
+        let digest = if with_digest { hasher.finish() } else { [0; 32] };
+        monitor.send(MessageKind::FileSent, &[&sent.to_be_bytes()[..], &digest].concat())
+    }
+}
+
+/// Serves a client after its handshake, with a stream to a monitor that the test plays.
+#[cfg(test)]
+pub(super) fn run_proxy(timeouts: &Timeouts, slot: ConnectionSlot, stream: ServerStream, monitor: UnixStream) {
+    let client = ClientProxy { timeouts, slot, stream };
+    client.run(&mut MonitorChannel::new(monitor));
+}

@@ -1,0 +1,67 @@
+//! The only way for a test to skip. `make test` lists and counts the skipped tests at its end.
+//!
+//! A test skips only for what its machine lacks, never for what dsau lacks.
+
+use std::fmt::Display;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{env, fs, thread};
+
+/// The root of the project.
+pub fn project() -> &'static Path {
+    let kit = Path::new(env!("CARGO_MANIFEST_DIR"));
+    kit.ancestors().nth(2).unwrap_or(kit)
+}
+
+/// Records that the current test cannot run here; the caller returns. With `CI` set the test fails instead, because
+/// `tests/setup` provides all that tests need.
+#[track_caller]
+pub fn skip(reason: impl Display) {
+    assert!(env::var_os("CI").is_none(), "cannot skip with CI set: {reason}");
+    skip_optional(reason);
+}
+
+/// As [`skip`], for input that is not part of the repository and that `CI` does not require.
+pub fn skip_optional(reason: impl Display) {
+    let line = format!("{}\t{reason}\n", thread::current().name().unwrap_or("main"));
+    eprint!("skipped: {line}");
+    if let Some(log) = env::var_os("DSAU_SKIP_LOG") {
+        let file = fs::OpenOptions::new().create(true).append(true).open(log);
+        let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
+        written.expect("cannot write to DSAU_SKIP_LOG");
+    }
+}
+
+/// Whether the test runs as root; skips otherwise.
+#[track_caller]
+pub fn is_root() -> bool {
+    let root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
+    if !root {
+        skip("needs root");
+    }
+    root
+}
+
+/// Whether a program is in `PATH` or a system directory; skips otherwise.
+#[track_caller]
+pub fn has_program(name: &str) -> bool {
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut directories = env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
+    let found = directories.any(|directory| directory.join(name).is_file());
+    if !found {
+        skip(format_args!("needs {name}"));
+    }
+    found
+}
+
+/// A path in the optional collection of third-party files, which is `$DSAU_SHARED` or `../shared`; skips if it is absent.
+pub fn corpus(relative: &str) -> Option<PathBuf> {
+    let base = env::var_os("DSAU_SHARED").map_or_else(|| project().join("../shared"), PathBuf::from);
+    let path = base.join("corpus").join(relative);
+    if !path.exists() {
+        skip_optional("needs the optional corpus (DSAU_SHARED)");
+        return None;
+    }
+    Some(path)
+}
