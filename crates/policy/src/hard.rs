@@ -47,6 +47,7 @@ static DISTRIBUTIONS: &[&str] = &[
 /// Complete names.
 static SINGLE: &[&str] = &[
     "any",
+    crate::facts::SERVICES_CLASS,
     "VMware",
     "lsb_compliant",
     "undefined_domain",

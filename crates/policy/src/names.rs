@@ -65,6 +65,7 @@ pub(super) static SCALARS: &[&str] = &[
     "methodname",
     "moduledirectory",
     "outputprefix",
+    "purgeemptysource",
     "repchar",
     "repository",
     "split",

@@ -80,6 +80,17 @@ impl Program {
     pub fn section(&self, section: Section) -> impl Iterator<Item = &Rule> {
         self.rules.iter().filter(move |rule| rule.section == section)
     }
+
+    /// The first rule that an agent without the class [`crate::facts::SERVICES_CLASS`] refuses.
+    pub fn needs_new_agent(&self) -> Option<&Pos> {
+        let is_new = |rule: &&Rule| {
+            matches!(rule.section, Section::Services | Section::Users)
+                || ["validate", "allowremove", "containers"]
+                    .iter()
+                    .any(|name| rule.attrs.get(name).is_some())
+        };
+        self.rules.iter().find(is_new).map(|rule| &rule.pos)
+    }
 }
 
 impl Program {

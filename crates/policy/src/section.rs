@@ -33,10 +33,12 @@ pub enum Section {
     Processes,
     Resolve,
     Scli,
+    Services,
     ShellCommands,
     Strategies,
     Tidy,
     Unmount,
+    Users,
 }
 
 /// The first keyword of a section is its name.
@@ -74,10 +76,12 @@ static KEYWORDS: &[(&str, Section)] = &[
     ("processes", Section::Processes),
     ("resolve", Section::Resolve),
     ("scli", Section::Scli),
+    ("services", Section::Services),
     ("shellcommands", Section::ShellCommands),
     ("strategies", Section::Strategies),
     ("tidy", Section::Tidy),
     ("unmount", Section::Unmount),
+    ("users", Section::Users),
 ];
 
 impl Section {

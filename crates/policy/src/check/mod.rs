@@ -183,6 +183,8 @@ pub(super) fn iterates(section: Section) -> bool {
             | Section::Resolve
             | Section::Ignore
             | Section::ShellCommands
+            | Section::Services
+            | Section::Users
             | Section::Admit
             | Section::Deny
     )

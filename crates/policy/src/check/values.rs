@@ -34,6 +34,17 @@ fn one_of(value: &BStr, words: &[&str], message: impl FnOnce() -> String) -> Res
     })
 }
 
+/// Requires one of the keywords of an attribute.
+fn keyword(attr: &Attr, value: &BStr, words: &[&str]) -> Result<(), ValueError> {
+    one_of(value, words, || {
+        format!(
+            "invalid value {}={value} (expected one of: {})",
+            attr.name,
+            words.join(", ")
+        )
+    })
+}
+
 /// Checks the expanded value of an attribute.
 pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(), ValueError> {
     let lower = value.to_ascii_lowercase();
@@ -53,7 +64,8 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
         "force" | "forcedirs" | "forceipv4" | "stealth" | "verify" | "encrypt" | "trustkey" | "xdev" | "checkroot"
         | "classdirs" | "typecheck" | "oldserver" | "inform" | "syslog" | "audit" | "rxdirs" | "deletedir"
         | "deletefstab" | "background" | "preview" | "noabspath" | "scanarrivals" | "purge" | "readonly"
-        | "compress" => one_of(value, SWITCH, || {
+        | "compress" | "enabled" | "optional" | "system" | "purgegroups" | "purgekeys" | "deletehome"
+        | "allowremove" | "containers" => one_of(value, SWITCH, || {
             format!("Illegal switch value: {}={value} (true/false or on/off)", attr.name)
         }),
         "useshell" => one_of(value, SHELL, || {
@@ -112,6 +124,25 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
         "pkgmgr" => one_of(value, PACKAGE_MANAGERS, || {
             format!("Unknown package manager: {value} ({})", PACKAGE_MANAGERS.join(", "))
         }),
+        "state" if section == Section::Users => keyword(attr, value, &["present", "locked", "absent"]),
+        "state" => keyword(attr, value, &["running", "stopped"]),
+        "onchange" => keyword(attr, value, &["reload", "restart"]),
+        "uid" | "settle" | "healthtimeout" => check(
+            number(value).is_some_and(|number| number < u64::from(u32::MAX)),
+            format!("{}={value} is not a valid number", attr.name),
+        ),
+        "validate" if section == Section::Copy && !value.contains_str("%s") => Err(ValueError {
+            message: "validate= must contain %s, which stands for the new file".into(),
+            hint: Some("for example validate=\"/usr/sbin/visudo -cf %s\"".into()),
+        }),
+        "validate" if section == Section::Services && value.contains_str(" %s") => Err(ValueError {
+            message: "validate= of a service checks the installed files and takes no %s".into(),
+            hint: Some("to check one file before it is installed, use validate= on its copy rule".into()),
+        }),
+        "validate" | "health" | "watch" | "shell" | "home" | "sshkeyfile" => check(
+            value.starts_with(b"/"),
+            format!("{}= must begin with an absolute path: {value}", attr.name),
+        ),
         "type" => kind(section, value),
         "linktype" if lower != b"hard" => one_of(value, LINK_TYPES, || {
             format!("Illegal linktype={value} (symbolic, absolute, relative, copy, none)")
@@ -163,6 +194,7 @@ fn action(section: Section, value: &BStr) -> Result<(), ValueError> {
         ],
         Section::Processes => &["signal", "do", "warn", "bymatch"],
         Section::Packages => &["none", "install", "remove", "upgrade", "fix"],
+        Section::Services | Section::Users => &["fix", "warn"],
         Section::Disable => &["warn", "delete", "disable", "rename"],
         _ => return Ok(()),
     };

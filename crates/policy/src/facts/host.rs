@@ -87,6 +87,7 @@ impl HostFacts {
         let hard = self.hard_class();
         let (machine, release) = (canonify(&self.machine), canonify(&self.release));
         let mut out = vec!["any".into(), hard.clone(), format!("compiled_on_{hard}_gnu")];
+        out.push(super::SERVICES_CLASS.into());
         let mut language = String::from("cfengine");
         for part in LANGUAGE_VERSION.split('.') {
             language = format!("{language}_{part}");

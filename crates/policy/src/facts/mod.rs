@@ -28,6 +28,10 @@ use dsau_base::timeclass;
 /// The version of cfengine 2 in the class `cfengine_2_2_10` and in `$(version)`.
 pub const LANGUAGE_VERSION: &str = "2.2.10";
 
+/// The hard class of agents that know `services:`, `users:` and `validate=`. A policy imports such rules under it, because
+/// older agents refuse a file that has them.
+pub const SERVICES_CLASS: &str = "dsau_services";
+
 /// The hard classes and special variables at the start of a run.
 pub fn initial_context(host: &HostFacts, now: &Zoned) -> Context {
     let mut context = Context::default();

@@ -18,6 +18,7 @@ pub(crate) fn words(section: Section) -> &'static [&'static str] {
         Section::EditFiles => &["editfiles"],
         Section::Processes => &["processes"],
         Section::Packages => &["packages"],
+        Section::Users => &["users"],
         Section::Methods => &["methods"],
         Section::Disks => &["required", "disks"],
         Section::Resolve => &["resolve"],
