@@ -22,6 +22,9 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_policy::facts::{HostFacts, Machine};
 
+/// The variable that stands for `--show-private`; older agents ignore it.
+const SHOW_PRIVATE: &str = "DSAU_SHOW_PRIVATE";
+
 pub static TOOL: Tool = Tool {
     name: "cfagent",
     section: 8,
@@ -164,6 +167,9 @@ struct Options {
     /// Show changes of content as unified diffs; with -n, what would change
     #[arg(long)]
     diff: bool,
+    /// In a run that cfrun started, also show diffs of files that are not world-readable
+    #[arg(long)]
+    show_private: bool,
     #[command(flatten)]
     past: UndoOptions,
     /// With -p: also report valid but probably unintended rules
@@ -321,13 +327,15 @@ fn run_options(given: &Options) -> RunOptions {
             .map(BString::from)
             .collect()
     };
+    let is_set = |name: &str| std::env::var_os(name).is_some();
     RunOptions {
         file: values(&given.file).pop(),
         dry_run: given.dry_run,
         diff: given.diff,
+        hide_private: is_set(PUSHED) && !given.show_private && !is_set(SHOW_PRIVATE),
         exit_status: given.exit_status,
         no_locks: given.no_lock || given.auto,
-        pushed: std::env::var_os(PUSHED).is_some(),
+        pushed: is_set(PUSHED),
         no_splay: given.no_splay,
         update_only: given.update_only,
         parse_only: given.parse_only,

@@ -31,8 +31,13 @@ pub enum KeepMethod<'p> {
     Moved(&'p Path),
 }
 
-/// Saves the content of a file under a number. False: it is too large.
-pub fn keep(dir: &Dir, name: &BStr, meta: &Meta, run: &Dir, number: u32, way: KeepMethod<'_>) -> io::Result<bool> {
+/// Saves the content of a file under a number. False: it is too large, which it never is with `any_size`.
+pub fn keep(
+    (dir, name, meta): (&Dir, &BStr, &Meta),
+    (run, number): (&Dir, u32),
+    way: KeepMethod<'_>,
+    any_size: bool,
+) -> io::Result<bool> {
     let own = number.to_string();
     let own = BStr::new(&own);
     let most = if way == KeepMethod::Small {
@@ -40,7 +45,7 @@ pub fn keep(dir: &Dir, name: &BStr, meta: &Meta, run: &Dir, number: u32, way: Ke
     } else {
         MAX_LINKED
     };
-    if meta.size() > most {
+    if meta.size() > most && !any_size {
         return Ok(false);
     }
     if way != KeepMethod::Copy && stays_as_it_is(dir, meta)? && dir.hard_link(name, run, own).is_ok() {
@@ -51,7 +56,7 @@ pub fn keep(dir: &Dir, name: &BStr, meta: &Meta, run: &Dir, number: u32, way: Ke
         run.unlink(own)?;
         return Err(io::Error::other("it was exchanged while it was kept"));
     }
-    if meta.size() > MAX_COPIED {
+    if meta.size() > MAX_COPIED && !any_size {
         return Ok(false);
     }
     let mut from = dir.read(name)?;

@@ -6,19 +6,22 @@
 //! |---|---|
 //! | `record` | the format of a log, and the changes of a run: [`RunRecord`] |
 //! | `store` | the logs of all runs, and their limits: [`UndoStore`] |
+//! | `log` | writing the log of one run |
+//! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `content` | saving and restoring content |
 //! | `compare` | whether an object is as a run left it |
 //! | `restore` | undoing a run: [`Restore`] |
 
 mod compare;
 mod content;
+mod journal;
+mod log;
 mod record;
 mod restore;
 mod store;
 
 use std::cell::RefCell;
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -27,16 +30,13 @@ use bstr::{BStr, BString};
 use content::KeepMethod;
 use dsau_transfer::fsx::{Dir, Meta, Place, Wanted};
 use dsau_transfer::state::key_of;
-use record::{LOG, LogLine};
+use log::OpenLog;
+use record::LogLine;
 
+pub use journal::{Journal, Reverted, Scope};
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use restore::{Restore, Restored, Verdict};
 pub use store::{Limits, UndoStore};
-
-/// Bytes that are buffered before they are written.
-const BUFFER: usize = 64 << 10;
-/// Files whose content one run saves at most.
-const MAX_CONTENTS: u32 = 20_000;
 
 /// The undo log of a run. Clones write to the same log.
 #[derive(Clone, Debug, Default)]
@@ -51,18 +51,12 @@ struct Inner {
     open: Option<OpenLog>,
     /// Why logging ended, until that is reported.
     trouble: Option<String>,
-}
-
-#[derive(Debug)]
-struct OpenLog {
-    run: u32,
-    dir: Dir,
-    log: File,
-    waiting: Vec<u8>,
-    next: u32,
-    contents: u32,
-    bytes: u64,
-    most_bytes: u64,
+    /// This is the log of a [`Journal`].
+    is_durable: bool,
+    /// They also get the changes of the paths in their scope.
+    journals: Vec<Journal>,
+    /// The lock key of the current promise, for the journals.
+    cause: String,
 }
 
 /// A change that was logged and is about to be made.
@@ -72,9 +66,33 @@ pub struct PendingChange {
     /// Its number in the log; `None`: it is not logged.
     n: Option<u32>,
     was: Option<Meta>,
+    /// The logs of the journals that have it, with its number in each.
+    journaled: Vec<(Undo, Option<u32>)>,
 }
 
 impl PendingChange {
+    fn numbered(n: Option<u32>) -> PendingChange {
+        PendingChange {
+            n,
+            was: None,
+            journaled: Vec::new(),
+        }
+    }
+
+    /// An error means that the change must not be made: a journal could not save the old state.
+    pub fn check(&self) -> io::Result<()> {
+        for (log, n) in &self.journaled {
+            let inner = log.0.borrow();
+            if n.is_none() || inner.trouble.is_some() {
+                let why = inner.trouble.as_deref().unwrap_or("cannot stat it");
+                return Err(io::Error::other(format!(
+                    "cannot save the old version for a revert: {why}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// The object that had the name before. The outer option is `None` if it was not looked up.
     pub fn seen(&self) -> Option<Option<Meta>> {
         self.n.map(|_| self.was)
@@ -91,6 +109,65 @@ impl Undo {
             inner.header.at = at;
         }
         undo
+    }
+
+    fn durable(state: &Path) -> Undo {
+        let undo = Undo::below(state, jiff::Timestamp::now().as_second());
+        undo.0.borrow_mut().is_durable = true;
+        undo
+    }
+
+    /// From now on the journal also gets the changes in its scope.
+    pub fn attach(&self, journal: &Journal) {
+        self.0.borrow_mut().journals.push(journal.clone());
+    }
+
+    pub fn detach(&self, journal: &Journal) {
+        self.0.borrow_mut().journals.retain(|other| !other.is_same(journal));
+    }
+
+    /// Names the promise that makes the next changes. The closure is called only if there are journals.
+    pub fn set_cause(&self, cause: impl FnOnce() -> String) {
+        let mut inner = self.0.borrow_mut();
+        if !inner.journals.is_empty() {
+            inner.cause = cause();
+        }
+    }
+
+    /// Whether a service watches the path. Such a file gets no backup beside it, which the service might read.
+    pub fn is_watched(&self, path: &Path) -> bool {
+        let watches = |journal: &Journal| matches!(journal.scope(), scope @ Scope::Below(_) if scope.contains(path));
+        self.0.borrow().journals.iter().any(watches)
+    }
+
+    /// In a dry run: tells the journals that the path would change.
+    pub fn would_change(&self, path: &Path) {
+        let inner = self.0.borrow();
+        let journals = inner.journals.iter();
+        journals
+            .filter(|journal| journal.scope().contains(path))
+            .for_each(|journal| journal.touch(path));
+    }
+
+    /// Records a change in the journals that have the path in their scope.
+    fn journal(
+        &self,
+        path: &Path,
+        way: KeepMethod<'_>,
+        record: impl Fn(&Undo) -> Option<u32>,
+    ) -> Vec<(Undo, Option<u32>)> {
+        let inner = self.0.borrow();
+        let concerns = |journal: &&Journal| match (journal.scope(), way) {
+            (Scope::Everything, KeepMethod::Small) => false,
+            (scope, KeepMethod::Moved(_)) => scope.contains(path) || scope.is_inside(path),
+            (scope, _) => scope.contains(path),
+        };
+        let logs = inner
+            .journals
+            .iter()
+            .filter(concerns)
+            .filter_map(|journal| journal.log_for(path, &inner.cause));
+        logs.map(|log| (log.clone(), record(&log))).collect()
     }
 
     /// Sets the policy that runs from now on.
@@ -141,9 +218,11 @@ impl Undo {
     }
 
     /// Before an object is removed for good.
-    pub fn record_removal(&self, dir: &Dir, name: &BStr, path: &Path) {
+    pub fn record_removal(&self, dir: &Dir, name: &BStr, path: &Path) -> io::Result<()> {
         let begun = self.record_replacement(dir, name, path);
+        begun.check()?;
         self.write_result(&begun, ObjectState::Nothing);
+        Ok(())
     }
 
     /// As [`Undo::record_replacement`], where the new content is known. For batches: all entries are written by
@@ -162,12 +241,16 @@ impl Undo {
         if !was.is_file() {
             return;
         }
+        self.journal(path, KeepMethod::Copy, |log| {
+            log.record_rewritten((dir, name, path), was, content);
+            None
+        });
         let plain = FileState::of(was);
         let n = self.write(true, |open| {
             let keep = open.kept(plain.size, |number, run| content::keep_bytes(content, was, run, number))?;
             Ok(open.was(path, false, ObjectState::File(plain.clone()), keep, None))
         });
-        self.finish(&PendingChange { n, was: None }, dir, name, None);
+        self.finish(&PendingChange::numbered(n), dir, name, None);
     }
 
     /// Before an object is renamed. The new path of a directory is logged; anything else is saved.
@@ -189,24 +272,33 @@ impl Undo {
             _ => ObjectState::Other(rights),
         };
         let n = self.write(true, |open| Ok(open.was(path, true, was, OldContent::Whole, None)));
-        PendingChange { n, was: None }
+        let journaled = self.journal(path, KeepMethod::Copy, |log| log.record_perms(meta, path).n);
+        PendingChange {
+            n,
+            was: None,
+            journaled,
+        }
     }
 
     /// After the parents of an object were made.
     pub fn record_new_dirs(&self, paths: &[PathBuf]) {
         for path in paths {
+            self.journal(path, KeepMethod::Copy, |log| {
+                log.record_new_dirs(std::slice::from_ref(path));
+                None
+            });
             let Ok(place) = Place::of(path) else { continue };
             let Ok(Some(meta)) = place.look() else { continue };
             let n = self.write(false, |open| {
                 Ok(open.was(path, false, ObjectState::Nothing, OldContent::Whole, None))
             });
-            self.write_result(&PendingChange { n, was: None }, ObjectState::Dir(Perms::of(&meta)));
+            self.write_result(&PendingChange::numbered(n), ObjectState::Dir(Perms::of(&meta)));
         }
     }
 
     /// After the change: logs what has the name now. `digest` is that of its content, where it is known.
     pub fn finish(&self, begun: &PendingChange, dir: &Dir, name: &BStr, digest: Option<[u8; 32]>) {
-        if begun.n.is_none() {
+        if begun.n.is_none() && begun.journaled.is_empty() {
             return;
         }
         let is = dir
@@ -244,6 +336,7 @@ impl Undo {
     /// Writes what is buffered.
     pub fn flush(&self) {
         let mut inner = self.0.borrow_mut();
+        inner.journals.iter().for_each(Journal::flush);
         if let Some(Err(error)) = inner.open.as_mut().map(OpenLog::flush) {
             inner.fail(&error);
         }
@@ -264,6 +357,9 @@ impl Undo {
     }
 
     fn write_result(&self, begun: &PendingChange, is: ObjectState) {
+        for (log, n) in &begun.journaled {
+            log.write_result(&PendingChange::numbered(*n), is.clone());
+        }
         if let (Some(n), Some(open)) = (begun.n, &mut self.0.borrow_mut().open) {
             open.line(&LogLine::Is { n, is });
         }
@@ -278,7 +374,14 @@ impl Undo {
         will: Option<ExpectedFile>,
         at_once: bool,
     ) -> PendingChange {
-        let nothing = PendingChange { n: None, was: None };
+        let journaled = self.journal(path, way, |log| {
+            log.begin(dir, name, path, way, will.clone(), at_once).n
+        });
+        let nothing = PendingChange {
+            n: None,
+            was: None,
+            journaled,
+        };
         if !self.0.borrow().is_on() {
             return nothing;
         }
@@ -294,7 +397,7 @@ impl Undo {
             };
             Ok(open.was(path, false, state, keep, will))
         });
-        PendingChange { n, was }
+        PendingChange { n, was, ..nothing }
     }
 
     fn write(&self, at_once: bool, what: impl FnOnce(&mut OpenLog) -> io::Result<u32>) -> Option<u32> {
@@ -304,7 +407,7 @@ impl Undo {
         }
         let result = inner.open().and_then(|open| {
             let n = what(open)?;
-            if at_once || open.waiting.len() > BUFFER {
+            if at_once || open.is_buffer_full() {
                 open.flush()?;
             }
             Ok(n)
@@ -321,25 +424,7 @@ impl Inner {
     fn open(&mut self) -> io::Result<&mut OpenLog> {
         if self.open.is_none() {
             let state = self.state.as_deref().unwrap_or(Path::new("/"));
-            let store = UndoStore::make(state)?;
-            let (run, dir) = store.begin()?;
-            // Only runs of a policy prune: an undo must not remove what it restores from.
-            if self.header.undo_of.is_none() {
-                let _ = store.prune(run, self.header.at, self.limits);
-            }
-            let log = dir.create_new(LOG.into(), 0o600)?;
-            let mut open = OpenLog {
-                run,
-                dir,
-                log,
-                waiting: Vec::new(),
-                next: 1,
-                contents: 0,
-                bytes: 0,
-                most_bytes: self.limits.bytes / 2,
-            };
-            open.line(&LogLine::Run(self.header.clone()));
-            self.open = Some(open);
+            self.open = Some(OpenLog::create(state, &self.header, self.limits, self.is_durable)?);
         }
         self.open.as_mut().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -347,88 +432,10 @@ impl Inner {
     fn fail(&mut self, error: &io::Error) {
         self.state = None;
         self.trouble = Some(error.to_string());
-    }
-}
-
-impl OpenLog {
-    fn line(&mut self, line: &LogLine) {
-        if serde_json::to_writer(&mut self.waiting, line).is_ok() {
-            self.waiting.push(b'\n');
+        if self.is_durable {
+            // No line may follow one that was cut off.
+            self.open = None;
         }
-    }
-
-    fn was(
-        &mut self,
-        path: &Path,
-        rights: bool,
-        was: ObjectState,
-        keep: OldContent,
-        will: Option<ExpectedFile>,
-    ) -> u32 {
-        let n = self.next;
-        self.next += 1;
-        self.line(&LogLine::Was {
-            n,
-            path: key_of(path.as_os_str().as_encoded_bytes()),
-            rights,
-            was,
-            keep,
-            will,
-        });
-        n
-    }
-
-    fn keep(
-        &mut self,
-        dir: &Dir,
-        name: &BStr,
-        meta: &Meta,
-        state: &ObjectState,
-        way: KeepMethod<'_>,
-    ) -> io::Result<OldContent> {
-        if let (KeepMethod::Moved(to), true) = (way, meta.is_dir()) {
-            return Ok(OldContent::Moved(key_of(to.as_os_str().as_encoded_bytes())));
-        }
-        let ObjectState::File(plain) = state else {
-            return Ok(match state {
-                ObjectState::Other(_) => OldContent::Lost("it was no plain file".into()),
-                _ => OldContent::Whole,
-            });
-        };
-        self.kept(plain.size, |number, run| {
-            content::keep(dir, name, meta, run, number, way)
-        })
-    }
-
-    /// Saves content of that size, as far as the limits of the run allow.
-    fn kept(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
-        let room = self.most_bytes.saturating_sub(self.bytes);
-        if self.contents >= MAX_CONTENTS || size > room {
-            return Ok(OldContent::Lost("the run changed more than is kept".into()));
-        }
-        let number = self.next;
-        match keep(number, &self.dir) {
-            Ok(true) => {
-                self.contents += 1;
-                self.bytes += size;
-                Ok(OldContent::Content(number))
-            }
-            Ok(false) => Ok(OldContent::Lost(format!("its {size} bytes were too much to keep"))),
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(error),
-            Err(error) => Ok(OldContent::Lost(error.to_string())),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        let written = self.log.write_all(&self.waiting);
-        self.waiting.clear();
-        written
-    }
-}
-
-impl Drop for OpenLog {
-    fn drop(&mut self) {
-        let _ = self.flush();
     }
 }
 
@@ -449,7 +456,9 @@ type At<'a> = (&'a Dir, &'a BStr, &'a Path);
 
 /// Reports that the undo log ended.
 pub(super) fn tell(report: &mut super::report::Report<'_>, why: &str) {
-    report.error(format_args!("What this run changes cannot be undone later: {why}"));
+    report.error(format_args!(
+        "Cannot write the undo log; the changes of this run cannot be undone: {why}"
+    ));
 }
 
 fn hex(digest: &[u8; 32]) -> String {

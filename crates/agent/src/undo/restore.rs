@@ -51,6 +51,12 @@ pub struct Restore {
 impl Restore {
     /// `None`: nothing is logged of that run. `undo` is the log of this undo.
     pub fn open(state: &Path, run: u32, undo: Undo) -> io::Result<Option<Restore>> {
+        undo.set_undo_of(run);
+        Restore::read(state, run, undo)
+    }
+
+    /// As [`Restore::open`], where `undo` is the log of a run that does more than this.
+    pub(super) fn read(state: &Path, run: u32, undo: Undo) -> io::Result<Option<Restore>> {
         let Some(store) = UndoStore::open(state)? else {
             return Ok(None);
         };
@@ -58,7 +64,6 @@ impl Restore {
             return Ok(None);
         };
         let interrupted = store.interrupted_restores(run)?;
-        undo.set_undo_of(run);
         Ok(Some(Restore {
             record,
             dir,
@@ -105,7 +110,9 @@ impl Restore {
         }
         self.undo.record_restore(change.path.as_bstr());
         let begun = self.undo.record_replacement(&place.dir, place.name(), &place.path);
-        let done = self.put_object(change, &place, now.as_ref());
+        let done = begun
+            .check()
+            .and_then(|()| self.put_object(change, &place, now.as_ref()));
         self.undo.finish(&begun, &place.dir, place.name(), None);
         let done = done?;
         place.dir.sync()?;
@@ -194,7 +201,7 @@ impl Restore {
         }
         self.undo.record_restore(change.path.as_bstr());
         let begun = self.undo.record_perms(&meta, &place.path);
-        let changed = set_rights(&held, &meta, rights);
+        let changed = begun.check().and_then(|()| set_rights(&held, &meta, rights));
         self.undo.finish_perms(&begun, held.meta());
         changed.map(|()| Restored::Back)
     }

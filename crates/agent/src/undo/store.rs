@@ -69,6 +69,25 @@ impl UndoStore {
         Ok(UndoStore { dir })
     }
 
+    /// Removes all logs. A crash leaves all of them or none.
+    pub(super) fn discard(state: &Path) -> io::Result<()> {
+        const DISCARDED: &str = "undo.discarded";
+        if UndoStore::open(state)?.is_none() {
+            return Ok(());
+        }
+        let state = Dir::open(state)?;
+        remove_tree(&state, DISCARDED.into(), &mut |_, _, _| ())?;
+        state.rename(FOLDER.into(), &state, DISCARDED.into())?;
+        state.sync()?;
+        remove_tree(&state, DISCARDED.into(), &mut |_, _, _| ())
+    }
+
+    /// Makes the directories of the runs durable.
+    pub(super) fn sync(&self, state: &Path) -> io::Result<()> {
+        self.dir.sync()?;
+        Dir::open(state)?.sync()
+    }
+
     /// The numbers of the logged runs, oldest first.
     pub fn runs(&self) -> io::Result<Vec<u32>> {
         let names = self.dir.names()?;

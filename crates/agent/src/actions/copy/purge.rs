@@ -12,10 +12,12 @@ use super::destination::Destination;
 use crate::sources::is_local;
 use crate::{BytesPath, Level, Outcome, Run};
 use dsau_base::sys::unix_sockets;
-use dsau_transfer::fsx::{Dir, Kind, any_matches, is_temporary, remove_tree};
+use dsau_transfer::fsx::{Dir, Kind, any_matches, is_temporary};
 
 /// See [`dsau_transfer::fsx::Backup`].
 const BACKUP_SUFFIX: &[u8] = b".cfsaved";
+
+const MAX_DEPTH: usize = 250;
 
 /// Removes what the source does not have.
 pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], unread: &[BString]) {
@@ -133,16 +135,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             if copy.dry {
                 Ok(())
             } else {
-                let (undo, holder) = (run.effects.undo(), path.parent().unwrap_or(Path::new("/")));
-                remove_tree(dir, name.as_bstr(), &mut |dir, name, below| {
-                    let whole = holder.join(below.as_path());
-                    run.effects.removed_file(&whole);
-                    let report = &mut run.effects.report;
-                    undo.record_removal(dir, name, &whole);
-                    if whole != path && dir.look(name).is_ok_and(|meta| meta.is_some_and(|meta| !meta.is_dir())) {
-                        report.inform(format_args!("Deleting file {}", whole.display()));
-                    }
-                })
+                remove(run, (dir, name.as_bstr(), &path), 0)
             }
         };
         if let Err(error) = result {
@@ -151,6 +144,39 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
                 .error(format_args!("Cannot purge {}: {error}", path.display()));
             run.record(copy.job, Outcome::Failed);
         }
+    }
+}
+
+/// Removes an object and everything in it, each after the undo log has it. No link is followed, and no mount point entered.
+fn remove(run: &mut Run<'_>, (dir, name, path): (&Dir, &BStr, &Path), depth: usize) -> io::Result<()> {
+    let Some(meta) = dir.look(name)? else { return Ok(()) };
+    if meta.is_dir() {
+        if depth >= MAX_DEPTH {
+            return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
+        }
+        let below = dir.dir_of_same_mount(name).map_err(|error| match error.kind() {
+            io::ErrorKind::CrossesDevices => {
+                io::Error::other(format!("another file system is mounted on {}", path.display()))
+            }
+            _ => error,
+        })?;
+        for child in below.names()? {
+            remove(run, (&below, child.as_bstr(), &path.join(child.as_path())), depth + 1)?;
+        }
+    } else if depth > 0 {
+        run.effects
+            .report
+            .inform(format_args!("Deleting file {}", path.display()));
+    }
+    run.effects.undo().record_removal(dir, name, path)?;
+    run.effects.removed_file(path);
+    match if meta.is_dir() {
+        dir.rmdir(name)
+    } else {
+        dir.unlink(name)
+    } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
     }
 }
 

@@ -1,0 +1,262 @@
+//! A journal is an undo log that a change depends on: it is synced before the change, has no size limit, cannot be switched off,
+//! and stays over any number of runs until it is reverted or cleared. A change that it cannot record is refused.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bstr::BString;
+
+use super::{Restore, Restored, Undo, UndoStore, Verdict, path_of};
+use dsau_base::sys::at;
+use dsau_transfer::fsx::{self, Dir};
+use dsau_transfer::state::Store;
+
+/// How long another agent may hold a journal.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The paths whose changes a journal records.
+#[derive(Clone, Debug)]
+pub enum Scope {
+    /// All paths, except the files that `tidy:` removes.
+    Everything,
+    /// These paths or wildcard patterns, and everything below them.
+    Below(Vec<PathBuf>),
+}
+
+impl Scope {
+    /// [`Scope::Below`] these paths, and below what they resolve to.
+    pub fn below(paths: impl IntoIterator<Item = PathBuf>) -> Scope {
+        let mut all = BTreeSet::new();
+        for path in paths {
+            all.extend(std::fs::canonicalize(&path).ok().or_else(|| resolve_parent(&path)));
+            all.insert(path.components().collect());
+        }
+        Scope::Below(all.into_iter().collect())
+    }
+
+    pub fn contains(&self, path: &Path) -> bool {
+        let Scope::Below(tops) = self else { return true };
+        let is_below = |path: &Path| tops.iter().any(|top| begins_with(path, top));
+        is_below(path) || resolve_parent(path).is_some_and(|path| is_below(&path))
+    }
+
+    /// Whether a path is a directory above a part of the scope.
+    pub(super) fn is_inside(&self, path: &Path) -> bool {
+        matches!(self, Scope::Below(tops) if tops.iter().any(|top| top.starts_with(path)))
+    }
+}
+
+fn resolve_parent(path: &Path) -> Option<PathBuf> {
+    Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
+}
+
+fn begins_with(path: &Path, pattern: &Path) -> bool {
+    let mut names = path.iter();
+    pattern.iter().all(|wanted| {
+        names
+            .next()
+            .is_some_and(|name| name == wanted || fsx::matches(wanted.as_bytes(), name.as_bytes()))
+    })
+}
+
+/// Clones refer to the same journal.
+#[derive(Clone, Debug)]
+pub struct Journal(Rc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    dir: PathBuf,
+    scope: Scope,
+    state: RefCell<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The log of this run; opened by the first change.
+    log: Option<Undo>,
+    lock: Option<File>,
+    /// The paths that this run changed, or would change in a dry run.
+    touched: BTreeSet<PathBuf>,
+    /// The lock keys of the promises that changed them.
+    causes: BTreeSet<String>,
+    is_reverting: bool,
+}
+
+/// The result of [`Journal::revert`].
+#[derive(Debug, Default)]
+pub struct Reverted {
+    pub restored: BTreeSet<PathBuf>,
+    pub failed: Vec<(PathBuf, io::Error)>,
+}
+
+impl Journal {
+    /// The journal in a directory, which is created when it is first needed.
+    pub fn new(dir: PathBuf, scope: Scope) -> Journal {
+        let state = RefCell::default();
+        Journal(Rc::new(Shared { dir, scope, state }))
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.0.dir
+    }
+
+    pub fn scope(&self) -> &Scope {
+        &self.0.scope
+    }
+
+    pub(super) fn is_same(&self, other: &Journal) -> bool {
+        Rc::ptr_eq(&self.0, &other.0)
+    }
+
+    /// Keeps other agents out until the journal is dropped; runs with `-K` do not take the lock of the agent.
+    pub fn lock(&self) -> io::Result<()> {
+        let mut state = self.0.state.borrow_mut();
+        if state.lock.is_some() {
+            return Ok(());
+        }
+        let is_new = !self.dir().is_dir();
+        Store::open(self.dir())?;
+        if is_new {
+            for above in self.dir().ancestors().skip(1).take(2) {
+                Dir::open(above)?.sync()?;
+            }
+        }
+        let file = Dir::open(self.dir())?.open_or_create("lock".into(), 0o600)?;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        while !at::try_lock(&file)? {
+            if Instant::now() > deadline {
+                let why = format!("{} is locked by another cfagent", self.dir().display());
+                return Err(io::Error::new(io::ErrorKind::WouldBlock, why));
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        state.lock = Some(file);
+        Ok(())
+    }
+
+    /// Notes a change, and returns the log for it; none while the journal itself is reverted.
+    pub(super) fn log_for(&self, path: &Path, cause: &str) -> Option<Undo> {
+        if self.0.state.borrow().is_reverting {
+            return None;
+        }
+        self.touch(path);
+        let locked = self.lock();
+        let mut state = self.0.state.borrow_mut();
+        state.causes.insert(cause.to_string());
+        let log = state.log.get_or_insert_with(|| Undo::durable(self.dir()));
+        if let Err(error) = locked {
+            log.failed(&error);
+        }
+        Some(log.clone())
+    }
+
+    pub(super) fn touch(&self, path: &Path) {
+        self.0.state.borrow_mut().touched.insert(path.to_path_buf());
+    }
+
+    pub(super) fn flush(&self) {
+        if let Some(log) = &self.0.state.borrow().log {
+            log.flush();
+        }
+    }
+
+    /// The paths that this run changed, or would change in a dry run.
+    pub fn touched(&self) -> BTreeSet<PathBuf> {
+        self.0.state.borrow().touched.clone()
+    }
+
+    /// The lock keys of the promises that made the changes of this run.
+    pub fn causes(&self) -> BTreeSet<String> {
+        self.0.state.borrow().causes.clone()
+    }
+
+    /// The logs, oldest first.
+    fn logs(&self, undo: &Undo) -> io::Result<Vec<Restore>> {
+        self.flush();
+        let runs = UndoStore::open(self.dir())?.map_or(Ok(Vec::new()), |store| store.runs())?;
+        let logs = runs
+            .into_iter()
+            .filter_map(|run| Restore::read(self.dir(), run, undo.clone()).transpose());
+        logs.collect()
+    }
+
+    /// Whether an earlier run left changes in it.
+    pub fn has_earlier_changes(&self) -> io::Result<bool> {
+        let own = self.0.state.borrow().log.as_ref().and_then(Undo::run);
+        let runs = UndoStore::open(self.dir())?.map_or(Ok(Vec::new()), |store| store.runs())?;
+        Ok(runs.into_iter().any(|run| Some(run) != own))
+    }
+
+    /// The paths that differ from what they were before their first change.
+    pub fn changed(&self) -> io::Result<BTreeSet<PathBuf>> {
+        let (mut seen, mut changed) = (BTreeSet::<BString>::new(), BTreeSet::new());
+        for log in self.logs(&Undo::default())? {
+            for change in log.changes() {
+                // An entry for mode and owner says nothing about the content, which a later log may have.
+                let is_first = !seen.contains(&change.path);
+                if !change.rights {
+                    seen.insert(change.path.clone());
+                }
+                if is_first && !matches!(log.look(change), Ok(Verdict::Already)) {
+                    changed.insert(path_of(&change.path));
+                }
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Restores every path. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
+    pub fn revert(&self, undo: &Undo) -> io::Result<Reverted> {
+        let logs = self.logs(undo)?;
+        let mut reverted = Reverted::default();
+        self.0.state.borrow_mut().is_reverting = true;
+        for log in logs.iter().rev() {
+            for change in log.changes() {
+                let path = path_of(&change.path);
+                reverted.failed.retain(|(failed, _)| *failed != path);
+                match log.put(change, true) {
+                    Ok(Restored::Back) => drop(reverted.restored.insert(path)),
+                    Ok(Restored::Already | Restored::Stays) => {}
+                    Err(error) => reverted.failed.push((path, error)),
+                }
+            }
+        }
+        self.0.state.borrow_mut().is_reverting = false;
+        Ok(reverted)
+    }
+
+    /// Forgets all changes, in one step.
+    pub fn clear(&self) -> io::Result<()> {
+        let mut state = self.0.state.borrow_mut();
+        *state = State {
+            lock: state.lock.take(),
+            ..State::default()
+        };
+        UndoStore::discard(self.dir())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scope_follows_links_and_wildcards() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |path: &str| top.path().join(path);
+        std::fs::create_dir(at("real")).unwrap();
+        std::os::unix::fs::symlink("real", at("link")).unwrap();
+        for watched in ["real", "link", "link/", "r*l"] {
+            let scope = Scope::below([at(watched)]);
+            assert!(scope.contains(&at("real/a")), "{watched}");
+            assert!(scope.contains(&at("link/a")), "{watched}");
+            assert!(!scope.contains(&at("really/a")), "{watched}");
+        }
+    }
+}

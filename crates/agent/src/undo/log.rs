@@ -1,0 +1,157 @@
+//! Writes the log of one run, and saves old content beside it.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::content::{self, KeepMethod};
+use super::record::{ExpectedFile, LOG, LogLine, ObjectState, OldContent, RunHeader};
+use super::store::{Limits, UndoStore};
+use dsau_transfer::fsx::{self, Dir, Meta};
+use dsau_transfer::state::key_of;
+
+/// Bytes that are buffered before they are written.
+const BUFFER: usize = 64 << 10;
+/// Files whose content one run saves at most.
+const MAX_CONTENTS: u32 = 20_000;
+
+#[derive(Debug)]
+pub(super) struct OpenLog {
+    pub run: u32,
+    pub dir: Dir,
+    log: File,
+    waiting: Vec<u8>,
+    next: u32,
+    contents: u32,
+    pub bytes: u64,
+    most_bytes: u64,
+    /// The log of a journal: synced, and without limits.
+    is_durable: bool,
+    /// Saved contents that are not synced yet.
+    unsynced: Vec<BString>,
+}
+
+impl OpenLog {
+    pub fn create(state: &Path, header: &RunHeader, limits: Limits, is_durable: bool) -> io::Result<OpenLog> {
+        let store = UndoStore::make(state)?;
+        let (run, dir) = store.begin()?;
+        if is_durable {
+            store.sync(state)?;
+        } else if header.undo_of.is_none() {
+            // Only runs of a policy prune: an undo must not remove what it restores from.
+            let _ = store.prune(run, header.at, limits);
+        }
+        let log = dir.create_new(LOG.into(), 0o600)?;
+        let mut open = OpenLog {
+            run,
+            dir,
+            log,
+            waiting: Vec::new(),
+            next: 1,
+            contents: 0,
+            bytes: 0,
+            most_bytes: limits.bytes / 2,
+            is_durable,
+            unsynced: Vec::new(),
+        };
+        open.line(&LogLine::Run(header.clone()));
+        Ok(open)
+    }
+
+    pub fn is_buffer_full(&self) -> bool {
+        self.waiting.len() > BUFFER
+    }
+
+    pub fn line(&mut self, line: &LogLine) {
+        if serde_json::to_writer(&mut self.waiting, line).is_ok() {
+            self.waiting.push(b'\n');
+        }
+    }
+
+    pub fn was(
+        &mut self,
+        path: &Path,
+        rights: bool,
+        was: ObjectState,
+        keep: OldContent,
+        will: Option<ExpectedFile>,
+    ) -> u32 {
+        let n = self.next;
+        self.next += 1;
+        self.line(&LogLine::Was {
+            n,
+            path: key_of(path.as_os_str().as_encoded_bytes()),
+            rights,
+            was,
+            keep,
+            will,
+        });
+        n
+    }
+
+    pub fn keep(
+        &mut self,
+        dir: &Dir,
+        name: &BStr,
+        meta: &Meta,
+        state: &ObjectState,
+        way: KeepMethod<'_>,
+    ) -> io::Result<OldContent> {
+        if let (KeepMethod::Moved(to), true) = (way, meta.is_dir()) {
+            return Ok(OldContent::Moved(key_of(to.as_os_str().as_encoded_bytes())));
+        }
+        let ObjectState::File(plain) = state else {
+            return Ok(match state {
+                ObjectState::Other(_) => OldContent::Lost("it was no plain file".into()),
+                _ => OldContent::Whole,
+            });
+        };
+        let any_size = self.is_durable;
+        self.kept(plain.size, |number, run| {
+            content::keep((dir, name, meta), (run, number), way, any_size)
+        })
+    }
+
+    /// Saves content of that size, as far as the limits of the run allow.
+    pub fn kept(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
+        let room = self.most_bytes.saturating_sub(self.bytes);
+        if !self.is_durable && (self.contents >= MAX_CONTENTS || size > room) {
+            return Ok(OldContent::Lost("the run changed more than is kept".into()));
+        }
+        let number = self.next;
+        match keep(number, &self.dir) {
+            Ok(true) => {
+                self.contents += 1;
+                self.bytes += size;
+                if self.is_durable {
+                    self.unsynced.push(number.to_string().into());
+                }
+                Ok(OldContent::Content(number))
+            }
+            Ok(false) => Ok(OldContent::Lost(format!("its {size} bytes were too much to keep"))),
+            Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
+            Err(error) => Ok(OldContent::Lost(error.to_string())),
+        }
+    }
+
+    pub fn flush(&mut self) -> io::Result<()> {
+        let lines = std::mem::take(&mut self.waiting);
+        if !self.is_durable || lines.is_empty() {
+            return self.log.write_all(&lines);
+        }
+        // The content first: a line must not refer to content that a power cut has lost.
+        let contents = std::mem::take(&mut self.unsynced);
+        fsx::sync_staged(contents.iter().map(|name| (&self.dir, name.as_bstr())))?;
+        self.dir.sync()?;
+        self.log.write_all(&lines)?;
+        self.log.sync_data()
+    }
+}
+
+impl Drop for OpenLog {
+    fn drop(&mut self) {
+        let _ = self.flush();
+    }
+}
