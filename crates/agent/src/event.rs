@@ -4,6 +4,8 @@
 //! Text is UTF-8, with other bytes replaced. A name with such bytes is repeated in hexadecimal, in the field with `_hex`
 //! behind its name.
 
+mod finding;
+
 use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
@@ -13,6 +15,8 @@ use super::level::Level;
 use super::outcome::PromiseOutcome;
 use dsau_policy::PolicyError;
 use dsau_transfer::state::RunSummary;
+
+pub use finding::{Change, ChangeKind, Finding, What, program_of};
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use bstr::BString;
 
-use super::event::{Digest, Event, PolicyFault, PromiseLog};
+use super::event::{Digest, Event, Finding, PolicyFault, PromiseLog};
 use super::outcome::Tally;
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
@@ -40,6 +40,8 @@ pub trait Sink {
     }
     /// An event of `cfagent --json`.
     fn event(&mut self, _event: &Event) {}
+    /// A change, a failure or owed work. Called only if somebody reads events.
+    fn finding(&mut self, _finding: &Finding) {}
 }
 
 pub struct Report<'a> {
@@ -52,6 +54,8 @@ pub struct Report<'a> {
     /// `ShowActions`: name the action after the prefix.
     pub show_actions: bool,
     action: Option<&'static str>,
+    /// Messages are about what may follow a command that a dry run did not start.
+    is_tentative: bool,
     /// Messages since the last promise was begun; none if nobody reads events.
     heard: Option<PromiseLog>,
     /// Errors in the policy that were reported.
@@ -74,6 +78,7 @@ impl<'a> Report<'a> {
             rule: RuleSwitches::default(),
             show_actions: false,
             action: None,
+            is_tentative: false,
         }
     }
 
@@ -98,6 +103,24 @@ impl<'a> Report<'a> {
 
     pub fn end_action(&mut self) {
         self.action = None;
+        self.is_tentative = false;
+    }
+
+    pub(super) fn action(&self) -> Option<&'static str> {
+        self.action
+    }
+
+    pub(super) fn set_tentative(&mut self, is_tentative: bool) {
+        self.is_tentative = is_tentative;
+    }
+
+    /// The end of a message of this level.
+    fn suffix(&self, level: Level) -> &'static str {
+        if self.is_tentative && level == Level::Silent {
+            " (may follow)"
+        } else {
+            ""
+        }
     }
 
     fn is_verbose(&self) -> bool {
@@ -153,7 +176,7 @@ impl<'a> Report<'a> {
             heard.message(level, text.as_bytes(), shown);
         }
         if shown {
-            let line = format!("{}: {text}", self.head());
+            let line = format!("{}: {text}{}", self.head(), self.suffix(level));
             self.sink.out(line.as_bytes());
         }
     }
@@ -202,7 +225,7 @@ impl<'a> Report<'a> {
     pub fn bare(&mut self, level: Level, line: &[u8]) {
         self.record(level, line);
         if self.shows(level) {
-            self.sink.out(line);
+            self.sink.out(&[line, self.suffix(level).as_bytes()].concat());
         }
     }
 
@@ -252,6 +275,10 @@ impl<'a> Report<'a> {
         if self.listens() {
             self.sink.event(&event());
         }
+    }
+
+    pub(super) fn finding(&mut self, finding: &Finding) {
+        self.sink.finding(finding);
     }
 
     /// Reports an error in the policy, or a warning about it, as an event.

@@ -42,6 +42,11 @@ impl Conflicts {
     pub fn enter(&mut self, rule: &Pos) {
         self.rule = Some(rule.clone());
     }
+
+    /// The rule that is being carried out.
+    pub fn rule(&self) -> Option<&Pos> {
+        self.rule.as_ref()
+    }
 }
 
 fn is_same(one: &Pos, other: &Pos) -> bool {

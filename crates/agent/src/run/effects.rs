@@ -53,6 +53,11 @@ pub struct Effects<'a> {
     pub(crate) counts: Counts,
     pub(crate) begun: HashMap<(usize, usize), OpenPromise>,
     pub(super) swept: HashSet<(u64, u64)>,
+    pub(super) in_update_phase: bool,
+    /// In a dry run: the current promise depends on the result of a command.
+    pub(super) is_tentative: bool,
+    /// In a dry run: a command or a package manager would have run by now.
+    pub(super) has_unknown_effects: bool,
 }
 
 /// A promise that has begun.

@@ -2,9 +2,11 @@
 
 mod conflicts;
 mod effects;
+mod findings;
 mod planned;
 mod query;
 pub mod settings;
+mod tentative;
 
 use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
@@ -70,6 +72,7 @@ impl<'a> Run<'a> {
             rules: program.rules.into_iter().map(Rc::new).collect(),
             sections: HashMap::new(),
             edited: OnceCell::new(),
+            tentative: HashSet::new(),
         };
         for (number, rule) in query.rules.iter().enumerate() {
             query.sections.entry(rule.section).or_default().push(number);
@@ -90,6 +93,9 @@ impl<'a> Run<'a> {
             counts: Counts::default(),
             begun: HashMap::new(),
             swept: HashSet::new(),
+            in_update_phase: phase == Phase::Update,
+            is_tentative: false,
+            has_unknown_effects: false,
         };
         let mut run = Run { query, effects };
         settings::apply(&mut run);
@@ -156,6 +162,9 @@ impl<'a> Run<'a> {
 impl Run<'_> {
     /// Ends the run if the class is in `AbortClasses`.
     pub fn define(&mut self, class: &BStr) {
+        if self.effects.is_tentative {
+            return self.may_define(class);
+        }
         self.query.context.define(class);
         self.check_abort(class);
     }

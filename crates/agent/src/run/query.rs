@@ -40,12 +40,24 @@ pub struct Query<'a> {
     pub(super) abort_classes: Vec<BString>,
     /// The action sequence has a module.
     pub(super) has_modules: bool,
+    /// In a dry run: classes that depend on the result of a command.
+    pub(super) tentative: HashSet<BString>,
 }
 
 /// Classes and variables.
 impl Query<'_> {
+    /// In a dry run also true for a predicate that may hold, depending on the result of a command.
     pub fn holds(&self, class: &ClassExpr) -> bool {
-        self.context.holds(class)
+        if self.tentative.is_empty() {
+            self.context.holds(class)
+        } else {
+            self.possible_and_certain(class).0
+        }
+    }
+
+    /// Whether a predicate holds, or may hold when more classes are defined.
+    pub fn could_hold(&self, class: &ClassExpr) -> bool {
+        self.context.could_hold(class)
     }
 
     pub fn has(&self, class: impl AsRef<[u8]>) -> bool {

@@ -1,0 +1,93 @@
+//! What a dry run cannot know: the result of a command, and the files and users that a command or a package brings. Rules
+//! that depend on them are evaluated all the same, and their changes are marked "may follow".
+
+use std::fmt::Display;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::{Effects, Query, Run};
+use crate::event::ChangeKind;
+use crate::job::Job;
+use crate::outcome::Outcome;
+use crate::report::Level;
+use dsau_policy::ClassExpr;
+
+/// Tentative classes of one predicate whose combinations are tried. With more, any result counts as possible.
+const MAX_UNKNOWN: usize = 10;
+
+impl Query<'_> {
+    /// Whether a predicate holds with some values of the tentative classes, and whether it holds with all.
+    pub(super) fn possible_and_certain(&self, class: &ClassExpr) -> (bool, bool) {
+        let mut unknown = class.names();
+        unknown.retain(|name| self.tentative.contains(*name) && !self.has(name));
+        if unknown.len() > MAX_UNKNOWN {
+            return (true, false);
+        }
+        let holds_with = |values: usize| {
+            class.eval(&|name| match unknown.iter().position(|known| *known == name) {
+                Some(bit) => values >> bit & 1 == 1,
+                None => self.has(name),
+            })
+        };
+        let combinations = 1 << unknown.len();
+        let holding = (0..combinations).filter(|values| holds_with(*values)).count();
+        (holding > 0, holding == combinations)
+    }
+}
+
+impl Run<'_> {
+    /// Sets the promise that is carried out from now on.
+    pub fn enter(&mut self, job: &Job) {
+        self.effects.conflicts.enter(&job.rule.pos);
+        let depends = !self.query.tentative.is_empty() && !self.query.possible_and_certain(&job.rule.class).1;
+        self.effects.is_tentative = depends;
+        self.effects.report.set_tentative(depends);
+    }
+
+    /// In a dry run, in place of a command or a package manager: any file or user may exist afterwards, and the classes of
+    /// `define=` and `elsedefine=` may be defined.
+    pub fn would_run(&mut self, job: &Job) {
+        self.effects.has_unknown_effects = true;
+        for attribute in ["define", "elsedefine"] {
+            for class in self.query.class_list(job, attribute) {
+                self.may_define(class.as_bstr());
+            }
+        }
+    }
+
+    /// In a dry run: the class may be defined from here on.
+    pub fn may_define(&mut self, class: &BStr) {
+        self.query.tentative.insert(BString::from(class));
+    }
+
+    /// For a promise that lacks a file or a user. After [`Run::would_run`] that is no failure: the change is reported as one
+    /// that may follow, the promise is counted, and the result is true. Otherwise nothing happens.
+    pub fn may_follow(&mut self, job: &Job, object: impl Display, change: impl Display) -> bool {
+        if !self.effects.may_follow(object, change) {
+            return false;
+        }
+        self.effects.mark(job, Outcome::Repaired);
+        for attribute in ["define", "elsedefine"] {
+            for class in self.query.class_list(job, attribute) {
+                self.may_define(class.as_bstr());
+            }
+        }
+        true
+    }
+}
+
+impl Effects<'_> {
+    /// As [`Run::may_follow`], without counting the promise.
+    pub fn may_follow(&mut self, object: impl Display, change: impl Display) -> bool {
+        if !self.has_unknown_effects {
+            return false;
+        }
+        let was_tentative = std::mem::replace(&mut self.is_tentative, true);
+        self.report.set_tentative(true);
+        self.report.say(Level::Silent, format_args!("{object}: {change}"));
+        self.changed(object, ChangeKind::Changed, change);
+        self.is_tentative = was_tentative;
+        self.report.set_tentative(was_tentative);
+        true
+    }
+}
