@@ -238,7 +238,7 @@ pub fn member_key(host: &str) -> ClientStep<Option<String>> {
 /// Reads a file; `None`: there is none.
 pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
     let what = "reading the policy";
-    let call = call(host, scripts::READ, vec![path.to_string()], b"");
+    let call = call(host, scripts::READ_FILE, vec![path.to_string()], b"");
     simple_step(what, call, move |output| {
         if output.stdout.is_empty() {
             return Ok(None);
@@ -256,14 +256,14 @@ pub(super) fn write_file(host: &str, path: &str, mode: u32, bytes: &[u8]) -> Cli
     let args = vec![path.to_string(), format!("{mode:o}"), bytes.len().to_string()];
     simple_step(
         "writing the policy",
-        call(host, scripts::WRITE, args, bytes),
+        call(host, scripts::WRITE_FILE, args, bytes),
         |_| Ok(()),
     )
 }
 
 /// Removes a file, if there is one.
 pub(super) fn remove_file(host: &str, path: &str) -> ClientStep<()> {
-    let call = call(host, scripts::REMOVE, vec![path.to_string()], b"");
+    let call = call(host, scripts::REMOVE_FILE, vec![path.to_string()], b"");
     simple_step("removing a policy file", call, |_| Ok(()))
 }
 
@@ -359,7 +359,7 @@ pub(super) fn forget(host: &str, master: &ResolvedHost) -> ClientStep<Vec<u8>> {
 pub(super) fn disable(host: &str, rc: &[u8]) -> Result<ClientStep<()>, ClientError> {
     let new = rc_with(host, rc, "0")?;
     let args = vec![RC.to_string(), "644".to_string(), new.len().to_string()];
-    let call = call(host, scripts::WRITE, args, &new);
+    let call = call(host, scripts::WRITE_FILE, args, &new);
     Ok(simple_step("writing its start-up file", call, |_| Ok(())))
 }
 
@@ -410,7 +410,7 @@ pub(super) fn node_step(
 /// Collects the facts for [`super::check`].
 pub(super) fn collect_facts(host: &str, master: &ResolvedHost) -> ClientStep<ScriptOutput> {
     ClientStep {
-        call: call(host, scripts::LOOK, to_words(&master.addresses), b""),
+        call: call(host, scripts::FACTS, to_words(&master.addresses), b""),
         read: Box::new(|output| match output.status {
             0 => Ok(output),
             scripts::NOT_INSTALLED => Err(ClientError::NotInstalled),

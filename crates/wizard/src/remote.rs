@@ -14,18 +14,10 @@ use dsau_fanout::ssh::known_hosts::Pinned;
 use dsau_fanout::ssh::{self, Cause, MultiplexOptions, SshFailure};
 
 use super::process::{MAX_OUTPUT, STEP_TIMEOUT};
+use super::scripts;
 
 /// Hosts served at once. Each may have its own input, which is an open file.
 const MAX_PARALLEL_INPUTS: usize = 400;
-
-/// The remote command around a script: one line without quotes, as [`ssh::script`] requires. The lock makes a rollback wait
-/// for scripts that a killed wizard has left running.
-const WRAPPER: &str = concat!(
-    "S=$(printf %b \"$1\"); shift; n=$#; ",
-    "while [ $n -gt 0 ]; do a=$(printf %b. \"$1\"); shift; set -- \"$@\" \"${a%.}\"; n=$((n-1)); done; ",
-    "[ -d /var/opt/dsau ] && command -v flock >/dev/null 2>&1 && exec 9</var/opt/dsau && flock -w 120 9; ",
-    "/bin/sh -c \"$S\" csync_wizard \"$@\" 9<&-",
-);
 
 /// A fixed script for one host, and its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -295,7 +287,7 @@ fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
 fn remote_command(call: &ScriptCall) -> Vec<std::ffi::OsString> {
     let mut words = vec![call.script.as_bytes()];
     words.extend(call.args.iter().map(String::as_bytes));
-    ssh::script(WRAPPER, &words)
+    ssh::multiline_script(scripts::REMOTE_WRAPPER, &words)
 }
 
 fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {

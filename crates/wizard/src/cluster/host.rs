@@ -8,7 +8,7 @@ use ipnetwork::IpNetwork;
 
 use crate::process::run_with_input;
 use crate::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
-use crate::{WizardError, local};
+use crate::{WizardError, local, scripts};
 use dsau_base::sys::Paths;
 use dsau_cluster::engine::{Engine, EngineError, EngineState, LocalRunner};
 use dsau_cluster::package::address;
@@ -35,9 +35,6 @@ pub trait ClusterHost {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClusterHost;
 
-/// As the wrapper of remote scripts: a rollback waits for scripts that a killed wizard has left running.
-const LOCKED: &str = "exec 9<\"${DSAU_ROOT:-}/var/opt/dsau\" && flock -w 120 9; exec /bin/sh -c \"$@\" 9<&-";
-
 impl ClusterHost for SystemClusterHost {
     fn state(&self) -> Result<EngineState, EngineError> {
         Engine::new(&LocalRunner).state()
@@ -58,7 +55,7 @@ impl ClusterHost for SystemClusterHost {
 
     fn script(&self, paths: &Paths, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", LOCKED, "sh", call.script, "csync_wizard"]);
+        command.args(["-c", scripts::LOCAL_WRAPPER, "sh", call.script]);
         command.args(&call.args);
         let root = paths.at("/");
         if root != Path::new("/") {

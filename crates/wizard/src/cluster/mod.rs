@@ -11,7 +11,7 @@
 //! | `membership` | the cluster, its members and networks |
 //! | `storage` | the package's file system before the package runs |
 //! | `host` | what is asked of this node, and done there beside its files |
-//! | `node_step`, `node_scripts` | what is done on the members |
+//! | `node_step` | what is done on the members |
 //! | `plan` | what is known before the first change |
 //! | `steps` | the steps that make the package, and their rollbacks |
 //! | `policy_place` | the policy files where the package runs |
@@ -22,7 +22,6 @@ mod error;
 mod host;
 mod journal_copy;
 mod membership;
-mod node_scripts;
 mod node_step;
 mod plan;
 mod policy_place;

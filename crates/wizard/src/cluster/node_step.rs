@@ -6,8 +6,8 @@ use crate::names::ResolvedHost;
 use crate::remote::ScriptRunner;
 
 use super::error::ClusterError;
-use super::node_scripts;
 use super::settings::{PackageFiles, PackageSettings};
+use crate::scripts;
 
 /// What the administrator has said about the storage; empty: not asked yet.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) fn check(node: &str, what: &str, storage: &Storage) -> ClientStep<()>
         fs_type,
     } = storage.clone();
     let args = vec![what.to_string(), group, device, mount_point, fs_type];
-    client::node_step("looking at the storage", node, node_scripts::CHECK, args, &[])
+    client::node_step("looking at the storage", node, scripts::CHECK_STORAGE, args, &[])
 }
 
 /// Stores the package files.
@@ -50,13 +50,13 @@ pub(super) fn store(node: &str, is_here: bool, package: &PackageSettings, files:
         if is_here { "here" } else { "other" }.to_string(),
     ];
     let both = [files.conf.as_slice(), &files.script].concat();
-    client::node_step("storing the package files", node, node_scripts::STORE, args, &both)
+    client::node_step("storing the package files", node, scripts::STORE_PACKAGE, args, &both)
 }
 
 /// Takes keys and package files back.
 pub(super) fn restore(node: &str, run: &str, package: &PackageSettings) -> ClientStep<()> {
     let args = vec![run.to_string(), package.mount_point.clone()];
-    client::node_step("restoring the earlier state", node, node_scripts::RESTORE, args, &[])
+    client::node_step("restoring the earlier state", node, scripts::RESTORE_MEMBER, args, &[])
 }
 
 /// The members to work on, under the names that the cluster uses.

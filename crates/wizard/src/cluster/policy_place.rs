@@ -93,7 +93,7 @@ impl Wizard<'_> {
     }
 }
 
-/// The output of [`crate::scripts::READ`]: the length, and the file, to whose end the transport may have added a line break.
+/// The output of [`crate::scripts::READ_FILE`]: the length, and the file, to whose end the transport may have added a line break.
 pub(crate) fn parse_read(output: &[u8]) -> Option<Vec<u8>> {
     let (length, rest) = output.split_once_str("\n")?;
     let length: usize = length.to_str().ok()?.trim().parse().ok()?;

@@ -5,8 +5,8 @@ use dsau_base::sys::Paths;
 
 use super::error::ClusterError;
 use super::host::ClusterHost;
-use super::node_scripts::ACTIVATE;
 use super::settings::{DRBD, PackageSettings};
+use crate::scripts::ACTIVATE_GROUP;
 
 /// The file system, mounted here until [`Mounted::end`] or a failure.
 pub(super) struct Mounted<'a> {
@@ -75,7 +75,7 @@ impl<'a> Mounted<'a> {
             None => {
                 let group = group.trim_start_matches("/dev/");
                 if active {
-                    self.run("/bin/sh", &["-c", ACTIVATE, "sh", group])
+                    self.run("/bin/sh", &["-c", ACTIVATE_GROUP, "sh", group])
                 } else {
                     self.run("vgchange", &["-a", "n", group])
                 }

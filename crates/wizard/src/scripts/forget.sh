@@ -1,0 +1,26 @@
+# shellcheck shell=sh
+# Ends management: stops cfservd, moves the policy to inputs.removed, and removes the key of the master at the addresses
+# $@. Prints the start-up file.
+set -eu
+R=${DSAU_ROOT:-}
+work=$R/var/opt/dsau/cfengine
+rc=$R/etc/rc.config.d/cfservd
+said=$work/.stop.$$
+trap 'rm -f "$said"' EXIT
+"$R/sbin/init.d/cfservd" stop </dev/null >"$said" 2>&1 || { cat "$said" >&2; exit 1; }
+if [ -e "$work/inputs/update.conf" ]; then
+    rm -rf "$work/inputs.removed"
+    mv "$work/inputs" "$work/inputs.removed"
+    mkdir "$work/inputs"
+fi
+for address in "$@"; do
+    rm -f "$work/ppkeys/root-$address.pub"
+done
+# The line that the example 'cron' of cf.main keeps, wherever root's crontab is.
+for table in "$R/var/spool/cron/crontabs/root" "$R/var/spool/cron/tabs/root" "$R/var/spool/cron/root"; do
+    grep -qF '/var/opt/dsau/cfengine/bin/cfexecd -F' "$table" 2>/dev/null || continue
+    cp -a "$table" "$table.$$"
+    grep -vF '/var/opt/dsau/cfengine/bin/cfexecd -F' "$table" >"$table.$$" || :
+    mv -f "$table.$$" "$table"
+done
+[ ! -e "$rc" ] || cat "$rc"

@@ -1,0 +1,43 @@
+//! POSIX shell scripts that run as root on clients and cluster members; each file describes its arguments. Data comes as
+//! arguments and standard input, never as part of a script. `DSAU_ROOT` is a prefix of all paths, as in the tools.
+
+/// Exit status: dsau is not installed.
+pub const NOT_INSTALLED: i32 = 90;
+/// Exit status: not logged in as root.
+pub const NOT_ROOT: i32 = 91;
+/// Exit status of [`PREPARE`]: /etc/hosts has another address for the master.
+pub const OTHER_ADDRESS: i32 = 92;
+/// Exit status of [`SET_UP`]: only the run of cfagent failed.
+pub const AGENT_FAILED: i32 = 93;
+
+/// The wrapper of a script on this host.
+pub const LOCAL_WRAPPER: &str = include_str!("locked.sh");
+/// The wrapper of a script on another host.
+pub const REMOTE_WRAPPER: &str = concat!(include_str!("decode.sh"), include_str!("locked.sh"));
+
+pub const PROBE: &str = include_str!("probe.sh");
+pub const PREPARE: &str = concat!(include_str!("hosts_file.sh"), include_str!("prepare.sh"));
+pub const UNDO: &str = concat!(include_str!("hosts_file.sh"), include_str!("undo.sh"));
+pub const TRUST: &str = include_str!("trust.sh");
+pub const DISTRUST: &str = include_str!("distrust.sh");
+pub const RECEIVE: &str = include_str!("receive.sh");
+pub const WRITE_FILE: &str = include_str!("write_file.sh");
+pub const SET_UP: &str = include_str!("set_up.sh");
+pub const START: &str = include_str!("start.sh");
+pub const FORGET: &str = include_str!("forget.sh");
+pub const MEMBER_KEY: &str = include_str!("member_key.sh");
+pub const READ_FILE: &str = include_str!("read_file.sh");
+pub const REMOVE_FILE: &str = include_str!("remove_file.sh");
+pub const COPY_RUN: &str = include_str!("copy_run.sh");
+pub const RUN_STATE: &str = include_str!("run_state.sh");
+pub const END_RUN: &str = include_str!("end_run.sh");
+pub const REPLAY: &str = include_str!("replay.sh");
+pub const STAGE_KEY: &str = include_str!("stage_key.sh");
+pub const UNSTAGE_KEY: &str = include_str!("unstage_key.sh");
+pub const SWITCH_KEY: &str = include_str!("switch_key.sh");
+pub const FACTS: &str = include_str!("facts.sh");
+pub const CHECK_STORAGE: &str = include_str!("check_storage.sh");
+pub const ACTIVATE_GROUP: &str = include_str!("activate_group.sh");
+pub const STORE_PACKAGE: &str = include_str!("store_package.sh");
+pub const RESTORE_MEMBER: &str = include_str!("restore_member.sh");
+pub const SUPPORTS_STAGING: &str = include_str!("supports_staging.sh");

@@ -1,0 +1,3 @@
+# shellcheck shell=sh
+# Removes the file $1.
+rm -f "${DSAU_ROOT:-}$1"

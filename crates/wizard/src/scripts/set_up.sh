@@ -1,0 +1,32 @@
+# shellcheck shell=sh
+# Standard input has update.conf, cfservd.conf and the start-up file, $1, $2 and $3 bytes long. Replaces each
+# atomically, creates WORK/bin, starts or restarts cfservd, and runs cfagent once.
+set -eu
+R=${DSAU_ROOT:-}
+work=$R/var/opt/dsau/cfengine
+for dir in "$work/inputs" "$work/bin" "$R/etc/rc.config.d"; do [ -d "$dir" ] || mkdir -p "$dir"; done
+all=$work/.setup.$$
+new=$all
+trap 'rm -f "$all" "$new"' EXIT
+(umask 077; cat >"$all")
+[ "$(wc -c <"$all")" -eq $(($1 + $2 + $3)) ] || { echo 'the files did not arrive whole' >&2; exit 1; }
+put() { # skip, length, mode, file
+    new=${4%/*}/.${4##*/}.$$.new
+    (umask 077; tail -c +$(($1 + 1)) "$all" | head -c "$2" >"$new")
+    [ "$3" = 600 ] || chmod "$3" "$new"
+    if [ -e "$4" ] && cmp -s "$new" "$4"; then
+        rm -f "$new"
+        chmod "$3" "$4"
+    else
+        mv -f "$new" "$4"
+    fi
+}
+put 0 "$1" 600 "$work/inputs/update.conf"
+put "$1" "$2" 600 "$work/inputs/cfservd.conf"
+put $(($1 + $2)) "$3" 644 "$R/etc/rc.config.d/cfservd"
+for tool in cfagent cfexecd cfservd cfrun cfkey; do
+    [ -e "$work/bin/$tool" ] || ln -sfn "$R/opt/dsau/sbin/$tool" "$work/bin/$tool"
+done
+# Into a file: a daemon that kept our pipe open would keep ssh waiting.
+"$R/sbin/init.d/cfservd" restart </dev/null >"$all" 2>&1 || { cat "$all" >&2; exit 1; }
+"$R/opt/dsau/sbin/cfagent" --no-lock --no-splay --inform </dev/null >"$all" 2>&1 || { cat "$all" >&2; exit 93; }

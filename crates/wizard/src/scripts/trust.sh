@@ -1,0 +1,15 @@
+# shellcheck shell=sh
+# Trusts the key on standard input for root at the addresses $@.
+set -eu
+R=${DSAU_ROOT:-}
+keys=$R/var/opt/dsau/cfengine/ppkeys
+umask 077
+new=$keys/.master.$$
+trap 'rm -f "$new" "$new.one"' EXIT
+cat >"$new"
+grep -q 'END PUBLIC KEY' "$new" || { echo 'the key did not arrive whole' >&2; exit 1; }
+for address in "$@"; do
+    cmp -s "$new" "$keys/root-$address.pub" && continue
+    cp "$new" "$new.one"
+    mv -f "$new.one" "$keys/root-$address.pub"
+done

@@ -1,0 +1,40 @@
+# shellcheck shell=sh
+# Restores the state that prepare.sh saved in the run $1, if it did; $2 ... are the same addresses. If there was no policy
+# before, the current one moves to inputs.removed.
+set -eu
+R=${DSAU_ROOT:-}
+hosts=$R/etc/hosts
+run=$1
+shift
+work=$R/var/opt/dsau/cfengine
+old=$work/wizard.before
+[ "$(cat "$old/run" 2>/dev/null)" = "$run" ] || exit 0
+back() { # saved name, place
+    if [ -e "$old/$1" ]; then
+        mkdir -p "$(dirname "$2")"
+        cp -p "$old/$1" "$2.back"
+        mv -f "$2.back" "$2"
+    else
+        rm -f "$2"
+    fi
+}
+if [ ! -e "$old/update.conf" ] && [ -d "$work/inputs" ] && [ ! -e "$old/aside" ]; then
+    rm -rf "$work/inputs.removed"
+    mv "$work/inputs" "$work/inputs.removed"
+    : >"$old/aside"
+fi
+mkdir -p "$work/inputs"
+back update.conf "$work/inputs/update.conf"
+back cfservd.conf "$work/inputs/cfservd.conf"
+back rc "$R/etc/rc.config.d/cfservd"
+for address in "$@"; do back "root-$address.pub" "$work/ppkeys/root-$address.pub"; done
+if [ -s "$old/hosts.added" ] && grep -qxF -f "$old/hosts.added" "$hosts"; then
+    without_lines "$hosts" "$old/hosts.added"
+    [ ! -s "$old/hosts.removed" ] || cat "$old/hosts.removed" >>"$hosts"
+fi
+verb=stop
+[ ! -e "$old/running" ] || verb=restart
+said=$work/.undo.$$
+trap 'rm -f "$said"' EXIT
+"$R/sbin/init.d/cfservd" "$verb" </dev/null >"$said" 2>&1 || { cat "$said" >&2; exit 1; }
+rm -rf "$old"
