@@ -565,6 +565,8 @@ fn options_have_their_documented_status() {
     for args in [
         &["--json"][..],
         &["--check", "--retry"],
+        &["--remove"],
+        &["--remove", "admin@c1"],
         &["--undo", "--backups"],
         &["-f", "x", "--check"],
     ] {

@@ -3,6 +3,7 @@
 use std::fs;
 
 use dsau::diag::Exit;
+use dsau::wizard::{Action, Answers};
 
 use crate::wizard_crash::{NEVER, killed};
 use support::wizard::Site;
@@ -389,4 +390,76 @@ fn signals_of_the_terminal_do_not_reach_cluster_commands() {
     let group = site.read(".cluster", "group");
     let (pid, leader) = group.trim().split_once(' ').unwrap();
     assert_eq!(pid, leader);
+}
+
+#[test]
+fn every_command_on_a_standby_names_the_owner() {
+    let mut site = highly_available("c1");
+    site.here = "n2".to_string();
+    let clients = ["c2".to_string()];
+    let replay = |action| {
+        let answers = Answers {
+            action,
+            clients: clients.to_vec(),
+            ..Answers::default()
+        };
+        site.replay(&answers)
+    };
+    let before = (site.state(), site.read("n2", "called"));
+    let mut results = Vec::from([Action::Master, Action::Add, Action::Remove, Action::Keys].map(replay));
+    results.extend([
+        site.silent(|wizard| wizard.retry()),
+        site.silent(|wizard| wizard.check(false)),
+        site.silent(|wizard| wizard.examples()),
+        site.silent(|wizard| wizard.backups()),
+        site.silent(|wizard| wizard.undo(None)),
+        site.silent(|wizard| wizard.remove_clients(&["c1".to_string()])),
+        site.silent(|wizard| wizard.switch_examples(&["motd".to_string()], true)),
+        site.silent(|wizard| wizard.switch_examples(&["staging".to_string()], false)),
+    ]);
+    for (number, (result, screen)) in results.into_iter().enumerate() {
+        let error = result.expect_err(&screen).to_string();
+        assert_eq!(error, "the package csync runs on m, not on this system", "{number}");
+    }
+    assert_eq!((site.state(), site.read("n2", "called")), before);
+    assert!(!site.paths().master().exists());
+}
+
+#[test]
+fn clients_to_retry_move_with_the_package() {
+    let mut site = Site::with_cluster();
+    site.dead.lock().unwrap().insert("c2".to_string());
+    let answers = Answers {
+        clients: vec!["c2".to_string()],
+        ..Answers::default()
+    };
+    assert_eq!(site.replay(&answers).0.unwrap(), Exit::Unreachable);
+    types(&site, &available("c1"));
+    site.power_cut("m");
+    site.here = site.owner();
+    assert_eq!(site.silent(|wizard| wizard.retry()).0.unwrap(), Exit::Unreachable);
+    site.boot("m");
+    site.cm("cmhaltpkg csync");
+    site.cm("cmdeleteconf -f -p csync");
+    site.here = "n3".to_string();
+    types(&site, ALONE);
+    site.dead.lock().unwrap().clear();
+    assert_eq!(site.silent(|wizard| wizard.retry()).0.unwrap(), Exit::Done);
+    assert!(site.runs("c2"));
+}
+
+#[test]
+fn check_lists_each_member_once_with_the_owner() {
+    let site = highly_available("c1");
+    let hosts = site.root("m").join(HOSTS);
+    fs::write(&hosts, fs::read_to_string(&hosts).unwrap() + "n2\nn2.other.net\n").unwrap();
+    site.program("m", "opt/dsau/sbin/cfshow", "#!/bin/sh\necho '{\"failed\":1}'\n");
+    let (exit, screen) = site.silent(|wizard| wizard.check(false));
+    assert_eq!(exit.unwrap(), Exit::Failed);
+    let names: Vec<&str> = screen.lines().filter_map(|line| line.split('.').next()).collect();
+    assert_eq!(names, ["m", "n2", "n3", "c1"], "{screen}");
+    assert!(
+        screen.lines().next().unwrap().contains("failed to keep 1 promise"),
+        "{screen}"
+    );
 }

@@ -283,3 +283,90 @@ fn running_scheduler_is_noticed_first() {
                 the time being with '/sbin/init.d/cfexecd stop'.";
     assert!(words(&screen).contains(told), "{screen}");
 }
+
+fn adding(clients: &[&str]) -> Answers {
+    Answers {
+        action: Action::Add,
+        clients: clients.iter().map(ToString::to_string).collect(),
+        ..Answers::default()
+    }
+}
+
+#[test]
+fn remove_handles_dead_hosts_and_lists_leftovers() {
+    let site = Site::new(&["m", "c1", "c2"]);
+    site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
+    let tree = site.paths().master();
+    for file in ["all/etc/motd", "c2/etc/cron.d/job"] {
+        let path = tree.join("master_files").join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "").unwrap();
+    }
+    fs::write(tree.join("inputs/cf.groups"), "classes:\n web = ( c2 c20 )\n").unwrap();
+    site.dead.lock().unwrap().insert("c2".to_string());
+    assert_eq!(site.replay(&adding(&["typo"])).0.unwrap(), Exit::Failed);
+    let remove = |names: &[&str]| site.silent(|wizard| wizard.remove_clients(&adding(names).clients));
+
+    let before = site.state();
+    let error = remove(&["c1", "c9"]).0.unwrap_err();
+    assert_eq!(error.to_string(), "c9 is not a managed client");
+    assert_eq!(site.state(), before);
+
+    let (exit, screen) = remove(&["c1", "C2", "c1.example.com", "typo"]);
+    assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+    let (alive, dead) = screen.split_once("Left on c2.example.com:").unwrap();
+    assert!(
+        alive.contains("    /etc/motd\n") && !alive.contains("keeps applying"),
+        "{screen}"
+    );
+    for text in [
+        "keeps applying",
+        "    /etc/cron.d/job\n",
+        "master_files/c2\n",
+        "cf.groups:2: web = ( c2 c20 )",
+    ] {
+        assert!(dead.contains(text), "{text}: {screen}");
+    }
+    assert!(!site.runs("c1"));
+    assert!(!site.read("m", &format!("{INPUTS}/cfrun.hosts")).contains("\nc"));
+    assert!(!site.exists("m", "var/opt/dsau/cfengine/ppkeys/root-10.0.0.3.pub"));
+    assert!(!site.exists("m", "var/opt/dsau/cfengine/tmpdir/csync_wizard_retry.txt"));
+}
+
+#[test]
+fn ssh_port_is_used_and_remembered() {
+    let mut site = Site::new(&["m", "c1", "c2"]);
+    site.listens
+        .extend([("c1".to_string(), 2201), ("c2".to_string(), 2202)]);
+    assert_eq!(site.menu("\n1\ny\nc1:2201\n\n\n\n9\n").0, Exit::Done);
+    site.dead.lock().unwrap().insert("c2".to_string());
+    let (exit, screen) = site.replay(&adding(&["c2:2202"]));
+    assert_eq!(exit.unwrap(), Exit::Unreachable);
+    assert!(words(&screen).contains("csshsetup c2.example.com:2202"), "{screen}");
+    site.dead.lock().unwrap().clear();
+    assert_eq!(site.silent(|wizard| wizard.retry()).0.unwrap(), Exit::Done);
+    let recorded = Answers::load(&site.paths().wizard_answers()).unwrap();
+    assert_eq!(recorded.clients, ["c1.example.com:2201", "c2.example.com:2202"]);
+    // The port of cfservd is still the default.
+    let listed = dsau::hosts::CfrunHosts::read(&site.paths().cfrun_hosts()).unwrap();
+    assert!(listed.hosts.iter().all(|host| host.port.is_none()));
+    assert_eq!(site.menu("\n4\ny\n\n3\nc2\n\n9\n").0, Exit::Done);
+    assert!(site.runs("c1") && !site.runs("c2"));
+}
+
+#[test]
+fn restored_master_is_set_up_when_clients_are_named() {
+    let site = Site::new(&["m", "c1", "c2"]);
+    site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
+    // A new installation with only the tree restored.
+    dsau::wizard::local::service(&site.paths(), "stop").unwrap();
+    fs::remove_dir_all(site.paths().work()).unwrap();
+    fs::write(site.paths().rc_cfservd(), "CSYNC_CONFIGURED=0\n").unwrap();
+    let (exit, screen) = site.replay(&adding(&["c1"]));
+    assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+    assert!(site.runs("m"));
+    let key = site.read("m", "var/opt/dsau/cfengine/ppkeys/localhost.pub");
+    for client in ["c1", "c2"] {
+        assert_eq!(site.read(client, "var/opt/dsau/cfengine/ppkeys/root-10.0.0.1.pub"), key);
+    }
+}

@@ -1,7 +1,7 @@
 //! A master and its clients in one directory, for the tests of csync_wizard. What would run on a client over ssh runs here,
 //! under the client's own prefix, with the same scripts, the real cfkey and a start script that starts a real process.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::symlink;
@@ -31,6 +31,10 @@ pub struct Site {
     pub dead: Mutex<BTreeSet<String>>,
     /// Hosts whose next script that holds this text fails.
     pub broken: Mutex<Option<(String, &'static str)>>,
+    /// The ssh ports that the running wizard has set.
+    ports: Mutex<BTreeMap<String, u16>>,
+    /// Hosts whose sshd listens on another port than 22.
+    pub listens: BTreeMap<String, u16>,
     /// What was said and what was run on clients, counted.
     pub events: AtomicUsize,
     /// At this event the process is killed.
@@ -65,6 +69,8 @@ impl Site {
             _owned: None,
             dead: Mutex::default(),
             broken: Mutex::default(),
+            ports: Mutex::default(),
+            listens: BTreeMap::new(),
             events: AtomicUsize::new(0),
             die: None,
             here: "m".to_string(),
@@ -201,6 +207,7 @@ impl Site {
             lines: TextDialog::new(&mut input, &mut screen, false),
             site: self,
         };
+        self.ports.lock().unwrap().clear();
         let paths = self.paths();
         let mut wizard = Wizard {
             paths: &paths,
@@ -227,6 +234,7 @@ impl Site {
             lines: ReplayDialog::new(&mut screen),
             site: self,
         };
+        self.ports.lock().unwrap().clear();
         let paths = self.paths();
         let mut wizard = Wizard {
             paths: &paths,
@@ -322,6 +330,9 @@ impl ScriptRunner for Site {
         if self.dead.lock().unwrap().contains(short) || !self.root(short).exists() {
             return Err(unreachable(Cause::Auth, "Permission denied (publickey)."));
         }
+        if self.port(host) != self.listens.get(short).copied() {
+            return Err(unreachable(Cause::Lost, "Connection refused"));
+        }
         if let Some((who, what)) = &*self.broken.lock().unwrap()
             && who == short
             && script.contains(what)
@@ -329,6 +340,14 @@ impl ScriptRunner for Site {
             return Err(unreachable(Cause::Lost, "closed by remote host"));
         }
         self.script_on(short, call)
+    }
+
+    fn set_port(&self, host: &str, port: u16) {
+        self.ports.lock().unwrap().insert(host.to_string(), port);
+    }
+
+    fn port(&self, host: &str) -> Option<u16> {
+        self.ports.lock().unwrap().get(host).copied()
     }
 }
 

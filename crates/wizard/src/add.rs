@@ -1,5 +1,7 @@
 //! Choice 2 of the menu: add clients.
 
+use std::path::Path;
+
 use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
 
@@ -22,8 +24,22 @@ impl Wizard<'_> {
         if hosts.is_empty() {
             Ok(Exit::Done)
         } else {
-            self.add(&hosts.into_iter().map(|host| host.name).collect::<Vec<_>>())
+            self.add_or_set_up(&hosts.into_iter().map(|host| host.name).collect::<Vec<_>>())
         }
+    }
+
+    /// Adds clients. A master whose tree was restored on a new installation is set up first, or they could not fetch anything.
+    pub(super) fn add_or_set_up(&mut self, names: &[String]) -> Result<Exit, WizardError> {
+        let (site, master) = self.managed()?;
+        if site.at_boot || site.running.is_some() || self.package_of(&master).is_some() {
+            return self.add(names);
+        }
+        self.set_up(&Answers {
+            action: Action::Master,
+            policy_host: Some(master.name),
+            clients: names.to_vec(),
+            package: None,
+        })
     }
 
     /// The current configuration and the master; an error if this system is not one.
@@ -108,8 +124,15 @@ impl Wizard<'_> {
             clients,
             package: self.package_of(master),
         };
-        answers
-            .store(&self.paths.wizard_answers())
-            .map_err(WizardError::io("cannot record the answers"))
+        self.store_answers(answers, &self.paths.wizard_answers())
+    }
+
+    /// Writes an answer file, with the ssh port of each client that has one.
+    pub(super) fn store_answers(&self, mut answers: Answers, file: &Path) -> Result<(), WizardError> {
+        for client in &mut answers.clients {
+            *client = self.with_ssh_port(client);
+        }
+        let failed = WizardError::io(format!("cannot write {}", file.display()));
+        answers.store(file).map_err(failed)
     }
 }

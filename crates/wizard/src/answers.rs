@@ -11,6 +11,7 @@ use dsau_base::text;
 
 use super::cluster::PackageSettings;
 use super::names::is_name;
+use super::ssh_ports;
 
 /// Clients in one file.
 const MAX_CLIENTS: usize = 100_000;
@@ -52,7 +53,7 @@ pub struct Answers {
     pub action: Action,
     /// The fully qualified name of the master; `None`: the name of this system.
     pub policy_host: Option<String>,
-    /// In the order of the file.
+    /// `HOST` or `HOST:PORT` with the port of its sshd, in the order of the file.
     pub clients: Vec<String>,
     /// The master runs as this package of the cluster.
     pub package: Option<PackageSettings>,
@@ -128,9 +129,13 @@ impl Answers {
                 "CLIENT" if value.is_empty() => return Err(bad("CLIENT names no host".to_string())),
                 "CLIENT" => {
                     for word in text::words(value) {
-                        let name = name(word)?;
+                        let (host, port) = ssh_ports::split(word);
+                        let name = name(host)?;
                         if known.insert(text::normalized_host_name(&name).into_owned()) {
-                            answers.clients.push(name);
+                            answers.clients.push(match port {
+                                Some(port) => format!("{name}:{port}"),
+                                None => name,
+                            });
                         }
                     }
                     if answers.clients.len() > MAX_CLIENTS {

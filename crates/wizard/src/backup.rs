@@ -34,7 +34,7 @@ struct BackupEntry {
 
 /// A file in a backup with its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SavedFile {
+pub struct SavedFile {
     /// The name in the backup.
     pub name: String,
     /// The original path.

@@ -15,11 +15,14 @@ use dsau_base::digest::{hex, sha256};
 use dsau_transfer::keys::KeyStore;
 
 use super::client::{self, ClientError};
+use super::cluster::ThisNode;
+use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files;
 use super::fleet::Fleet;
 use super::local::USER;
 use super::menu::{Wizard, worst_exit};
+use super::names::ResolvedHost;
 use super::remote::ScriptOutput;
 
 /// Seconds of clock difference. More breaks copies that compare times, and confuses readers of logs.
@@ -74,36 +77,50 @@ impl Wizard<'_> {
     /// Checks all clients. `json`: prints one object per line.
     pub fn check(&mut self, json: bool) -> Result<Exit, WizardError> {
         let (site, master) = self.managed()?;
-        let clients: Vec<String> = site
-            .clients
-            .iter()
-            .filter(|name| **name != master.name && !self.is_own(name))
-            .cloned()
-            .collect();
+        self.load_ssh_ports();
+        let is_package = self.package_of(&master).is_some();
+        let (own, others) = self.hosts_to_check(&site, &master)?;
         let store = KeyStore::at(self.paths.ppkeys());
         let mut here = self.master_state(&store)?;
-        let mut fleet: Fleet<'_> = self.named(&clients);
-        let mut outputs = BTreeMap::new();
-        fleet.each(
-            |member| Ok(client::collect_facts(&member.host.name, &master)),
-            |member, output| {
-                outputs.insert(member.host.name.clone(), output);
-            },
-        );
+        let this = ThisNode {
+            host: self.host,
+            paths: self.paths,
+        };
+        let mut results = Vec::new();
+        let own_fleet = Fleet::new(&this, self.named(std::slice::from_ref(&own)).members);
+        for mut fleet in [own_fleet, self.named(&others)] {
+            let mut outputs = BTreeMap::new();
+            fleet.each(
+                |member| Ok(client::collect_facts(&member.host.name, &master)),
+                |member, output| drop(outputs.insert(member.host.name.clone(), output)),
+            );
+            for member in fleet.members {
+                results.push((outputs.remove(&member.host.name), member));
+            }
+        }
         here.now = SystemTime::now();
         // In a cluster the package has a cfservd of its own.
-        let is_down = site.running.is_none() && self.package_of(&master).is_none();
+        let is_down = site.running.is_none() && !is_package;
         let mut exit = Exit::Done;
-        let width = clients.iter().map(String::len).max().unwrap_or(0);
-        for member in &fleet.members {
+        let names = others.iter().chain(is_package.then_some(&own));
+        let width = names.map(String::len).max().unwrap_or(0);
+        for (output, member) in &results {
             let name = &member.host.name;
-            let mut health = match (&member.fault, outputs.get(name)) {
+            let mut health = match (&member.fault, output) {
                 (None, Some(output)) => {
-                    let known = self.known(&store, &self.names.addresses(name));
-                    evaluate(name, output, &here, known.as_deref())
+                    let addresses = if *name == own {
+                        master.addresses.clone()
+                    } else {
+                        self.names.addresses(name)
+                    };
+                    evaluate(name, output, &here, self.known(&store, &addresses).as_deref())
                 }
                 (fault, _) => unreachable_client(name, fault.as_ref()),
             };
+            // A single master is not a client, and is listed only if it fails a promise.
+            if *name == own && !is_package && health.failed.unwrap_or(0) == 0 {
+                continue;
+            }
             if is_down {
                 health.ok = false;
                 health
@@ -126,6 +143,23 @@ impl Wizard<'_> {
             })?;
         }
         Ok(exit)
+    }
+
+    /// The name of this system, and those of the other members and the clients, each once.
+    fn hosts_to_check(
+        &self,
+        site: &CurrentConfig,
+        master: &ResolvedHost,
+    ) -> Result<(String, Vec<String>), WizardError> {
+        let clients = site.clients.iter().filter(|name| **name != master.name).cloned();
+        if self.package_of(master).is_none() {
+            let clients = clients.filter(|name| !self.is_own(name));
+            return Ok((master.name.clone(), clients.collect()));
+        }
+        let (own, mut others): (Vec<_>, Vec<_>) = self.member_names()?.into_iter().partition(|name| self.is_own(name));
+        let cluster = self.cluster()?;
+        others.extend(clients.filter(|name| !cluster.as_ref().is_some_and(|cluster| cluster.has(name))));
+        Ok((own.into_iter().next().unwrap_or_else(|| master.name.clone()), others))
     }
 
     fn master_state(&self, store: &KeyStore) -> Result<MasterState, WizardError> {

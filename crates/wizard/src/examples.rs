@@ -96,6 +96,7 @@ fn all_off(mut text: Vec<u8>) -> Vec<u8> {
 impl Wizard<'_> {
     /// Lists the examples of cf.main.
     pub fn examples(&mut self) -> Result<Exit, WizardError> {
+        self.require_owner()?;
         let text = self.main_policy()?;
         let all = examples(&text);
         let width = all.iter().map(|example| example.name.len()).max().unwrap_or(0);
@@ -109,6 +110,7 @@ impl Wizard<'_> {
     /// Switches examples on or off. Before the master is set up this prepares its cf.main.
     pub fn switch_examples(&mut self, names: &[String], on: bool) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
+        self.require_owner()?;
         self.refuse_on_client()?;
         let file = self.paths.master().join("inputs/cf.main");
         let mut text = self.main_policy()?;

@@ -114,7 +114,10 @@ impl<'a> Fleet<'a> {
         for (member, fault) in self.failed() {
             let name = &member.host.name;
             lines.push(format!("The client {name} could not be configured: {fault}."));
-            lines.extend(fault.hint(name));
+            lines.extend(match self.remote.port(name) {
+                Some(port) => fault.hint(&format!("{name}:{port}")),
+                None => fault.hint(name),
+            });
         }
         for member in self.succeeded() {
             if let Some(warning) = &member.warning {

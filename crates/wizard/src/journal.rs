@@ -25,6 +25,8 @@ pub(super) struct Journal {
     pub answers: Option<Answers>,
     /// The fully qualified names of the clients that it changes.
     pub touched: Vec<String>,
+    /// `HOST:PORT` for those of them whose sshd has another port.
+    pub ssh_ports: Vec<String>,
     /// cfservd was running before.
     pub running: bool,
     /// The run makes the package of the cluster: taking it back deletes the package.
@@ -75,6 +77,7 @@ impl Journal {
             match setting.key {
                 "RUN" => journal.run = value,
                 "TOUCHED" => journal.touched.push(value),
+                "SSH_PORT" => journal.ssh_ports.push(value),
                 "RUNNING" => journal.running = value == "1",
                 "SWITCHING" => journal.switching = value == "1",
                 "NEW_PACKAGE" => journal.new_package = value == "1",
@@ -103,6 +106,9 @@ impl Journal {
         ));
         for client in &self.touched {
             text.push_str(&format!("TOUCHED={client}\n"));
+        }
+        for client in &self.ssh_ports {
+            text.push_str(&format!("SSH_PORT={client}\n"));
         }
         if let Some(origin) = &self.origin {
             text.push_str(&format!("ORIGIN={origin}\n"));

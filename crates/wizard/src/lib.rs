@@ -11,7 +11,7 @@
 //! | `dialog` | terminal, pipe, replay |
 //! | `answers` | the answer file |
 //! | `names` | fully qualified names, addresses, domain lists |
-//! | `remote` | ssh to many clients |
+//! | `remote`, `ssh_ports` | ssh to many clients |
 //! | `scripts`, `client` | shell scripts for clients, and the steps that use them |
 //! | `fleet` | a step on many clients |
 //! | `current_config` | the current configuration |
@@ -22,6 +22,7 @@
 //! | `local`, `process` | programs, services and keys on the master |
 //! | `menu` | the menu, and the replay of an answer file |
 //! | `master`, `add`, `remove`, `rekey` | choices 1 to 4 of the menu |
+//! | `leftovers` | what remains of a removed client |
 //! | `examples` | the examples in cf.main, `--enable` and `--disable` |
 //! | `cluster` | choice 1 where the master becomes a package of this cluster |
 //! | `retry`, `undo`, `check` | `--retry`, `--undo` and `--backups`, `--check` |
@@ -42,6 +43,7 @@ mod examples;
 pub mod files;
 mod fleet;
 mod journal;
+mod leftovers;
 pub mod local;
 pub mod master;
 mod menu;
@@ -55,11 +57,13 @@ mod remove;
 mod retry;
 mod revert;
 mod scripts;
+mod ssh_ports;
 mod text;
 mod transaction;
 mod undo;
 
 pub use answers::{Action, Answers};
+pub use backup::{Backups, SavedFile};
 pub use client::ClientError;
 pub use cluster::{ClusterError, ClusterHost, PackageSettings, SystemClusterHost};
 pub use cluster::{member_files, package_master};
@@ -70,5 +74,5 @@ pub use examples::switch as switch_example;
 pub use menu::Wizard;
 pub use names::{NameError, NameService, SystemNameService};
 pub use process::run_with_input;
-pub use question::Question;
+pub use question::{Question, yes};
 pub use remote::{Progress, RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};

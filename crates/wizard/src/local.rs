@@ -96,6 +96,16 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), WizardError> {
         .map_err(WizardError::io(format!("cannot write {}", path.display())))
 }
 
+/// Removes a file if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), WizardError> {
+    match fs::remove_file(path) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => {
+            Err(WizardError::io(format!("cannot remove {}", path.display()))(e))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Replaces a directory by a copy of another one. What was there is kept beside it, as `NAME.v_TIME`.
 pub(super) fn replace_tree(paths: &Paths, from: &Path, to: &Path) -> Result<(), WizardError> {
     let failed = |what: &Path| WizardError::io(format!("cannot replace {}", what.display()));
@@ -299,13 +309,7 @@ pub fn trust(store: &KeyStore, addresses: &[IpAddr], key: &PublicKey) -> Result<
 /// Removes the trusted keys of these addresses.
 pub fn distrust(store: &KeyStore, addresses: &[IpAddr]) -> Result<(), WizardError> {
     for address in addresses {
-        let file = store.trusted_file(USER, *address)?;
-        match fs::remove_file(&file) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(WizardError::io(format!("cannot remove {}", file.display()))(e));
-            }
-            _ => {}
-        }
+        remove(&store.trusted_file(USER, *address)?)?;
     }
     Ok(())
 }

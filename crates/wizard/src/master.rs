@@ -23,6 +23,7 @@ use super::transaction::Run;
 impl<'w> Wizard<'w> {
     /// Asks the questions. `None`: the administrator cancelled.
     pub(super) fn ask_master(&mut self) -> Result<Option<Answers>, WizardError> {
+        self.require_owner()?;
         self.refuse_on_client()?;
         let package = self.ask_package()?;
         if package.is_none() {
@@ -109,8 +110,13 @@ impl<'w> Wizard<'w> {
         self.take_over_package()?;
         let site = CurrentConfig::read(self.paths)?;
         let mut wanted = answers.clients.clone();
-        // If the master has a new name, its clients must be configured again.
-        if site.policy_host.as_ref().is_some_and(|old| *old != master.name) {
+        // If the master has a new name or gets a new key, all its clients must be configured again.
+        let has_key = self.paths.ppkeys().join("localhost.priv").exists();
+        if site
+            .policy_host
+            .as_ref()
+            .is_some_and(|old| *old != master.name || !has_key)
+        {
             let old = site.clients.iter().filter(|old| !answers.clients.contains(old));
             wanted.extend(old.cloned());
         }
@@ -184,7 +190,10 @@ impl<'w> Wizard<'w> {
         clients: &[String],
     ) -> Result<Vec<PolicyFile>, WizardError> {
         let inputs = self.paths.master().join("inputs");
-        let made = files::make(&self.paths.templates(), &inputs, &policy_values(master, clients))?;
+        let mut made = files::make(&self.paths.templates(), &inputs, &policy_values(master, clients))?;
+        if let Some(hosts) = made.iter_mut().find(|made| made.name == "cfrun.hosts") {
+            hosts.bytes = self.note_ssh_ports(&hosts.bytes);
+        }
         files::private_dir(&self.paths.master().join("master_files"))
             .map_err(WizardError::io("cannot make the directory of the golden files"))?;
         for made in &made {

@@ -18,6 +18,7 @@ use super::local;
 use super::names::{self, NameService, ResolvedHost};
 use super::question::{self, Question};
 use super::remote::ScriptRunner;
+use super::remove::IfUnreachable;
 use super::text;
 
 /// The wizard and its connections to the outside.
@@ -97,6 +98,7 @@ impl Wizard<'_> {
         let own = self.own_name()?;
         self.dialog.say(&text::querying(&own))?;
         let before = self.recover()?;
+        self.require_owner()?;
         self.dialog.say("")?;
         if answers.action == Action::Master && answers.package.is_none() {
             self.dialog.say(&text::configured_on(&own))?;
@@ -105,10 +107,15 @@ impl Wizard<'_> {
     }
 
     pub(super) fn execute(&mut self, answers: &Answers) -> Result<Exit, WizardError> {
+        self.require_owner()?;
+        let answers = &Answers {
+            clients: answers.clients.iter().map(|name| self.take_ssh_port(name)).collect(),
+            ..answers.clone()
+        };
         match answers.action {
             Action::Master => self.set_up(answers),
-            Action::Add => self.add(&answers.clients),
-            Action::Remove => self.remove(&answers.clients, false),
+            Action::Add => self.add_or_set_up(&answers.clients),
+            Action::Remove => self.remove(&answers.clients, IfUnreachable::Keep),
             Action::Keys => self.new_keys(),
         }
     }
@@ -147,11 +154,12 @@ impl Wizard<'_> {
                 return Ok(Vec::new());
             }
             let names = match hosts::expand(&answer) {
-                Ok(set) if answer.contains('[') => set.iter().map(|host| host.name.clone()).collect(),
+                Ok(set) if answer.contains('[') => set.iter().map(ToString::to_string).collect(),
                 _ => vec![answer],
             };
             let mut named: Vec<(String, ResolvedHost)> = Vec::new();
             for name in names {
+                let name = self.take_ssh_port(&name);
                 let others = || taken.iter().chain(named.iter().map(|(_, host)| host));
                 match self.free_host(&name, master, others()) {
                     Ok(host) if others().any(|other| other.name == host.name) => {
@@ -196,7 +204,7 @@ impl Wizard<'_> {
             .members
             .iter()
             .filter(|member| needs_login(member))
-            .map(|member| member.host.name.clone())
+            .map(|member| self.with_ssh_port(&member.host.name))
             .collect();
         if !locked.is_empty() && self.remote.can_set_up_logins() {
             self.dialog
@@ -215,7 +223,7 @@ impl Wizard<'_> {
                 None => found.push(member.host),
                 Some(fault) => {
                     self.dialog.say(&format!("{name} cannot be a client: {fault}."))?;
-                    if let Some(hint) = fault.hint(name) {
+                    if let Some(hint) = fault.hint(&self.with_ssh_port(name)) {
                         self.dialog.say(&hint)?;
                     }
                 }

@@ -118,10 +118,14 @@ impl<'w> Wizard<'w> {
 
     /// Finishes or rolls back an interrupted run. Without an answer it is rolled back.
     pub(super) fn recover(&mut self) -> Result<Exit, WizardError> {
+        self.load_ssh_ports();
         let Some(run) = self.interrupted()? else {
             return Ok(Exit::Done);
         };
         let journal = &run.journal;
+        for client in &journal.ssh_ports {
+            self.take_ssh_port(client);
+        }
         if journal.run.is_empty() {
             // There are saved files and no journal: nothing else is known of the run.
             self.restore_files(&run)?;

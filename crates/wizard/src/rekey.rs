@@ -190,13 +190,7 @@ fn next_key(store: &KeyStore) -> Result<PublicKey, WizardError> {
 /// Removes the next key pair of the master.
 pub(super) fn discard_next_key(paths: &Paths) -> Result<(), WizardError> {
     for end in ["priv", "pub"] {
-        let file = KeyStore::at(paths.ppkeys()).dir().join(format!("next.{end}"));
-        match fs::remove_file(&file) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(WizardError::io(format!("cannot remove {}", file.display()))(e));
-            }
-            _ => {}
-        }
+        local::remove(&paths.ppkeys().join(format!("next.{end}")))?;
     }
     Ok(())
 }

@@ -78,6 +78,14 @@ pub trait ScriptRunner {
         scripts.iter().map(|call| self.run(call)).collect()
     }
 
+    /// Reaches a host at this ssh port from now on.
+    fn set_port(&self, _host: &str, _port: u16) {}
+
+    /// The port that was set for a host.
+    fn port(&self, _host: &str) -> Option<u16> {
+        None
+    }
+
     /// Whether [`ScriptRunner::set_up_logins`] can ask somebody.
     fn can_set_up_logins(&self) -> bool {
         false
@@ -99,6 +107,7 @@ pub struct SshRemote {
     pinned: OnceCell<Pinned>,
     /// Hosts whose key is pinned under their short name.
     short: RefCell<HashSet<String>>,
+    ports: RefCell<HashMap<String, u16>>,
     /// csshsetup(1), if there is a terminal to ask on.
     csshsetup: Option<PathBuf>,
 }
@@ -128,12 +137,17 @@ impl SshRemote {
     fn call<'a>(&self, call: &'a ScriptCall, short: bool) -> SshCall<'a> {
         let mut ssh = self.ssh.clone();
         let mut name = call.host.as_str();
+        let port = self.port(&call.host);
         if let (true, Some((first, _))) = (short, call.host.split_once('.')) {
             ssh.options.push(format!("HostName={}", call.host));
-            ssh.options.push(format!("HostKeyAlias={first}"));
+            // ssh looks an alias up as it is, without adding the port.
+            ssh.options.push(match port.filter(|port| *port != 22) {
+                Some(port) => format!("HostKeyAlias=[{first}]:{port}"),
+                None => format!("HostKeyAlias={first}"),
+            });
             name = first;
         }
-        SshCall { call, name, ssh }
+        SshCall { call, name, port, ssh }
     }
 
     /// Whether to try the short name first: it worked before, or only it has a pinned key. This saves a connection that
@@ -209,6 +223,14 @@ impl ScriptRunner for SshRemote {
         results
     }
 
+    fn set_port(&self, host: &str, port: u16) {
+        self.ports.borrow_mut().insert(host.to_string(), port);
+    }
+
+    fn port(&self, host: &str) -> Option<u16> {
+        self.ports.borrow().get(host).copied()
+    }
+
     fn can_set_up_logins(&self) -> bool {
         self.csshsetup.is_some()
     }
@@ -227,6 +249,7 @@ struct SshCall<'a> {
     call: &'a ScriptCall,
     /// The host name for ssh.
     name: &'a str,
+    port: Option<u16>,
     ssh: ssh::Ssh,
 }
 
@@ -260,7 +283,7 @@ fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
     // Most hosts have the same input.
     let mut spools: HashMap<&[u8], Arc<Spool>> = HashMap::new();
     let mut jobs = Vec::with_capacity(calls.len());
-    for SshCall { call, name, ssh } in calls {
+    for SshCall { call, name, port, ssh } in calls {
         let input = match (call.stdin.as_slice(), spools.get(call.stdin.as_slice())) {
             ([], _) => Input::Nothing,
             (_, Some(spool)) => Input::Spool(Arc::clone(spool)),
@@ -273,7 +296,8 @@ fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
                 Input::Spool(spool)
             }
         };
-        let host = Host::named(name).map_err(io::Error::other)?;
+        let mut host = Host::named(name).map_err(io::Error::other)?;
+        host.port = *port;
         jobs.push(Job {
             start: ssh.launch(&host, &remote_command(call)).into(),
             host,

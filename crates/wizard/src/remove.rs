@@ -10,6 +10,7 @@ use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::journal::Journal;
+use super::leftovers;
 use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
@@ -17,7 +18,41 @@ use super::question;
 use super::text;
 use super::transaction::addresses;
 
+/// What happens to a client that cannot be reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IfUnreachable {
+    /// It stays a client.
+    Keep,
+    /// The administrator decides.
+    Ask,
+    /// It is removed from the master only.
+    Remove,
+}
+
 impl Wizard<'_> {
+    /// `--remove`: removes clients, those that cannot be reached too. Nothing is changed if a name is unknown.
+    pub fn remove_clients(&mut self, names: &[String]) -> Result<Exit, WizardError> {
+        let _lock = local::lock(self.paths)?;
+        let before = self.recover()?;
+        let (site, master) = self.managed()?;
+        let names = names.iter().map(|name| self.take_ssh_port(name));
+        let (managed, others): (Vec<_>, Vec<_>) = names.partition(|name| managed_name(&site, name).is_some());
+        let waiting = self.load_retries()?;
+        let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
+        let never_added = others.into_iter().map(find_waiting).collect::<Result<Vec<_>, _>>()?;
+        let mut exit = before;
+        if !managed.is_empty() {
+            exit = worst_exit(self.remove(&managed, IfUnreachable::Remove)?, before);
+        }
+        if self.drop_retries(&never_added)? {
+            for name in &never_added {
+                self.dialog.say(&text::not_retried(name))?;
+            }
+            self.record(&master)?;
+        }
+        Ok(exit)
+    }
+
     pub(super) fn ask_remove(&mut self) -> Result<Exit, WizardError> {
         let (site, master) = self.managed()?;
         self.dialog.say(&format!("\n{}\n", text::REMOVE))?;
@@ -27,7 +62,7 @@ impl Wizard<'_> {
                 return Ok(Exit::Done);
             }
             match managed_name(&site, &answer) {
-                Some(name) => return self.remove(&[name], true),
+                Some(name) => return self.remove(&[name], IfUnreachable::Ask),
                 None if self.drop_retries(std::slice::from_ref(&answer))? => {
                     self.dialog.say(&text::not_retried(&answer))?;
                     return self.record(&master).map(|()| Exit::Done);
@@ -37,8 +72,8 @@ impl Wizard<'_> {
         }
     }
 
-    /// Removes clients, on them and here. `ask`: offer to remove an unreachable one from the master only.
-    pub(super) fn remove(&mut self, names: &[String], ask: bool) -> Result<Exit, WizardError> {
+    /// Removes clients, on them and here.
+    pub(super) fn remove(&mut self, names: &[String], unreachable: IfUnreachable) -> Result<Exit, WizardError> {
         let (site, master) = self.managed()?;
         let mut members = Vec::new();
         for name in names {
@@ -51,6 +86,9 @@ impl Wizard<'_> {
             }
             // The name may not resolve any more; the client can be removed all the same.
             let addresses = self.names.addresses(&name);
+            if members.iter().any(|member: &Member| member.host.name == name) {
+                continue;
+            }
             members.push(Member::new(ResolvedHost { name, addresses }, true));
         }
         let mut fleet = Fleet::new(self.remote, members);
@@ -62,7 +100,9 @@ impl Wizard<'_> {
             .collect();
         for (name, fault) in told {
             self.dialog.say(&format!("{name} cannot be configured: {fault}."))?;
-            if ask && self.ask_yes(&question::REMOVE_HERE)? {
+            if unreachable == IfUnreachable::Remove
+                || (unreachable == IfUnreachable::Ask && self.ask_yes(&question::REMOVE_HERE)?)
+            {
                 alone.push(name)
             } else {
                 self.dialog.say(&format!("The client {name} has not been removed."))?
@@ -113,6 +153,9 @@ impl Wizard<'_> {
         }
         for name in &gone {
             self.dialog.say(&text::removed(name))?;
+            for line in leftovers::report(self.paths, name, !alone.contains(name)) {
+                self.dialog.line(&line)?;
+            }
         }
         self.drop_retries(&gone)?;
         let left: Vec<&Member> = fleet.members.iter().filter(|m| !gone.contains(&m.host.name)).collect();
@@ -161,10 +204,13 @@ impl Wizard<'_> {
 
 /// Finds a managed client by its full or short name.
 fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
+    find_name(&site.clients, name)
+}
+
+fn find_name(clients: &[String], name: &str) -> Option<String> {
     let wanted = name.trim_end_matches('.').to_ascii_lowercase();
-    let exact = site.clients.iter().find(|client| **client == wanted);
-    let mut short = site
-        .clients
+    let exact = clients.iter().find(|client| client.eq_ignore_ascii_case(&wanted));
+    let mut short = clients
         .iter()
         .filter(|client| client.split('.').next() == Some(wanted.as_str()));
     // An ambiguous short name matches nothing.

@@ -130,6 +130,9 @@ impl Wizard<'_> {
         change: impl FnOnce(&mut Self) -> Result<R, WizardError>,
     ) -> Result<R, WizardError> {
         let saved_files = files_to_save(self.paths, keys)?;
+        let mut journal = journal.clone();
+        let with_port = journal.touched.iter().filter(|name| self.remote.port(name).is_some());
+        journal.ssh_ports = with_port.map(|name| self.with_ssh_port(name)).collect();
         journal.store(self.paths)?;
         let run = Interrupted {
             journal: journal.clone(),
@@ -278,9 +281,7 @@ fn record_answers(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wiza
     if run.answers().action == Action::Add {
         return wizard.record(&run.master);
     }
-    let recorded = wizard.recorded(run);
-    let stored = recorded.store(&wizard.paths.wizard_answers());
-    stored.map_err(WizardError::io("cannot record the answers"))?;
+    wizard.store_answers(wizard.recorded(run), &wizard.paths.wizard_answers())?;
     run.agent = local::run_agent(wizard.paths).err();
     Ok(())
 }

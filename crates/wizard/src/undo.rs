@@ -24,6 +24,7 @@ const NEWEST: &str = "newest";
 impl Wizard<'_> {
     /// Lists the backups, the newest first.
     pub fn backups(&mut self) -> Result<Exit, WizardError> {
+        self.require_owner()?;
         let backups = Backups::at(self.paths.backups());
         let failed = || WizardError::io(format!("cannot read {}", backups.dir().display()));
         for version in backups.versions().map_err(failed())? {
@@ -44,6 +45,7 @@ impl Wizard<'_> {
     pub fn undo(&mut self, version: Option<&str>) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         let before = self.recover()?;
+        self.require_owner()?;
         self.refuse_beside_package("putting a backup back")?;
         let version = version.filter(|name| *name != NEWEST);
         let backups = Backups::at(self.paths.backups());

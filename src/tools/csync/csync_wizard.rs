@@ -37,7 +37,10 @@ struct Options {
     /// Configure the clients that earlier runs could not
     #[arg(long, group = "what")]
     retry: bool,
-    /// Look at all clients and say what is wrong with each
+    /// Remove these clients, even if they cannot be reached
+    #[arg(long, value_name = "CLIENT", num_args = 1.., group = "what")]
+    remove: Vec<String>,
+    /// Check all clients and report the problems of each
     #[arg(long, group = "what")]
     check: bool,
     /// With --check: one JSON object for each client
@@ -92,6 +95,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         && answers.is_none()
         && options.enable.is_empty()
         && options.disable.is_empty()
+        && options.remove.is_empty()
         && (terminal || options.undo.is_none());
     let dialog: &mut dyn Dialog = if asks {
         talks = TextDialog::new(&mut input, &mut out, terminal);
@@ -117,6 +121,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (Some(answers), _) => wizard.replay(answers),
         (None, Some(backup)) => wizard.undo(Some(backup)),
         (None, None) if options.retry => wizard.retry(),
+        (None, None) if !options.remove.is_empty() => wizard.remove_clients(&expand(&options.remove)?),
         (None, None) if options.check => {
             let done = wizard.check(options.json).map_err(failed)?;
             return match policy_check::check(&paths) {
@@ -150,11 +155,7 @@ fn named_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fai
     if lists.is_empty() {
         return Ok(None);
     }
-    let mut clients = Vec::new();
-    for list in lists {
-        let hosts = hosts::expand(list).map_err(|e| Fail::usage(e.to_string()))?;
-        clients.extend(hosts.iter().map(|host| host.name.clone()));
-    }
+    let clients = expand(lists)?;
     let site = CurrentConfig::read(paths).map_err(failed)?;
     Ok(Some(Answers {
         action: match site.policy_host {
@@ -164,6 +165,26 @@ fn named_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fai
         clients,
         ..Answers::default()
     }))
+}
+
+/// The hosts of host lists, as `HOST` or `HOST:PORT`.
+fn expand(lists: &[String]) -> Result<Vec<String>, Fail> {
+    let mut clients = Vec::new();
+    for list in lists {
+        for host in hosts::expand(list).map_err(|e| Fail::usage(e.to_string()))?.iter() {
+            if host.user.as_ref().is_some_and(|user| user != "root") {
+                return Err(Fail::usage(format!("{host}: the wizard can log in only as root")));
+            }
+            clients.push(match host.port {
+                Some(port) => format!("{}:{port}", host.name),
+                None => host.name.clone(),
+            });
+        }
+    }
+    if clients.is_empty() {
+        return Err(Fail::usage("the host list is empty"));
+    }
+    Ok(clients)
 }
 
 /// A progress bar on the terminal for steps on many clients.

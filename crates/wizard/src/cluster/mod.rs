@@ -32,6 +32,7 @@ mod storage;
 mod text;
 
 pub use error::ClusterError;
+pub(super) use host::ThisNode;
 pub use host::{ClusterHost, SystemClusterHost};
 pub(super) use membership::master_with_nodes;
 pub use membership::package_master;

@@ -114,6 +114,16 @@ impl<'w> Wizard<'w> {
         }
     }
 
+    /// Fails on a member that does not run the package now, and names the one that does. Every command starts with this: a
+    /// standby has neither the master's files nor its records.
+    pub(crate) fn require_owner(&self) -> Result<(), WizardError> {
+        let is_served = self.paths.master().is_symlink() && self.paths.master().join("inputs").is_dir();
+        match self.cluster() {
+            Ok(Some(cluster)) if cluster.has_package() && !is_served => Err(self.not_master()),
+            _ => Ok(()),
+        }
+    }
+
     /// Fails if the cluster has the package. `what`: the choice that is not possible then.
     pub(crate) fn refuse_beside_package(&self, what: &'static str) -> Result<(), WizardError> {
         match self.cluster()? {

@@ -73,12 +73,7 @@ impl Wizard<'_> {
         let path = self.paths.master().join("inputs").join(name);
         match (place, bytes) {
             (PolicyPlace::Here, Some(bytes)) => local::write(&path, bytes, files::MODE),
-            (PolicyPlace::Here, None) => match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    Err(WizardError::io(format!("cannot remove {}", path.display()))(error))
-                }
-                _ => Ok(()),
-            },
+            (PolicyPlace::Here, None) => local::remove(&path),
             (PolicyPlace::Node(node), bytes) => {
                 let file = format!("{INPUTS}/{name}");
                 let step = match bytes {

@@ -299,6 +299,7 @@ impl Wizard<'_> {
         match Mounted::new(self.host, paths, &package) {
             Ok(mounted) => {
                 local::replace_tree(paths, &master_place(paths, &package), &master)?;
+                self.take_over_retries(&master_place(paths, &package))?;
                 mounted.end()
             }
             Err(error) => {

@@ -1,0 +1,80 @@
+//! What remains of a client after its removal, so that the administrator can decide about it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use dsau_base::sys::Paths;
+
+/// Golden files that are listed by name.
+const MAX_LISTED: usize = 10;
+
+/// The report for one client. `reached`: it was unconfigured, not only removed from the master.
+pub(super) fn report(paths: &Paths, name: &str, reached: bool) -> Vec<String> {
+    let short = name.split('.').next().unwrap_or(name);
+    let golden = paths.master().join("master_files");
+    let own_dirs: Vec<PathBuf> = [short, name].map(|dir| golden.join(dir)).into();
+    let mut lines = vec![format!("Left on {name}:")];
+    if !reached {
+        lines.push("  its policy, cfservd and scheduled runs: if it comes back, it keeps applying that policy".into());
+    }
+    lines.push("  the dsau package, its key pair, and the master's line in /etc/hosts".into());
+    let mut files = Vec::new();
+    for dir in [&golden.join("all")].into_iter().chain(&own_dirs) {
+        collect_files(dir, Path::new("/"), &mut files);
+    }
+    files.sort();
+    files.dedup();
+    let such_as = if files.is_empty() { "" } else { ", such as" };
+    lines.push(format!(
+        "  all files, cron jobs, accounts and packages that the policy installed{such_as}"
+    ));
+    lines.extend(
+        files
+            .iter()
+            .take(MAX_LISTED)
+            .map(|file| format!("    {}", file.display())),
+    );
+    if files.len() > MAX_LISTED {
+        lines.push(format!("    and {} more", files.len() - MAX_LISTED));
+    }
+    let dirs = own_dirs.iter().filter(|dir| dir.is_dir());
+    let mut here: Vec<String> = dirs.map(|dir| format!("  {}", dir.display())).collect();
+    here.extend(mentions(&paths.master().join("inputs"), short));
+    if !here.is_empty() {
+        lines.push("Left on the master:".into());
+        lines.extend(here);
+    }
+    lines
+}
+
+/// Adds the files below `dir` under their paths on a client.
+fn collect_files(dir: &Path, installed: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let path = installed.join(entry.file_name());
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            collect_files(&entry.path(), &path, files);
+        } else {
+            files.push(path);
+        }
+    }
+}
+
+/// The lines of the policy that name the host, as in a group.
+fn mentions(inputs: &Path, short: &str) -> Vec<String> {
+    let entries = fs::read_dir(inputs).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    files.sort();
+    let class = short.replace('-', "_");
+    let mut found = Vec::new();
+    for file in files {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        for (number, line) in (1..).zip(text.lines()) {
+            let code = line.split('#').next().unwrap_or_default();
+            let mut words = code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != '-');
+            if words.any(|word| word == short || word == class) {
+                found.push(format!("  {}:{number}: {}", file.display(), code.trim()));
+            }
+        }
+    }
+    found
+}
