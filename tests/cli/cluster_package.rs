@@ -1,5 +1,7 @@
 //! `cmserviced` as Pacemaker starts it, with control scripts that call `cmrunserv` and `cmhaltserv`.
 
+mod holdings;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -375,9 +377,16 @@ fn service_is_restarted_and_its_end_reported() {
     assert!(!node.told_of_failure());
     end(second);
     wait_for("the report", || node.told_of_failure());
-    assert_eq!(node.run("monitor"), (1, "the service mon has failed".to_string()));
     assert!(
-        node.log().contains("Service mon was ended by signal 9; restart 1\n"),
+        node.read("told")
+            .contains("sg-why-csync --update service mon was killed by signal 9\n")
+    );
+    assert_eq!(
+        node.run("monitor"),
+        (1, "service mon was killed by signal 9".to_string())
+    );
+    assert!(
+        node.log().contains("Service mon was killed by signal 9; restart 1\n"),
         "{}",
         node.log()
     );
@@ -470,10 +479,8 @@ fn node_without_script_or_subnet_is_skipped() {
     assert_eq!(unknown.output().unwrap().status.code(), Some(3));
 }
 
-#[test]
-fn commands_of_control_scripts_name_what_is_missing() {
-    // Corosync and Pacemaker are there; without them they would be the reason.
-    let root = tempfile::tempdir().unwrap();
+/// Makes Corosync and Pacemaker look installed.
+fn install_engine(root: &Path) {
     for (directory, name) in [
         ("usr/sbin", "corosync"),
         ("usr/sbin", "pacemakerd"),
@@ -482,9 +489,50 @@ fn commands_of_control_scripts_name_what_is_missing() {
         ("usr/lib/ocf/resource.d/heartbeat", "ethmonitor"),
         ("usr/bin", "arping"),
     ] {
-        fs::create_dir_all(root.path().join(directory)).unwrap();
-        fs::write(root.path().join(directory).join(name), "").unwrap();
+        fs::create_dir_all(root.join(directory)).unwrap();
+        fs::write(root.join(directory).join(name), "").unwrap();
     }
+}
+
+#[test]
+fn service_inherits_umask_and_limits() {
+    let node = Node::new();
+    node.script(
+        "service",
+        &SERVICE.replace("echo $$", "echo $(umask) $(ulimit -n) >@/limits\necho $$"),
+    );
+    node.script(
+        "control",
+        &CONTROL.replace("case $1", "umask 027; ulimit -n 777\ncase $1"),
+    );
+    assert_eq!(node.status("start"), 0);
+    node.started(1);
+    assert_eq!(node.read("limits"), "0027 777\n");
+}
+
+#[test]
+fn halt_script_gets_the_reason() {
+    let mut node = Node::new();
+    node.script(
+        "control",
+        &CONTROL.replace("echo stop >>@/steps", "echo $SG_HALT_REASON >>@/reasons"),
+    );
+    assert_eq!((node.status("start"), node.status("stop")), (0, 0));
+    node = node.with("CRM_meta_target_role", "Stopped");
+    assert_eq!((node.status("start"), node.status("stop")), (0, 0));
+    fs::write(node.path("pids"), "").unwrap();
+    assert_eq!(node.status("start"), 0);
+    end(node.started(1).0);
+    wait_for("the report", || node.told_of_failure());
+    assert_eq!(node.status("stop"), 0);
+    assert_eq!(node.read("reasons"), "automatic_halt\nuser_halt\nfailure\n");
+}
+
+#[test]
+fn commands_of_control_scripts_name_what_is_missing() {
+    // Without Corosync and Pacemaker, their absence would be the reason.
+    let root = tempfile::tempdir().unwrap();
+    install_engine(root.path());
     let tool = |program: &str, args: &[&str], package: Option<&str>| {
         let mut command = Command::new(program);
         command
@@ -516,7 +564,6 @@ fn commands_of_control_scripts_name_what_is_missing() {
         parts[1].parse::<u32>().unwrap() == 11 && parts[2].parse::<u32>().unwrap() >= 14,
         "{release}"
     );
-    assert!(Path::new("/proc").exists());
 }
 
 /// The control script of csync, with programs in its path that only write down how they were called.

@@ -451,6 +451,11 @@ impl PackageConfig {
         }
     }
 
+    /// Whether it is described by modules instead of control scripts.
+    pub fn is_modular(&self) -> bool {
+        false
+    }
+
     /// Where the output of its scripts goes.
     pub fn log_file(&self) -> PathBuf {
         let default = || PathBuf::from(format!("/var/adm/cmcluster/log/{}.log", self.name));

@@ -1,18 +1,19 @@
 //! Relocatable addresses: they move with a package from node to node.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use bstr::BString;
 use ipnetwork::IpNetwork;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
+use super::settings;
+use super::tool::{self, ToolError};
 use dsau_base::sys::neighbour::{self, Ethernet};
-use dsau_base::sys::process::{self, Argv, Command};
 use dsau_base::sys::{Paths, replace};
 
 /// How long the kernel may check that no other host has an IPv6 address. It takes up to two seconds.
@@ -64,6 +65,14 @@ pub enum AddressError {
         /// The hardware address of the host.
         owner: Option<[u8; 6]>,
     },
+    /// Another package on this node has the address.
+    #[error("{ip} is in use by package {package}")]
+    OtherPackage {
+        /// The address.
+        ip: IpAddr,
+        /// The package.
+        package: String,
+    },
     /// ip(8) failed.
     #[error("ip addr {verb} {ip}: {why}")]
     Command {
@@ -72,7 +81,7 @@ pub enum AddressError {
         /// The address.
         ip: IpAddr,
         /// Its message.
-        why: String,
+        why: ToolError,
     },
     /// The system refused something.
     #[error("cannot change the addresses of this node: {0}")]
@@ -167,6 +176,11 @@ pub fn is_here(ip: IpAddr) -> io::Result<bool> {
     Ok(configured()?.iter().any(|have| have.ip == ip))
 }
 
+/// All addresses of this node.
+pub(super) fn all() -> BTreeSet<IpAddr> {
+    configured().into_iter().flatten().map(|have| have.ip).collect()
+}
+
 /// Who has an IPv4 address, this node or another host of its network, in words. Of an IPv6 address only this node is known.
 pub fn owner_of(ip: IpAddr) -> Result<Option<String>, AddressError> {
     if is_here(ip)? {
@@ -214,6 +228,32 @@ fn in_corosync_conf(paths: &Paths, ip: IpAddr) -> bool {
     pairs.any(|(key, value)| key.starts_with("ring") && key.ends_with("_addr") && value.trim().parse() == Ok(ip))
 }
 
+/// Whether an address of this node is its own: one of the cluster file, or the first of its subnet. Any other one in the subnet was
+/// added by hand, and a package that has it in its configuration takes it over.
+fn is_stationary(paths: &Paths, ip: IpAddr, interface: &Interface) -> io::Result<bool> {
+    let first = interface.network.ip() == ip && ip.is_ipv4();
+    let other = |have: &Configured| have.ip != ip && interface.network.contains(have.ip);
+    let Some(configuration) = settings::applied(paths) else {
+        return Ok(true);
+    };
+    let listed = configuration.cluster.nodes.iter().any(|node| node.ips().contains(&ip));
+    Ok(first || listed || !configured()?.iter().any(other))
+}
+
+/// The addresses that were added here, each with its package; empty if that is unknown.
+pub(super) fn relocatable(paths: &Paths) -> BTreeMap<IpAddr, String> {
+    let entries = fs::read_dir(paths.at("/run/dsau/addresses"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let read = |entry: fs::DirEntry| {
+        let text = fs::read_to_string(entry.path()).ok()?;
+        let package = Marked::read(&text).map_or("", |marked| marked.package);
+        Some((entry.file_name().to_str()?.parse().ok()?, package.to_string()))
+    };
+    entries.filter_map(read).collect()
+}
+
 /// What a marker says. Older ones have the first line only.
 struct Marked<'a> {
     package: &'a str,
@@ -237,14 +277,9 @@ const NETWORK_RESTART: Duration = Duration::from_secs(8);
 /// One that cannot be added.
 pub fn restore(paths: &Paths, package: &str) -> Result<Vec<IpAddr>, (IpAddr, AddressError)> {
     let mut restored = Vec::new();
-    for entry in fs::read_dir(paths.at("/run/dsau/addresses"))
-        .into_iter()
-        .flatten()
-        .flatten()
-    {
-        let text = fs::read_to_string(entry.path()).unwrap_or_default();
-        let ip = entry.file_name().to_str().and_then(|name| name.parse::<IpAddr>().ok());
-        let (Some(ip), Some(marked)) = (ip, Marked::read(&text)) else {
+    for ip in relocatable(paths).into_keys() {
+        let text = fs::read_to_string(marker(paths, ip)).unwrap_or_default();
+        let Some(marked) = Marked::read(&text) else {
             continue;
         };
         if marked.package != package || is_here(ip).unwrap_or(true) {
@@ -279,23 +314,28 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     }
     let marker = marker(paths, ip);
     let here = is_here(ip)?;
-    if in_corosync_conf(paths, ip) || (here && !marker.exists()) {
+    let unmarked = here && !marker.exists();
+    if in_corosync_conf(paths, ip) || (unmarked && (package.is_empty() || is_stationary(paths, ip, &interface)?)) {
         return Err(AddressError::Heartbeat(ip));
     }
-    if !here {
-        if let (IpAddr::V4(ip), Some(ethernet)) = (ip, interface.ethernet)
-            && let Some(owner) = neighbour::owner_of(ethernet, ip)?
-        {
-            return Err(AddressError::InUse {
-                ip: ip.into(),
-                owner: Some(owner),
-            });
-        }
-        if let Some(dir) = marker.parent() {
-            fs::create_dir_all(dir)?;
-        }
+    let owner = relocatable(paths).remove(&ip).unwrap_or_default();
+    if here && !package.is_empty() && !owner.is_empty() && owner != package {
+        return Err(AddressError::OtherPackage { ip, package: owner });
+    }
+    if let (false, IpAddr::V4(ip), Some(ethernet)) = (here, ip, interface.ethernet)
+        && let Some(owner) = neighbour::owner_of(ethernet, ip)?
+    {
+        return Err(AddressError::InUse {
+            ip: ip.into(),
+            owner: Some(owner),
+        });
+    }
+    if !here || !package.is_empty() {
+        fs::create_dir_all(paths.at("/run/dsau/addresses"))?;
         let marked = format!("{}\n{package}\n{subnet}\n", interface.name);
         replace(&marker, marked.as_bytes(), 0o644)?;
+    }
+    if !here {
         let added = ip_addr("add", ip, &interface).and_then(|()| match ip {
             IpAddr::V6(six) => wait_for_dad(six).inspect_err(|_| drop(ip_addr("del", ip, &interface))),
             IpAddr::V4(_) => Ok(()),
@@ -313,27 +353,38 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
     Ok(interface)
 }
 
-/// Removes a relocatable address.
-pub fn remove(paths: &Paths, ip: IpAddr, subnet: &str) -> Result<Interface, AddressError> {
-    let marker = marker(paths, ip);
-    let Some(have) = configured()?.into_iter().find(|have| have.ip == ip) else {
-        let _ = fs::remove_file(&marker);
-        return Err(AddressError::NotConfigured {
-            ip,
-            subnet: subnet.to_string(),
-        });
+/// Removes a relocatable address. For a `package`, the address of another one counts as not configured.
+pub fn remove(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Interface, AddressError> {
+    let not_configured = || AddressError::NotConfigured {
+        ip,
+        subnet: subnet.to_string(),
     };
-    if !marker.exists() || in_corosync_conf(paths, ip) {
-        return Err(AddressError::Heartbeat(ip));
+    match relocatable(paths).get(&ip) {
+        None if is_here(ip)? => Err(AddressError::Heartbeat(ip)),
+        Some(owner) if !package.is_empty() && !owner.is_empty() && owner != package => Err(not_configured()),
+        _ => release(paths, ip)?.ok_or_else(not_configured),
     }
-    let interface = Interface {
-        ethernet: None,
-        name: have.interface,
-        network: IpNetwork::new(ip, have.prefix).map_err(io::Error::other)?,
-    };
-    ip_addr("del", ip, &interface)?;
-    fs::remove_file(&marker)?;
-    Ok(interface)
+}
+
+/// Removes an address that a package has added in any way. Returns the interface that had it.
+pub(super) fn release(paths: &Paths, ip: IpAddr) -> Result<Option<Interface>, AddressError> {
+    let mut had = None;
+    if let Some(have) = configured()?.into_iter().find(|have| have.ip == ip) {
+        if in_corosync_conf(paths, ip) {
+            return Err(AddressError::Heartbeat(ip));
+        }
+        let interface = Interface {
+            ethernet: None,
+            name: have.interface,
+            network: IpNetwork::new(ip, have.prefix).map_err(io::Error::other)?,
+        };
+        ip_addr("del", ip, &interface)?;
+        had = Some(interface);
+    }
+    match fs::remove_file(marker(paths, ip)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+        _ => Ok(had),
+    }
 }
 
 fn ip_addr(verb: &'static str, ip: IpAddr, interface: &Interface) -> Result<(), AddressError> {
@@ -343,20 +394,8 @@ fn ip_addr(verb: &'static str, ip: IpAddr, interface: &Interface) -> Result<(), 
         // Connections that start here shall not come from an address that moves away.
         args.extend(["preferred_lft", "0"]);
     }
-    let mut command = Command::new(Argv::Direct(args.into_iter().map(BString::from).collect()));
-    command.search_path = true;
-    let mut said = String::new();
-    let outcome = process::run(&command, &mut |line| {
-        if said.is_empty() {
-            said = String::from_utf8_lossy(line).into_owned();
-        }
-    });
-    let why = match outcome {
-        Ok(outcome) if outcome.success() => return Ok(()),
-        Ok(_) => said,
-        Err(error) => dsau_base::diag::plain(&error.to_string()),
-    };
-    Err(AddressError::Command { verb, ip, why })
+    tool::run(&args).map_err(|why| AddressError::Command { verb, ip, why })?;
+    Ok(())
 }
 
 /// Waits until the kernel has made sure that no other host has the address.

@@ -2,16 +2,18 @@
 
 use std::fs::File;
 use std::io;
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
+use super::holdings::StartRecord;
 use super::log::PackageLog;
-use super::mounts::{self, Devices};
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, ServiceStatus, ask};
-use super::script::{self, ScriptEnd};
+use super::release::Release;
+use super::script::{self, HaltReason, ScriptEnd, Verb};
 use super::settings::Settings;
-use super::state::{Phase, Record, StateDir};
-use super::{address, report, supervisor};
+use super::state::{FAILURE, Phase, Record, StateDir};
+use super::{address, report, supervisor, tool};
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
 
@@ -54,7 +56,7 @@ impl From<io::Error> for Refusal {
         Refusal {
             status: Status::Generic,
             why: format!(
-                "the state of the package on this node: {}",
+                "cannot access the state of the package: {}",
                 dsau_base::diag::plain(&error.to_string())
             ),
         }
@@ -106,7 +108,7 @@ impl Agent {
         let lock = self.state.lock()?;
         match self.state.read()? {
             Some(record) if record.phase == Phase::Up && self.check_services().is_ok() => return Ok(()),
-            Some(_) => self.halt(&lock)?,
+            Some(_) => self.halt(&lock, HaltReason::Failure)?,
             None => {}
         }
         self.validate()?;
@@ -117,29 +119,32 @@ impl Agent {
             supervisor: None,
         };
         self.state.write(&record)?;
-        self.state.write_devices(&Devices::before_start())?;
+        let mut holdings = StartRecord::new();
+        holdings.observe(&self.parameters.run_script, &self.parameters.log);
+        holdings.save(&self.state)?;
+        if self.state.file(report::REPORTED).exists() {
+            report::failure_reason(&self.parameters, None);
+            self.state.remove(report::REPORTED)?;
+        }
         record.supervisor = Some(supervisor::start(&self.state, &log)?);
         self.state.write(&record)?;
         let limit = self.parameters.run_timeout;
-        let end = script::run(
-            &self.parameters.run_script,
-            "start",
-            limit,
-            &self.parameters,
-            &log,
-            &mut |script| {
-                record.script = Some(script);
-                self.state.write(&record)
-            },
-        );
+        let end = self.run(&self.parameters.run_script, Verb::Start, &log, &mut record);
+        let holdings = holdings.settled(&self.paths);
+        holdings.save(&self.state)?;
         // With status 1 or 2 a script says that it has undone what it did, so the halt script does not run. With any other
         // end something may be left: the state stays, and the cluster's next stop runs the halt script.
         match end? {
             ScriptEnd::Exited(0) => {}
             ScriptEnd::Exited(code @ (1 | 2)) => {
                 self.end_services(&record);
-                self.state.clear()?;
                 let why = self.ended("run", code);
+                let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);
+                if let Err(left) = release.finish() {
+                    log.line(&format!("Package start failed and cannot be undone: {left}"));
+                    return refuse(Status::Generic, format!("{why}; {left}"));
+                }
+                self.state.clear()?;
                 let settings = Settings::of(&self.paths, &self.parameters.package);
                 if code == 2 {
                     self.fail_fast(&settings, &why);
@@ -177,6 +182,18 @@ impl Agent {
         Ok(())
     }
 
+    /// Runs a script, and records its process so that the next call can end it if this one is killed.
+    fn run(&self, script: &Path, verb: Verb, log: &PackageLog, record: &mut Record) -> io::Result<ScriptEnd> {
+        let limit = match verb {
+            Verb::Start => self.parameters.run_timeout,
+            Verb::Stop(_) => self.parameters.halt_timeout,
+        };
+        script::run(script, verb, limit, &self.parameters, log, &mut |script| {
+            record.script = Some(script);
+            self.state.write(record)
+        })
+    }
+
     /// Has the cluster reset this node when the package file says so.
     fn fail_fast(&self, settings: &Settings, why: &str) {
         if settings.node_fail_fast {
@@ -187,19 +204,50 @@ impl Agent {
     /// Runs the halt script, unless the package is down already.
     pub fn stop(&self) -> Result<(), Refusal> {
         let lock = self.state.lock()?;
-        if self.state.read()?.is_some() {
+        if let Some(record) = self.state.read()? {
             let settings = Settings::of(&self.paths, &self.parameters.package);
-            if settings.node_fail_fast && report::lost_any(&settings.subnets) {
+            let lost = report::lost_any(&settings.subnets);
+            if lost {
                 self.fail_fast(&settings, "a subnet of the package is lost");
             }
-            self.halt(&lock)?;
+            let reason = if lost || record.phase == Phase::Starting || self.state.file(FAILURE).exists() {
+                HaltReason::Failure
+            } else if self.is_halted_by_command() {
+                HaltReason::User
+            } else {
+                HaltReason::Automatic
+            };
+            self.halt(&lock, reason)?;
         }
         report::owns(&self.parameters, false);
         Ok(())
     }
 
+    fn start_record(&self) -> StartRecord {
+        StartRecord::load(
+            &self.state,
+            &self.parameters.run_script,
+            &self.parameters.log,
+            &self.paths,
+        )
+    }
+
+    /// Whether cmhaltpkg, cmhaltnode or cmhaltcl is the cause of this halt.
+    fn is_halted_by_command(&self) -> bool {
+        if std::env::var("OCF_RESKEY_CRM_meta_target_role").is_ok_and(|role| role == "Stopped") {
+            return true;
+        }
+        let Parameters { node, package, .. } = &self.parameters;
+        let own = format!("//node_state[@uname='{node}']//nvpair");
+        let xpath = format!(
+            "{own}[(@name='standby' and @value!='off') or (@name='shutdown' and @value!='0') or @name='sg-off-{package}'] \
+             | //crm_config//nvpair[@name='stop-all-resources' and @value='true']"
+        );
+        tool::run(&["cibadmin", "--query", "--xpath", &xpath]).is_ok_and(|found| found.contains("nvpair"))
+    }
+
     /// Halts whatever is there: a package that is up, or what an interrupted start or halt has left.
-    fn halt(&self, _lock: &File) -> Result<(), Refusal> {
+    fn halt(&self, _lock: &File, reason: HaltReason) -> Result<(), Refusal> {
         let Some(mut record) = self.state.read()? else {
             return Ok(());
         };
@@ -217,39 +265,31 @@ impl Agent {
         script::check(&self.parameters.halt_script).or_else(|why| refuse(Status::Generic, why))?;
         let log = self.log()?;
         let limit = self.parameters.halt_timeout;
-        let mounted = mounts::mounted();
-        let end = script::run(
-            &self.parameters.halt_script,
-            "stop",
-            limit,
-            &self.parameters,
-            &log,
-            &mut |script| {
-                record.script = Some(script);
-                self.state.write(&record)
-            },
-        )?;
+        let holdings = self.start_record();
+        // Without room for the record, the package must halt all the same.
+        let _ = holdings.save(&self.state);
+        let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);
+        let (script, verb) = (&self.parameters.halt_script, Verb::Stop(reason));
+        let begun = Instant::now();
+        let mut end = self.run(script, verb, &log, &mut record)?;
+        let has_time = || limit.is_none_or(|limit| begun.elapsed() < limit / 2);
+        if matches!(end, ScriptEnd::Exited(1..)) && release.clear_obstacles() && has_time() {
+            log.line("Running the halt script again");
+            end = self.run(script, verb, &log, &mut record)?;
+        }
         self.end_services(&record);
         let why = match end {
-            ScriptEnd::Exited(0) => {
-                let mut devices = self.state.devices().unwrap_or_default();
-                devices.note_unmounted(&mounted);
-                // If the halt fails and is retried, it needs this list.
-                self.state.write_devices(&devices)?;
-                match devices.release() {
-                    Ok(()) => {
-                        self.state.clear()?;
-                        return Ok(());
-                    }
-                    Err(why) => why,
-                }
-            }
+            ScriptEnd::Exited(0) => match release.finish() {
+                Ok(()) => return Ok(self.state.clear()?),
+                Err(left) => left.to_string(),
+            },
             ScriptEnd::Exited(code) => self.ended("halt", code),
             ScriptEnd::TimedOut => timed_out("halt", limit),
             ScriptEnd::Cancelled => "the cluster cancelled the halt".to_string(),
             ScriptEnd::Killed => "the halt script was killed".to_string(),
         };
         self.state.write(&Record { script: None, ..record })?;
+        release.holdings.save(&self.state)?;
         log.line(&format!("Package halt failed: {why}"));
         refuse(Status::Generic, why)
     }
@@ -262,8 +302,15 @@ impl Agent {
             Some(Phase::Starting) => return refuse(Status::Generic, "the start of the package has not been completed"),
             Some(Phase::Halting) => return refuse(Status::Generic, "the halt of the package has not been completed"),
         }
-        self.check_services().or_else(|why| refuse(Status::Generic, why))?;
-        self.restore_addresses()?;
+        // An earlier version has started the package: record what it holds before its script can be edited.
+        if !StartRecord::is_recorded(&self.state) {
+            self.start_record().save(&self.state)?;
+        }
+        let checked = self.check_services().or_else(|why| refuse(Status::Generic, why));
+        if let Err(refusal) = checked.and_then(|()| self.restore_addresses()) {
+            let _ = self.state.save(FAILURE, &refusal.why);
+            return Err(refusal);
+        }
         if probe {
             // If the cluster was restarted while the package was running, the attribute is lost.
             report::owns(&self.parameters, true);
@@ -300,10 +347,13 @@ impl Agent {
 
     fn check_services(&self) -> Result<(), String> {
         let Reply::Services { services } = self.supervisor_answer(&Request::Status)? else {
-            return Err("the supervisor of the services gave a wrong answer".to_string());
+            return Err("the supervisor of the services sent an unexpected reply".to_string());
         };
         match services.iter().find(|service| service.status == ServiceStatus::Failed) {
-            Some(service) => Err(format!("the service {} has failed", service.name)),
+            Some(service) => {
+                let reported = self.state.load(FAILURE);
+                Err(reported.unwrap_or_else(|| format!("service {} has failed", service.name)))
+            }
             None => Ok(()),
         }
     }
@@ -319,7 +369,7 @@ impl Agent {
         let answer = ask(&self.state.socket(), request, Some(ANSWER_TIMEOUT));
         answer.map_err(|error| {
             let why = dsau_base::diag::plain(&error.to_string());
-            format!("the supervisor of the services does not answer: {why}")
+            format!("the supervisor of the services is not responding: {why}")
         })
     }
 

@@ -5,23 +5,31 @@
 
 pub mod address;
 mod agent;
+mod evidence;
+mod holdings;
+mod limits;
 mod log;
 mod mounts;
 mod parameters;
 mod protocol;
+mod release;
 mod report;
+mod request;
 mod script;
 mod services;
 mod settings;
 mod state;
 pub mod supervisor;
+mod tool;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use agent::{Agent, Refusal, Status};
+pub use holdings::{Holdings, holdings};
 pub use parameters::{ParameterError, Parameters, metadata};
 pub use protocol::{ServiceState, ServiceStatus};
+pub use request::{NodeRequest, RequestError, answer};
 
 use protocol::{Reply, Request, ask};
 use state::StateDir;
@@ -36,6 +44,20 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the services of one package are asked for.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why a service was not started or halted.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceError {
+    /// The name of the package is invalid.
+    #[error("'{0}': {1}")]
+    Name(String, &'static str),
+    /// There is no supervisor.
+    #[error("the package {0} is not up on this node: {why}", why = dsau_base::diag::plain(&.1.to_string()))]
+    NotUp(String, std::io::Error),
+    /// The supervisor refused.
+    #[error("{0}")]
+    Refused(String),
+}
+
 /// Starts a service of a package (cmrunserv). `restarts`: none is without limit.
 pub fn run_service(
     paths: &Paths,
@@ -43,29 +65,25 @@ pub fn run_service(
     name: &str,
     command: &str,
     restarts: Option<u32>,
-) -> Result<(), String> {
+) -> Result<(), ServiceError> {
     let request = Request::Run {
         name: name.to_string(),
         command: command.to_string(),
         restarts,
+        limits: limits::Limits::current(),
     };
     send(paths, package, &request, Some(START_TIMEOUT))
 }
 
 /// Ends a service of a package and waits for it (cmhaltserv).
-pub fn halt_service(paths: &Paths, package: &str, name: &str) -> Result<(), String> {
+pub fn halt_service(paths: &Paths, package: &str, name: &str) -> Result<(), ServiceError> {
     let request = Request::Halt { name: name.to_string() };
     send(paths, package, &request, None)
 }
 
 /// The services of all packages that are up on this node, by package.
 pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
-    let packages = std::fs::read_dir(StateDir::parent(paths))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let services = packages.filter_map(|package| {
-        let name = package.file_name().into_string().ok()?;
+    let services = StateDir::packages(paths).into_iter().filter_map(|name| {
         match ask(
             &StateDir::new(paths, &name).socket(),
             &Request::Status,
@@ -78,14 +96,11 @@ pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
     services.collect()
 }
 
-fn send(paths: &Paths, package: &str, request: &Request, timeout: Option<Duration>) -> Result<(), String> {
-    parameters::check_name(package).map_err(|why| format!("'{package}': {why}"))?;
+fn send(paths: &Paths, package: &str, request: &Request, timeout: Option<Duration>) -> Result<(), ServiceError> {
+    parameters::check_name(package).map_err(|why| ServiceError::Name(package.to_string(), why))?;
     match ask(&StateDir::new(paths, package).socket(), request, timeout) {
-        Ok(Reply::Refused { why }) => Err(why),
+        Ok(Reply::Refused { why }) => Err(ServiceError::Refused(why)),
         Ok(_) => Ok(()),
-        Err(error) => {
-            let why = dsau_base::diag::plain(&error.to_string());
-            Err(format!("the package {package} is not up on this node: {why}"))
-        }
+        Err(error) => Err(ServiceError::NotUp(package.to_string(), error)),
     }
 }

@@ -1,42 +1,62 @@
-//! File systems that a package has given up and that a container, or another process with mounts of its own, still has. The
-//! device is in use then, and another node must not mount it.
+//! The mount table, and the processes that keep a file system busy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Stdio};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 
-/// A mounted device.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Device {
+/// A line of mountinfo, see proc(5).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Mount {
+    /// The kernel reuses these numbers, so they are valid within one table only.
+    #[serde(skip)]
+    pub id: u32,
+    #[serde(skip)]
+    pub parent: u32,
     /// `7:0`
-    number: String,
-    /// `/dev/vg/lvol1`
-    path: String,
+    pub device: String,
+    /// The directory of the file system that is visible here; `/` except for bind mounts and subvolumes.
+    pub root: String,
+    pub point: String,
+    /// `/dev/vg/lvol1`, `server:/export`, `tmpfs`
+    pub source: String,
+    pub writable: bool,
 }
 
-/// The devices in a mountinfo of proc(5), each with its mount points in the order of mounting.
-fn parse(mountinfo: &str) -> BTreeMap<Device, Vec<String>> {
-    let mut found: BTreeMap<Device, Vec<String>> = BTreeMap::new();
-    for line in mountinfo.lines() {
-        let Some((mount, super_block)) = line.split_once(" - ") else {
-            continue;
-        };
-        let (mut mount, mut super_block) = (mount.split(' ').skip(2), super_block.split(' ').skip(1));
-        // Device, root of the mount in the file system, mount point.
-        if let (Some(number), _, Some(point), Some(path)) =
-            (mount.next(), mount.next(), mount.next(), super_block.next())
-            && path.starts_with("/dev/")
-        {
-            let (number, path) = (number.to_string(), path.to_string());
-            found.entry(Device { number, path }).or_default().push(unescape(point));
-        }
+impl PartialEq for Mount {
+    fn eq(&self, other: &Mount) -> bool {
+        (&self.device, &self.root, &self.point) == (&other.device, &other.root, &other.point)
     }
-    found
 }
 
-/// Blanks and their like are written `\040`.
+impl Mount {
+    pub fn is_disk(&self) -> bool {
+        self.source.starts_with("/dev/")
+    }
+}
+
+fn parse(mountinfo: &str) -> Vec<Mount> {
+    let mount = |line: &str| {
+        let (mount, super_block) = line.split_once(" - ")?;
+        let mut fields = mount.split(' ');
+        Some(Mount {
+            id: fields.next()?.parse().ok()?,
+            parent: fields.next()?.parse().ok()?,
+            device: fields.next()?.to_string(),
+            root: unescape(fields.next()?),
+            point: unescape(fields.next()?),
+            writable: fields.next()?.starts_with("rw"),
+            source: unescape(super_block.split(' ').nth(1)?),
+        })
+    };
+    mountinfo.lines().filter_map(mount).collect()
+}
+
+/// Resolves octal escapes such as `\040`.
 fn unescape(text: &str) -> String {
     let mut out = Vec::new();
     let mut rest = text.as_bytes();
@@ -56,119 +76,88 @@ fn unescape(text: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// The devices that are mounted for this process, and where.
-pub(super) fn mounted() -> BTreeMap<Device, Vec<String>> {
-    parse(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())
+/// The mounts of this process, in the order of mounting.
+pub(super) fn table() -> Vec<Mount> {
+    table_of("self")
 }
 
-/// What is known of the devices of a package while it is up.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Devices {
-    /// Devices that were mounted before the package started, and so are not its own. None if this was not recorded.
-    others: Option<BTreeSet<Device>>,
-    /// Unmounted by its halt script, at one mount point at least.
-    unmounted: BTreeSet<Device>,
+fn table_of(pid: &str) -> Vec<Mount> {
+    let bytes = fs::read(format!("/proc/{pid}/mountinfo")).unwrap_or_default();
+    parse(&String::from_utf8_lossy(&bytes))
 }
 
-impl Devices {
-    /// To be noted when the package starts.
-    pub fn before_start() -> Devices {
-        Devices {
-            others: Some(mounted().into_keys().collect()),
-            unmounted: BTreeSet::new(),
-        }
-    }
-
-    /// Compares what was mounted before the halt script with what is now.
-    pub fn note_unmounted(&mut self, before: &BTreeMap<Device, Vec<String>>) {
-        let now = mounted();
-        let points = |device: &Device| now.get(device).map_or(0, Vec::len);
-        let gone = before.iter().filter(|(device, before)| points(device) < before.len());
-        self.unmounted.extend(gone.map(|(device, _)| device.clone()));
-    }
-
-    /// Unmounts what the halt script has left of them: other mount points, and those of containers.
-    ///
-    /// # Errors
-    /// One that is in use.
-    pub fn release(&self) -> Result<(), String> {
-        let now = mounted();
-        for device in &self.unmounted {
-            let left = now.get(device).map(Vec::as_slice).unwrap_or_default();
-            let own = match &self.others {
-                Some(others) => !others.contains(device),
-                None => left.is_empty(),
-            };
-            if own {
-                release(device, left)?;
-            }
-        }
-        Ok(())
-    }
+/// The mounts directly below or on top of one, the last one first.
+pub(super) fn children<'a>(table: &'a [Mount], mount: &Mount) -> Vec<&'a Mount> {
+    let below = |other: &&Mount| other.parent == mount.id && other.id != mount.id;
+    table.iter().rev().filter(below).collect()
 }
 
-/// A process that has mounts of its own, and a device among them.
-struct Holder {
-    pid: u32,
-    points: Vec<String>,
+/// The mount points that the system mounts by itself, from the text of fstab(5).
+pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
+    let point = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let options: Vec<&str> = fields.get(3)?.split(',').collect();
+        let manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
+        (!manual && !fields[0].starts_with('#')).then(|| unescape(fields[1].trim_end_matches('/')))
+    };
+    fstab.lines().filter_map(point).collect()
 }
 
-/// One process for each set of mounts that has the device and is not ours.
-fn holders(device: &Device) -> Vec<Holder> {
-    let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+fn processes() -> impl Iterator<Item = i32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+fn namespace(pid: &str) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/ns/mnt")).ok()
+}
+
+/// `1234 (sshd)`
+pub(super) fn describe(pid: i32) -> String {
+    let command = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    format!("{pid} ({})", command.trim())
+}
+
+/// One process of each other mount namespace that has the device mounted, with all mounts of that namespace.
+pub(super) fn other_namespaces(device: &str) -> Vec<(i32, Vec<Mount>)> {
     let mut seen = BTreeSet::from_iter(namespace("self"));
-    let mut found = Vec::new();
-    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let name = process.file_name().to_string_lossy().into_owned();
-        let Ok(pid) = name.parse::<u32>() else { continue };
-        if !namespace(&name).is_some_and(|namespace| seen.insert(namespace)) {
-            continue;
-        }
-        let text = fs::read_to_string(process.path().join("mountinfo")).unwrap_or_default();
-        let same = |other: &Device| other.number == device.number;
-        let points = parse(&text)
-            .into_iter()
-            .find(|(other, _)| same(other))
-            .map(|(_, points)| points);
-        found.extend(points.map(|points| Holder { pid, points }));
-    }
-    found
+    let first = processes().filter(|pid| namespace(&pid.to_string()).is_some_and(|namespace| seen.insert(namespace)));
+    let tables = first.map(|pid| (pid, table_of(&pid.to_string())));
+    tables
+        .filter(|(_, table)| table.iter().any(|mount| mount.device == device))
+        .collect()
 }
 
-fn unmount(args: &[&str]) {
-    let mut command = Command::new("umount");
-    command
-        .args(args)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    // The caller checks what is still mounted.
-    let _ = command.status();
+/// The links in /proc to the files and directories that a process has open or mapped.
+fn open_files(pid: i32) -> impl Iterator<Item = PathBuf> {
+    let dir = PathBuf::from(format!("/proc/{pid}"));
+    let listed = ["fd", "map_files"].map(|name| fs::read_dir(dir.join(name)));
+    let listed = listed.into_iter().flatten().flatten().flatten();
+    let single = ["cwd", "root", "exe"].map(|name| dir.join(name));
+    single.into_iter().chain(listed.map(|entry| entry.path()))
 }
 
-/// Unmounts a device everywhere, as far as nobody works in it. `left`: where it is still mounted for us.
-fn release(device: &Device, left: &[String]) -> Result<(), String> {
-    left.iter().rev().for_each(|point| unmount(&["--", point]));
-    if let Some(point) = mounted().get(device).and_then(|points| points.last()) {
-        return Err(format!("{} is still mounted at {point}", device.path));
+/// The processes that use something below a mount point. Unlike `fuser -m`, this spares those that reach the same device through
+/// another mount point, which for a bind mount may be all processes of the machine.
+pub(super) fn users(point: &str) -> Vec<i32> {
+    let own = namespace("self");
+    let below = |link: PathBuf| fs::read_link(link).is_ok_and(|target| target.starts_with(point));
+    let others = processes().filter(|pid| *pid != 1 && pid.unsigned_abs() != std::process::id());
+    others
+        .filter(|pid| namespace(&pid.to_string()) == own && open_files(*pid).any(below))
+        .collect()
+}
+
+/// A process that still uses a disk that is in no mount table, as after `umount --lazy`.
+pub(super) fn detached_user(disk: &Path) -> Option<i32> {
+    let number = fs::metadata(disk).ok()?.rdev();
+    let mut exclusive = fs::OpenOptions::new();
+    let exclusive = exclusive.read(true).custom_flags(OFlag::O_EXCL.bits());
+    if exclusive.open(disk).err()?.raw_os_error() != Some(Errno::EBUSY as i32) {
+        return None;
     }
-    for holder in holders(device) {
-        let pid = holder.pid.to_string();
-        let points = holder.points.iter().rev();
-        points.for_each(|point| unmount(&["--namespace", &pid, "--", point]));
-    }
-    match holders(device).first() {
-        None => Ok(()),
-        Some(holder) => {
-            let command = fs::read_to_string(format!("/proc/{}/comm", holder.pid)).unwrap_or_default();
-            Err(format!(
-                "{} is still mounted for the process {} ({}), which has mounts of its own, such as a container",
-                device.path,
-                holder.pid,
-                command.trim()
-            ))
-        }
-    }
+    let on_disk = |link: PathBuf| fs::metadata(link).is_ok_and(|file| file.dev() == number);
+    processes().find(|pid| open_files(*pid).any(on_disk))
 }
 
 #[cfg(test)]
@@ -176,15 +165,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mounted_devices_are_read() {
-        let text = "21 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw\n22 21 0:5 / /proc rw - proc proc rw\n\
-            30 21 7:0 / /my\\040data rw - ext4 /dev/loop0 rw\n31 30 7:0 /x /other rw master:3 - ext4 /dev/loop0 rw\n";
-        let found = parse(text);
-        let points: Vec<_> = found.values().cloned().collect();
-        assert_eq!(points, [vec!["/"], vec!["/my data", "/other"]]);
-        assert_eq!(
-            found.keys().map(|device| device.path.as_str()).collect::<Vec<_>>(),
-            ["/dev/vda1", "/dev/loop0"]
+    fn mount_table_is_read() {
+        let table = parse(
+            "21 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw\n22 21 0:5 / /proc rw - proc proc rw\n\
+             30 21 7:0 / /my\\040data rw - ext4 /dev/loop0 rw\n31 30 7:0 /x /other ro master:3 - ext4 /dev/loop0 rw\n",
         );
+        let disks = table.iter().filter(|mount| mount.is_disk());
+        let disks: Vec<_> = disks.map(|mount| (mount.point.as_str(), mount.writable)).collect();
+        assert_eq!(disks, [("/", true), ("/my data", true), ("/other", false)]);
+        assert_eq!(children(&table, &table[2]), [&table[3]]);
+    }
+
+    #[test]
+    fn noauto_is_not_automatic() {
+        let fstab = "#/dev/a /a ext4 rw\n/dev/b /b/ ext4 nofail 0 0\n/dev/c /c xfs noauto\n/dev/d /d xfs noauto,x-systemd.automount\n";
+        assert_eq!(Vec::from_iter(automatic(fstab)), ["/b", "/d"]);
     }
 }

@@ -167,13 +167,13 @@ impl Parameters {
             return Err(invalid("package", package, why));
         }
         let script = |name: &'static str| match given(name) {
-            Some(path) if !path.starts_with('/') => Err(invalid(name, path, "a full path is needed")),
+            Some(path) if !path.starts_with('/') => Err(invalid(name, path, "expected an absolute path")),
             path => Ok(path.map(PathBuf::from)),
         };
         let seconds = |name: &'static str| match given(name).map(|text| (text.parse::<u32>(), text)) {
             None | Some((Ok(0), _)) => Ok(None),
             Some((Ok(seconds), _)) => Ok(Some(Duration::from_secs(seconds.into()))),
-            Some((Err(_), text)) => Err(invalid(name, text, "a number of seconds is needed")),
+            Some((Err(_), text)) => Err(invalid(name, text, "expected a number of seconds")),
         };
         let run_script = script("run_script")?.ok_or(ParameterError::Missing("run_script"))?;
         let default_log = || paths.at("/var/adm/cmcluster/log").join(format!("{package}.log"));
@@ -207,7 +207,7 @@ fn words(text: Option<String>) -> Vec<String> {
 fn services(text: Option<String>) -> Result<BTreeMap<String, Duration>, ParameterError> {
     let read = |word: String| match word.rsplit_once('=').map(|(name, time)| (name, time.parse::<u32>())) {
         Some((name, Ok(seconds))) if !name.is_empty() => Ok((name.to_string(), Duration::from_secs(seconds.into()))),
-        _ => Err(invalid("services", word, "NAME=SECONDS is needed")),
+        _ => Err(invalid("services", word, "expected NAME=SECONDS")),
     };
     words(text).into_iter().map(read).collect()
 }
@@ -216,9 +216,9 @@ fn services(text: Option<String>) -> Result<BTreeMap<String, Duration>, Paramete
 pub(super) fn check_name(name: &str) -> Result<(), &'static str> {
     let wrong = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '/' | '\\' | '*');
     match name {
-        "" | "." | ".." => Err("this is no package name"),
-        _ if name.len() > 39 => Err("a package name has at most 39 characters"),
-        _ if name.contains(wrong) => Err("a package name has no blank, '/', '\\' or '*'"),
+        "" | "." | ".." => Err("invalid package name"),
+        _ if name.len() > 39 => Err("a package name must not exceed 39 characters"),
+        _ if name.contains(wrong) => Err("a package name must not contain a blank, '/', '\\' or '*'"),
         _ => Ok(()),
     }
 }
@@ -311,7 +311,7 @@ mod tests {
         let error = read(&[base[0], base[1], ("services", "mon")]).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "the parameter 'services' is 'mon': NAME=SECONDS is needed"
+            "the parameter 'services' is 'mon': expected NAME=SECONDS"
         );
     }
 

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::limits::Limits;
+
 /// Bytes of one line; the kernel takes no longer command line either.
 const MAX_LINE: u64 = 2 * 1024 * 1024;
 
@@ -24,6 +26,14 @@ pub enum Request {
         command: String,
         /// How often it is started again; none: always.
         restarts: Option<u32>,
+        /// Those of the caller.
+        #[serde(default)]
+        limits: Limits,
+    },
+    /// Set the restart counter of a service to zero.
+    ResetRestarts {
+        /// SERVICE_NAME
+        name: String,
     },
     /// End a service (cmhaltserv).
     Halt {

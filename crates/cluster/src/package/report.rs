@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use bstr::{BString, ByteSlice};
-
 use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::settings::Settings;
+use super::state::{FAILURE, StateDir};
+use super::tool;
 use crate::plan;
 use dsau_base::sys::Paths;
-use dsau_base::sys::process::{self, Argv, Command};
 
 /// The cluster's tools answer within milliseconds, or their daemon is gone.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// Marks that `sg-why-PACKAGE` is set; it outlives the halt.
+pub(super) const REPORTED: &str = "reported";
 /// A fence device has two minutes.
 const RESET: Duration = Duration::from_secs(150);
 
@@ -20,9 +21,20 @@ const RESET: Duration = Duration::from_secs(150);
 /// node that has it.
 pub(super) fn owns(parameters: &Parameters, owns: bool) {
     let name = format!("sg-own-{}", parameters.package);
-    let change: &[&str] = if owns { &["--update", "1"] } else { &["--delete"] };
-    let args = [&["attrd_updater", "--name", &name][..], change].concat();
-    run(parameters, &args);
+    set_attribute(parameters, &name, owns.then_some("1"));
+}
+
+/// Sets or deletes the node attribute `sg-why-PACKAGE`. Pacemaker's own reason for a reported failure is "Simulated failure".
+pub(super) fn failure_reason(parameters: &Parameters, why: Option<&str>) {
+    set_attribute(parameters, &format!("sg-why-{}", parameters.package), why);
+}
+
+/// Sets a node attribute, or deletes it.
+pub(super) fn set_attribute(parameters: &Parameters, name: &str, value: Option<&str>) {
+    match value {
+        Some(value) => run(parameters, &["attrd_updater", "--name", name, "--update", value]),
+        None => run(parameters, &["attrd_updater", "--name", name, "--delete"]),
+    }
 }
 
 /// Keeps the package away from this node until it is enabled there again.
@@ -60,19 +72,21 @@ pub(super) fn reset_node(parameters: &Parameters, why: &str) {
 
 /// Whether the node has lost one of these networks.
 pub(super) fn lost_any(attributes: &[String]) -> bool {
-    attributes.iter().any(|name| {
-        let args = ["attrd_updater", "--query", "--name", name];
-        let mut command = Command::new(Argv::Direct(args.iter().map(|arg| BString::from(*arg)).collect()));
-        command.search_path = true;
-        command.timeout = Some(TIMEOUT);
-        let mut lost = false;
-        let _ = process::run(&command, &mut |line| lost |= line.contains_str("value=\"0\""));
-        lost
-    })
+    attributes.iter().any(|name| has_value(name, "0"))
+}
+
+/// Whether an attribute of this node has a value.
+pub(super) fn has_value(name: &str, value: &str) -> bool {
+    let output = tool::run(&["attrd_updater", "--query", "--name", name]);
+    output.is_ok_and(|output| output.contains(&format!("value=\"{value}\"")))
 }
 
 /// Reports a failure at once, so that the cluster need not wait for the next monitor.
 pub(super) fn failed(parameters: &Parameters, paths: &Paths, why: &str) {
+    let state = StateDir::new(paths, &parameters.package);
+    let _ = state.save(FAILURE, &why);
+    failure_reason(parameters, Some(why));
+    let _ = state.save(REPORTED, &true);
     if Settings::of(paths, &parameters.package).stays_disabled {
         disable_here(parameters);
     }
@@ -99,21 +113,8 @@ fn run(parameters: &Parameters, args: &[&str]) {
 }
 
 fn run_within(timeout: Duration, parameters: &Parameters, args: &[&str]) {
-    let mut command = Command::new(Argv::Direct(args.iter().map(|arg| BString::from(*arg)).collect()));
-    command.search_path = true;
-    command.timeout = Some(timeout);
-    let mut said = String::new();
-    let outcome = process::run(&command, &mut |line| {
-        if said.is_empty() {
-            said = String::from_utf8_lossy(line).into_owned();
-        }
-    });
-    let why = match outcome {
-        Ok(outcome) if outcome.success() => return,
-        Ok(outcome) if outcome.timed_out => "no answer".to_string(),
-        Ok(outcome) if said.is_empty() => format!("status {}", outcome.status),
-        Ok(_) => said,
-        Err(error) => error.to_string(),
+    let Err(why) = tool::run_within(timeout, args) else {
+        return;
     };
     if let Ok(log) = PackageLog::open(&parameters.log, &parameters.node) {
         log.line(&format!("Cannot notify the cluster: {}: {why}", args[0]));

@@ -59,10 +59,28 @@ pub(super) fn check(script: &Path) -> Result<(), String> {
     }
 }
 
+/// Why a package is halted, as scripts see it in `SG_HALT_REASON`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HaltReason {
+    /// Its start, or a service, subnet or resource of it has failed.
+    Failure,
+    /// A command halts it, its node or the cluster.
+    User,
+    /// It fails back, or a package that it depends on is halted.
+    Automatic,
+}
+
+/// What a script is to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Start,
+    Stop(HaltReason),
+}
+
 /// Runs a script in a process group of its own. `started` gets its process ID before it is waited for.
 pub(super) fn run(
     script: &Path,
-    verb: &str,
+    verb: Verb,
     timeout: Option<Duration>,
     parameters: &Parameters,
     log: &PackageLog,
@@ -72,11 +90,19 @@ pub(super) fn run(
     signal_hook::flag::register(SIGTERM, Arc::clone(&cancelled))?;
     let start = |mut command: Command| {
         command
-            .arg(verb)
+            .arg(if verb == Verb::Start { "start" } else { "stop" })
             .env_clear()
             .envs(environment(parameters))
             .current_dir("/")
             .process_group(0);
+        if let Verb::Stop(reason) = verb {
+            let word = match reason {
+                HaltReason::Failure => "failure",
+                HaltReason::User => "user_halt",
+                HaltReason::Automatic => "automatic_halt",
+            };
+            command.env("SG_HALT_REASON", word);
+        }
         command.stdin(Stdio::null()).stdout(log.output()?).stderr(log.output()?);
         command.spawn()
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
+use super::limits::Limits;
 use super::log::PackageLog;
 use super::protocol::{ServiceState, ServiceStatus};
 use dsau_base::sys::session::{self, ProcessId};
@@ -27,12 +28,19 @@ const POLL: Duration = Duration::from_millis(20);
 /// Exit statuses of a shell for a command that cannot be executed or is not there.
 const CANNOT_RUN: [i32; 2] = [126, 127];
 
+/// What a service runs.
+pub(super) struct ServiceCommand {
+    /// A line for the shell.
+    pub line: String,
+    pub limits: Limits,
+}
+
 /// All services of a package.
 pub(super) struct Services {
     table: Mutex<Table>,
     changed: Condvar,
     log: PackageLog,
-    /// Called when a service has failed for good while the package is up.
+    /// Called with the reason when a service has failed for good while the package is up.
     on_failure: Box<dyn Fn(&str) + Send + Sync>,
 }
 
@@ -83,7 +91,12 @@ impl Services {
     }
 
     /// Starts a service and watches it from a thread of its own.
-    pub(super) fn run(self: &Arc<Self>, name: &str, command: &str, max_restarts: Option<u32>) -> Result<(), String> {
+    pub(super) fn run(
+        self: &Arc<Self>,
+        name: &str,
+        command: ServiceCommand,
+        max_restarts: Option<u32>,
+    ) -> Result<(), String> {
         let mut table = self.lock();
         if table.stage == Stage::Halting {
             return Err("the package is being halted".to_string());
@@ -93,10 +106,10 @@ impl Services {
             .get(name)
             .is_some_and(|service| service.status == ServiceStatus::Up)
         {
-            return Err(format!("the service {name} runs already"));
+            return Err(format!("the service {name} is already running"));
         }
         let child = self
-            .spawn(command)
+            .spawn(&command)
             .map_err(|error| format!("cannot start a shell: {error}"))?;
         let service = Service {
             status: ServiceStatus::Up,
@@ -107,20 +120,15 @@ impl Services {
         };
         table.services.insert(name.to_string(), service);
         drop(table);
-        let (services, name, command) = (Arc::clone(self), name.to_string(), command.to_string());
+        let (services, name) = (Arc::clone(self), name.to_string());
         std::thread::spawn(move || services.watch(&name, &command, child));
         Ok(())
     }
 
     /// Scripts set what their services need: no environment is passed on, not even PATH.
-    fn spawn(&self, command: &str) -> io::Result<Child> {
-        let mut shell = Command::new("/bin/sh");
-        shell
-            .arg("-c")
-            .arg(command)
-            .env_clear()
-            .current_dir("/")
-            .process_group(0);
+    fn spawn(&self, command: &ServiceCommand) -> io::Result<Child> {
+        let mut shell = command.limits.shell(&command.line);
+        shell.env_clear().current_dir("/").process_group(0);
         shell
             .stdin(Stdio::null())
             .stdout(self.log.output()?)
@@ -128,7 +136,7 @@ impl Services {
         shell.spawn()
     }
 
-    fn watch(&self, name: &str, command: &str, mut child: Child) {
+    fn watch(&self, name: &str, command: &ServiceCommand, mut child: Child) {
         loop {
             let started = Instant::now();
             let Some((status, halting)) = self.wait(name, &mut child) else {
@@ -175,12 +183,12 @@ impl Services {
     }
 
     /// Starts a service that has ended, if it has a restart left.
-    fn start_again(&self, name: &str, command: &str, status: ExitStatus, started: Instant) -> Option<Child> {
+    fn start_again(&self, name: &str, command: &ServiceCommand, status: ExitStatus, started: Instant) -> Option<Child> {
         // A shell gives the signal that has ended its command as 128 and its number.
         let how = match (status.code(), status.signal()) {
-            (Some(code), _) if code <= 128 => format!("ended with status {code}"),
-            (Some(code), _) => format!("was ended by signal {}", code - 128),
-            (None, signal) => format!("was ended by signal {}", signal.unwrap_or_default()),
+            (Some(code), _) if code <= 128 => format!("exited with status {code}"),
+            (Some(code), _) => format!("was killed by signal {}", code - 128),
+            (None, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
         };
         let cannot_run = status.code().is_some_and(|code| CANNOT_RUN.contains(&code));
         let pause = MIN_UPTIME.saturating_sub(started.elapsed());
@@ -192,13 +200,13 @@ impl Services {
             let why = if cannot_run {
                 "its command cannot be run"
             } else {
-                "it has no restart left"
+                "no restarts are left"
             };
             self.log.line(&format!("Service {name} {how}; {why}"));
             let report = table.stage == Stage::Up;
             drop(table);
             if report {
-                (self.on_failure)(name);
+                (self.on_failure)(&format!("service {name} {how}"));
             }
             return None;
         }
@@ -223,12 +231,11 @@ impl Services {
             }
             Err(error) => {
                 service.status = ServiceStatus::Failed;
-                self.log
-                    .line(&format!("Service {name} cannot be started again: {error}"));
+                self.log.line(&format!("Service {name} cannot be restarted: {error}"));
                 let report = table.stage == Stage::Up;
                 drop(table);
                 if report {
-                    (self.on_failure)(name);
+                    (self.on_failure)(&format!("service {name} {how} and cannot be restarted"));
                 }
                 None
             }
@@ -241,7 +248,7 @@ impl Services {
         let timeout = table.halt_timeouts.get(name).copied().unwrap_or_default();
         let service = match table.services.get_mut(name) {
             Some(service) if service.status == ServiceStatus::Up => service,
-            _ => return Err(format!("the service {name} does not run")),
+            _ => return Err(format!("the service {name} is not running")),
         };
         service.halting = true;
         if let Some(group) = service.group.filter(|_| !timeout.is_zero()) {
@@ -265,7 +272,9 @@ impl Services {
         }
         match self.wait_until_halted(self.lock(), name, KILL_TIMEOUT) {
             (_, true) => Ok(()),
-            (_, false) => Err(format!("the service {name} cannot be killed: it waits for a device")),
+            (_, false) => Err(format!(
+                "the service {name} cannot be killed: it is waiting for a device"
+            )),
         }
     }
 
@@ -300,6 +309,15 @@ impl Services {
             ));
         }
         table.stage = Stage::Up;
+        Ok(())
+    }
+
+    pub(super) fn reset_restarts(&self, name: &str) -> Result<(), String> {
+        let mut table = self.lock();
+        let service = table.services.get_mut(name);
+        service
+            .ok_or_else(|| format!("the service {name} is not running"))?
+            .restarts = 0;
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 
 use crate::applied::Applied;
 use crate::configuration::Configuration;
+use crate::model::PackageConfig;
 use crate::node::protocol::ConfigKind;
 use crate::plan::subnet_attributes;
 use dsau_base::sys::Paths;
@@ -18,10 +19,23 @@ pub(super) struct Settings {
     pub subnets: Vec<String>,
 }
 
+/// The configuration in force on this node.
+pub(super) fn applied(paths: &Paths) -> Option<Configuration> {
+    let applied = Applied::read(&ConfigKind::Applied.path(paths)).ok()??;
+    Configuration::read(&applied).ok()
+}
+
+/// The package of this name in that configuration.
+pub(super) fn package(paths: &Paths, name: &str) -> Option<PackageConfig> {
+    applied(paths)?
+        .packages
+        .into_iter()
+        .find(|package| *package.name == name)
+}
+
 impl Settings {
     pub fn of(paths: &Paths, package: &str) -> Settings {
-        let applied = Applied::read(&ConfigKind::Applied.path(paths)).ok().flatten();
-        let configuration = applied.and_then(|applied| Configuration::read(&applied).ok());
+        let configuration = applied(paths);
         let found = configuration.as_ref().and_then(|configuration| {
             let package = configuration.packages.iter().find(|found| *found.name == *package)?;
             Some((configuration, package))

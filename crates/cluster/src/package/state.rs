@@ -5,11 +5,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::mounts::Devices;
 use dsau_base::sys::session::ProcessId;
 use dsau_base::sys::{Paths, replace};
+
+/// The file that says why the package has failed.
+pub(super) const FAILURE: &str = "failure";
 
 /// How far a package is on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +58,14 @@ impl StateDir {
         paths.at("/run/dsau/packages")
     }
 
+    /// The packages that have a directory.
+    pub fn packages(paths: &Paths) -> Vec<String> {
+        let entries = fs::read_dir(StateDir::parent(paths)).into_iter().flatten().flatten();
+        entries
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect()
+    }
+
     /// Makes the directory. Only root may ask the supervisor for anything: it runs commands.
     pub(super) fn create(&self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)
@@ -84,14 +95,27 @@ impl StateDir {
         self.dir.join("log")
     }
 
-    /// What was noted of the devices of the package; none where an older version has started it.
-    pub(super) fn devices(&self) -> Option<Devices> {
-        serde_json::from_slice(&fs::read(self.dir.join("devices")).ok()?).ok()
+    /// A file in the directory.
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
     }
 
-    /// Replaces that.
-    pub(super) fn write_devices(&self, devices: &Devices) -> io::Result<()> {
-        replace(&self.dir.join("devices"), &serde_json::to_vec(devices)?, 0o600)
+    /// The content of a JSON file; none if it is missing or unreadable.
+    pub(super) fn load<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_slice(&fs::read(self.file(name)).ok()?).ok()
+    }
+
+    /// Replaces a JSON file.
+    pub(super) fn save(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        replace(&self.file(name), &serde_json::to_vec(value)?, 0o600)
+    }
+
+    /// Removes a file if it exists.
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+        match fs::remove_file(self.file(name)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// What was written last; none: the package is down here.
@@ -106,18 +130,13 @@ impl StateDir {
 
     /// Replaces what was written.
     pub fn write(&self, record: &Record) -> io::Result<()> {
-        replace(&self.dir.join("state"), &serde_json::to_vec(record)?, 0o600)
+        self.save("state", record)
     }
 
     /// The package is down. The lock file stays: somebody may be waiting for it.
     pub fn clear(&self) -> io::Result<()> {
-        for name in ["socket", "devices", "state"] {
-            match fs::remove_file(self.dir.join(name)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
+        let names = ["socket", "devices", "holdings", FAILURE, "state"];
+        names.into_iter().try_for_each(|name| self.remove(name))
     }
 }
 

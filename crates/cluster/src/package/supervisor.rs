@@ -23,7 +23,7 @@ use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, read_line, write_line};
 use super::report;
-use super::services::Services;
+use super::services::{ServiceCommand, Services};
 use super::state::{Phase, StateDir};
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
@@ -83,9 +83,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     let log = PackageLog::open(&parameters.log, &parameters.node)?;
     let (reporter, root) = (parameters.clone(), paths.clone());
-    let on_failure = Box::new(move |name: &str| {
-        report::failed(&reporter, &root, &format!("the service {name} has failed"));
-    });
+    let on_failure = Box::new(move |why: &str| report::failed(&reporter, &root, why));
     let services = Arc::new(Services::new(log, parameters.services.clone(), on_failure));
     let (sender, ended) = mpsc::channel();
     let mut signals = Signals::new([SIGTERM])?;
@@ -152,7 +150,9 @@ fn serve(services: &Arc<Services>, mut stream: UnixStream, end: &Sender<End>) {
             name,
             command,
             restarts,
-        }) => done(services.run(&name, &command, restarts)),
+            limits,
+        }) => done(services.run(&name, ServiceCommand { line: command, limits }, restarts)),
+        Ok(Request::ResetRestarts { name }) => done(services.reset_restarts(&name)),
         Ok(Request::Halt { name }) => done(services.halt(&name)),
         Ok(Request::Status) => Reply::Services {
             services: services.states(),

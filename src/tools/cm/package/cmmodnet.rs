@@ -59,11 +59,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
     crate::tools::cm::require_engine(&paths)?;
     let package = control_script::package().ok();
+    let owner = package.as_deref().unwrap_or_default();
     let (done, result) = if change.add {
-        let package = package.as_deref().unwrap_or_default();
-        ("added to", address::add(&paths, ip, &subnet, package))
+        ("added to", address::add(&paths, ip, &subnet, owner))
     } else {
-        ("removed from", address::remove(&paths, ip, &subnet))
+        ("removed from", address::remove(&paths, ip, &subnet, owner))
     };
     // A control script that halts a package takes any other status for a failure.
     if package.is_some() && matches!(result, Err(AddressError::NotConfigured { .. })) {

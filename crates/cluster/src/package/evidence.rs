@@ -1,0 +1,121 @@
+//! What a control script and its log say about the file systems and addresses of the package.
+//!
+//! The kernel does not record who mounted a file system, and other packages may start at the same time.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
+
+/// The most that is read of a script or a log.
+const MAX_BYTES: u64 = 4 << 20;
+
+fn read_from(path: &Path, offset: u64) -> String {
+    let mut bytes = Vec::new();
+    if fs::metadata(path).is_ok_and(|file| file.is_file()) {
+        let _ = File::open(path).and_then(|mut file| {
+            file.seek(SeekFrom::Start(offset))?;
+            file.take(MAX_BYTES).read_to_end(&mut bytes)
+        });
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    let code = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let words = code.flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'=;()`,".contains(c)));
+    words.filter(|word| !word.is_empty())
+}
+
+/// The paths and addresses in a script, and in the files of its directory that it names.
+pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
+    let text = read_from(script, 0);
+    let used: BTreeSet<&str> = words(&text).filter_map(|word| word.rsplit('/').next()).collect();
+    let beside = script.parent().and_then(|dir| fs::read_dir(dir).ok());
+    let beside = beside.into_iter().flatten().flatten();
+    let included = beside.filter(|file| file.file_name().to_str().is_some_and(|name| used.contains(name)));
+    let mut texts: Vec<String> = included.map(|file| read_from(&file.path(), 0)).collect();
+    texts.push(text.clone());
+    let name = |word: &str| match word.split_once('/').map_or(word, |(first, _)| first) {
+        "" => Some(word.trim_end_matches('/').to_string()),
+        first => first.parse::<std::net::IpAddr>().ok().map(|ip| ip.to_string()),
+    };
+    texts.iter().flat_map(|text| words(text)).filter_map(name).collect()
+}
+
+/// What a script has logged, in the words of Serviceguard's template and of ours.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Logged {
+    pub mount_points: BTreeSet<String>,
+    /// In the order of activation; DRBD resources as `drbd:NAME`.
+    pub volume_groups: Vec<String>,
+}
+
+impl Logged {
+    /// From this offset of the log on.
+    pub fn since(log: &Path, offset: u64) -> Logged {
+        Logged::parse(&read_from(log, offset))
+    }
+
+    /// Since the last start of the package.
+    pub fn since_last_start(log: &Path) -> Logged {
+        let length = fs::metadata(log).map_or(0, |file| file.len());
+        let text = read_from(log, length.saturating_sub(MAX_BYTES));
+        let last = text.rsplit_once("\": Starting package at ");
+        Logged::parse(last.map_or("", |(_, last)| last))
+    }
+
+    fn parse(text: &str) -> Logged {
+        let mut logged = Logged::default();
+        let messages = text
+            .lines()
+            .filter_map(|line| line.split_once(" - Node \"")?.1.split_once("\": "));
+        for (_, message) in messages {
+            let between = |before: &str, after: &str| message.split_once(before)?.1.strip_suffix(after);
+            let mounting = message
+                .strip_prefix("Mounting ")
+                .and_then(|rest| rest.split_once(" at "));
+            if let Some(point) = mounting
+                .map(|(_, point)| point)
+                .or(between(" is mounted at ", " already"))
+            {
+                // The mount table has the path without symbolic links.
+                let point = fs::canonicalize(point).unwrap_or_else(|_| point.into());
+                logged.mount_points.insert(point.to_string_lossy().into_owned());
+            } else if let Some(rest) = message.strip_prefix("Activating volume group ") {
+                let name = rest.split(' ').next().unwrap_or_default().trim_end_matches('.');
+                logged.volume_groups.push(name.trim_start_matches("/dev/").to_string());
+            } else if let Some(name) = between("Making the DRBD resource ", " primary") {
+                logged.volume_groups.push(format!("drbd:{name}"));
+            }
+        }
+        logged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn script_and_included_file_name_paths_and_addresses() {
+        let dir = tempfile::tempdir().unwrap();
+        let script = dir.path().join("control");
+        fs::write(&script, "# /comment\n. $dir/vars\nip addr add 10.0.0.9/24 dev eth0\n").unwrap();
+        fs::write(dir.path().join("vars"), "FS[0]=\"/srv/a/\"; X=1\n").unwrap();
+        fs::write(dir.path().join("other"), "FS[0]=/srv/b\n").unwrap();
+        assert_eq!(Vec::from_iter(named_by(&script)), ["/srv/a", "10.0.0.9"]);
+    }
+
+    #[test]
+    fn log_names_storage() {
+        let logged = Logged::parse(
+            "Jun 15 04:52:10 - Node \"a\": Activating volume group /dev/vg01 with exclusive option.\n\
+             Jun 15 04:52:10 - Node \"a\": Making the DRBD resource r0 primary\n\
+             Jun 15 04:52:12 - Node \"a\": Mounting /dev/vg01/lvol1 at /no such\n\
+             Jun 15 04:52:12 - Node \"a\": /dev/b is mounted at /none already\nMounting /dev/c at /output\n",
+        );
+        assert_eq!(logged.volume_groups, ["vg01", "drbd:r0"]);
+        assert_eq!(Vec::from_iter(logged.mount_points), ["/no such", "/none"]);
+    }
+}

@@ -1,0 +1,232 @@
+//! The record of what the start of a package took: file systems, addresses and volume groups.
+//!
+//! The node is observed before and after the run script, so the record holds for any script, however it is edited later.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::address;
+use super::evidence::{self, Logged};
+use super::mounts::{self, Mount};
+use super::settings;
+use super::state::StateDir;
+use dsau_base::sys::Paths;
+
+const HOLDINGS: &str = "holdings";
+const DISKS: &str = "devices";
+
+/// What a halt of a package on this node would release.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holdings {
+    /// Its file systems.
+    pub mount_points: Vec<PathBuf>,
+    /// Its relocatable addresses.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// What a package holds on this node; nothing if it is down here.
+pub fn holdings(paths: &Paths, package: &str) -> Holdings {
+    let state = StateDir::new(paths, package);
+    if !matches!(state.read(), Ok(Some(_))) {
+        return Holdings::default();
+    }
+    let files = settings::package(paths, package).map(|config| (config.log_file(), config.run_script.value));
+    let (log, script) = files.unwrap_or_default();
+    let mut record = StartRecord::load(&state, &script, &log, paths);
+    let marked = address::relocatable(paths).into_iter();
+    record
+        .addresses
+        .extend(marked.filter(|(_, owner)| owner == package).map(|(ip, _)| ip));
+    Holdings {
+        mount_points: record.mounts.into_iter().map(|(mount, _)| mount.point.into()).collect(),
+        addresses: record.addresses.into_iter().collect(),
+    }
+}
+
+/// Why a file system that appeared during the start counts as the package's. If several packages claim one, the strongest wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Claim {
+    /// It is a writable disk. No process is killed to unmount it.
+    Presumed,
+    /// The script contains its mount point.
+    Named,
+    /// The script has logged that it mounts it.
+    Logged,
+}
+
+/// The node before a script ran.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Baseline {
+    mounts: Vec<Mount>,
+    addresses: BTreeSet<IpAddr>,
+    named: BTreeSet<String>,
+    log: PathBuf,
+    log_length: u64,
+}
+
+/// What a package holds on this node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct StartRecord {
+    /// Set while a script runs, and after it was interrupted.
+    baseline: Option<Baseline>,
+    /// In the order of mounting.
+    pub mounts: Vec<(Mount, Claim)>,
+    /// Addresses that the script added; cmmodnet(8) also keeps a record of its own.
+    pub addresses: BTreeSet<IpAddr>,
+    /// In the order of activation; DRBD resources as `drbd:NAME`.
+    pub volume_groups: Vec<String>,
+    /// In a file of its own, which earlier versions wrote, too.
+    #[serde(skip)]
+    pub disks: Disks,
+}
+
+/// A mounted block device.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Disk {
+    /// `7:0`
+    pub number: String,
+    /// `/dev/vg/lvol1`
+    pub path: String,
+}
+
+impl Disk {
+    pub fn of(mount: &Mount) -> Option<Disk> {
+        mount.is_disk().then(|| Disk {
+            number: mount.device.clone(),
+            path: mount.source.clone(),
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Disks {
+    /// Mounted before the package started, and so not its own. None if this was not recorded.
+    others: Option<BTreeSet<Disk>>,
+    /// Unmounted by the halt, at one mount point at least.
+    pub unmounted: BTreeSet<Disk>,
+}
+
+impl Disks {
+    /// Whether a device was mounted before the package started, if that is known.
+    pub fn was_mounted(&self, number: &str) -> Option<bool> {
+        Some(self.others.as_ref()?.iter().any(|disk| disk.number == number))
+    }
+}
+
+impl StartRecord {
+    /// The record of a package that is about to start.
+    pub fn new() -> StartRecord {
+        let mut holdings = StartRecord::default();
+        holdings.disks.others = Some(mounts::table().iter().filter_map(Disk::of).collect());
+        holdings
+    }
+
+    /// The record of a package that is up. For one that an earlier version started, it is reconstructed from log and script.
+    pub fn load(state: &StateDir, script: &Path, log: &Path, paths: &Paths) -> StartRecord {
+        let disks: Disks = state.load(DISKS).unwrap_or_default();
+        if let Some(holdings) = state.load::<StartRecord>(HOLDINGS) {
+            return StartRecord { disks, ..holdings }.settled(paths);
+        }
+        let logged = Logged::since_last_start(log);
+        let named = evidence::named_by(script);
+        let automatic = automatic(paths);
+        let claim = |mount: Mount| {
+            let new = mount.is_disk() && disks.was_mounted(&mount.device) == Some(false);
+            if logged.mount_points.contains(&mount.point) {
+                Some((mount, Claim::Logged))
+            } else {
+                let own = new && named.contains(&mount.point) && !automatic.contains(&mount.point);
+                own.then_some((mount, Claim::Presumed))
+            }
+        };
+        let relocatable = address::relocatable(paths).into_iter();
+        let unowned = relocatable.filter(|(ip, owner)| owner.is_empty() && named.contains(&ip.to_string()));
+        StartRecord {
+            baseline: None,
+            mounts: mounts::table().into_iter().filter_map(claim).collect(),
+            addresses: unowned.map(|(ip, _)| ip).collect(),
+            volume_groups: logged.volume_groups,
+            disks,
+        }
+    }
+
+    pub fn is_recorded(state: &StateDir) -> bool {
+        state.file(HOLDINGS).exists()
+    }
+
+    /// The records of the other packages on this node.
+    pub fn of_others(paths: &Paths, package: &str) -> Vec<(String, StartRecord)> {
+        let others = StateDir::packages(paths).into_iter().filter(|name| name != package);
+        let load = |name: String| {
+            let holdings: StartRecord = StateDir::new(paths, &name).load(HOLDINGS)?;
+            Some((name, holdings.settled(paths)))
+        };
+        others.filter_map(load).collect()
+    }
+
+    pub fn save(&self, state: &StateDir) -> io::Result<()> {
+        state.save(DISKS, &self.disks)?;
+        state.save(HOLDINGS, self)
+    }
+
+    /// Observes the node before a script runs.
+    pub fn observe(&mut self, script: &Path, log: &Path) {
+        self.baseline = Some(Baseline {
+            mounts: mounts::table(),
+            addresses: address::all(),
+            named: evidence::named_by(script),
+            log: log.to_path_buf(),
+            log_length: fs::metadata(log).map_or(0, |file| file.len()),
+        });
+    }
+
+    /// Adds what has appeared since [`StartRecord::observe`].
+    pub fn settled(mut self, paths: &Paths) -> StartRecord {
+        let Some(before) = self.baseline.take() else {
+            return self;
+        };
+        let logged = Logged::since(&before.log, before.log_length);
+        let (table, automatic) = (mounts::table(), automatic(paths));
+        self.mounts.retain(|(mount, _)| table.contains(mount));
+        for mount in table {
+            let claim = if logged.mount_points.contains(&mount.point) {
+                Claim::Logged
+            } else if before.mounts.contains(&mount) || automatic.contains(&mount.point) {
+                continue;
+            } else if before.named.contains(&mount.point) {
+                Claim::Named
+            } else if mount.is_disk()
+                && mount.writable
+                && Path::new(&mount.point).starts_with(paths.at("/"))
+                && !before.mounts.iter().any(|other| other.device == mount.device)
+            {
+                Claim::Presumed
+            } else {
+                continue;
+            };
+            self.mounts.push((mount, claim));
+        }
+        let now = address::all();
+        self.addresses.retain(|ip| now.contains(ip));
+        let added = now.difference(&before.addresses);
+        self.addresses
+            .extend(added.filter(|ip| before.named.contains(&ip.to_string())));
+        self.volume_groups.extend(logged.volume_groups);
+        self
+    }
+
+    pub fn claim_on(&self, mount: &Mount) -> Option<Claim> {
+        let claims = self.mounts.iter().filter(|(own, _)| own == mount);
+        claims.map(|(_, claim)| *claim).max()
+    }
+}
+
+fn automatic(paths: &Paths) -> BTreeSet<String> {
+    mounts::automatic(&fs::read_to_string(paths.at("/etc/fstab")).unwrap_or_default())
+}

@@ -1,0 +1,269 @@
+//! Releases what a package still holds after its script has ended. Another node may use all of it next.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::address::{self, AddressError};
+use super::holdings::{Claim, Disk, StartRecord};
+use super::log::PackageLog;
+use super::mounts::{self, Mount};
+use super::tool::{self, ToolError};
+use dsau_base::sys::Paths;
+
+/// Unmounting writes all cached data first.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often the processes that keep a file system busy are killed, and the pause after each round.
+const KILL_ROUNDS: usize = 10;
+const KILL_PAUSE: Duration = Duration::from_millis(300);
+
+/// What cannot be released.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReleaseError {
+    #[error("{device} is still mounted at {point}: {why}")]
+    Mounted {
+        device: String,
+        point: String,
+        why: ToolError,
+    },
+    #[error("{point} cannot be unmounted: it belongs to package {package}, which must be halted first")]
+    OtherPackage { point: String, package: String },
+    #[error("{disk} is still mounted in the mount namespace of process {process}, such as a container")]
+    Namespace { disk: String, process: String },
+    #[error("{disk} is unmounted, but still in use by process {process}")]
+    Detached { disk: String, process: String },
+    #[error("cannot remove the address {0}: {1}")]
+    Address(IpAddr, AddressError),
+    #[error("volume group {0} is still active: {1}")]
+    VolumeGroup(String, ToolError),
+    #[error("the DRBD resource {0} is still primary: {1}")]
+    Drbd(String, ToolError),
+}
+
+/// One halt of a package.
+pub(super) struct Release<'a> {
+    paths: &'a Paths,
+    package: &'a str,
+    log: &'a PackageLog,
+    pub holdings: StartRecord,
+    others: Vec<(String, StartRecord)>,
+    /// The mount table before the script ran.
+    before: Vec<Mount>,
+    unmounted_any: Cell<bool>,
+}
+
+impl<'a> Release<'a> {
+    /// To be called before the halt script runs.
+    pub fn new(paths: &'a Paths, package: &'a str, log: &'a PackageLog, holdings: StartRecord) -> Release<'a> {
+        Release {
+            paths,
+            package,
+            log,
+            holdings,
+            others: Vec::new(),
+            before: mounts::table(),
+            unmounted_any: Cell::new(false),
+        }
+    }
+
+    /// Unmounts what makes a script fail although it knows nothing about it: mounts below those of the package, and further mounts
+    /// of its disks. True if there was something, so that the script is worth running again.
+    pub fn clear_obstacles(&mut self) -> bool {
+        self.others = StartRecord::of_others(self.paths, self.package);
+        let table = mounts::table();
+        let own = |mount: &Mount| self.own_claim(mount) > Some(Claim::Presumed);
+        for mount in table.iter().rev().filter(|mount| own(mount)) {
+            let bound = |other: &Mount| other.device == mount.device && other.id != mount.id;
+            // A script cannot tell who uses a bind mount.
+            let is_bind = mount.root != "/" && table.iter().any(bound);
+            let below = mounts::children(&table, mount).into_iter().filter(|below| !own(below));
+            for obstacle in below.chain(is_bind.then_some(mount)) {
+                if let Err(error) = self.unmount(&table, obstacle, true) {
+                    self.log.line(&error.to_string());
+                }
+            }
+        }
+        self.note_unmounted();
+        let table = mounts::table();
+        for disk in &self.holdings.disks.unmounted {
+            let kept = |mount: &Mount| mount.device == disk.number && self.holdings.claim_on(mount).is_some();
+            if !table.iter().any(kept)
+                && let Err(error) = self.release_disk(disk)
+            {
+                self.log.line(&error.to_string());
+            }
+        }
+        self.unmounted_any.get()
+    }
+
+    /// Releases addresses, file systems and volume groups, in this order.
+    pub fn finish(&mut self) -> Result<(), ReleaseError> {
+        self.others = StartRecord::of_others(self.paths, self.package);
+        self.release_addresses()?;
+        for (mount, _) in self.holdings.mounts.iter().rev() {
+            let table = mounts::table();
+            let present = table.iter().find(|present| *present == mount);
+            if let (Some(present), Some(claim)) = (present, self.own_claim(mount)) {
+                self.unmount(&table, present, claim > Claim::Presumed)?;
+            }
+        }
+        self.note_unmounted();
+        let mut disks = self.holdings.disks.unmounted.iter();
+        disks.try_for_each(|disk| self.release_disk(disk))?;
+        let mut groups = self.holdings.volume_groups.iter().rev();
+        groups.try_for_each(|group| self.deactivate(group))
+    }
+
+    /// The claim of this package, unless another one has one that is as strong.
+    fn own_claim(&self, mount: &Mount) -> Option<Claim> {
+        let own = self.holdings.claim_on(mount).filter(|_| mount.point != "/")?;
+        let weaker = |(_, other): &(String, StartRecord)| other.claim_on(mount) < Some(own);
+        self.others.iter().all(weaker).then_some(own)
+    }
+
+    fn note_unmounted(&mut self) {
+        let table = mounts::table();
+        let claimed = self.holdings.mounts.iter().map(|(mount, _)| mount);
+        let gone = claimed.chain(&self.before).filter(|mount| !table.contains(mount));
+        // Another package may halt at the same time.
+        let theirs = |mount: &Mount| self.others.iter().any(|(_, other)| other.claim_on(mount).is_some());
+        let own = gone.filter(|mount| self.own_claim(mount).is_some() || !theirs(mount));
+        let disks: Vec<Disk> = own.filter_map(Disk::of).collect();
+        self.holdings.disks.unmounted.extend(disks);
+    }
+
+    fn release_addresses(&self) -> Result<(), ReleaseError> {
+        let marked = address::relocatable(self.paths);
+        let own = marked
+            .iter()
+            .filter(|(_, owner)| *owner == self.package)
+            .map(|(ip, _)| ip);
+        let unmarked = |ip: &&IpAddr| marked.get(ip).is_none_or(String::is_empty);
+        for ip in own.chain(self.holdings.addresses.iter().filter(unmarked)) {
+            if address::release(self.paths, *ip)
+                .map_err(|error| ReleaseError::Address(*ip, error))?
+                .is_some()
+            {
+                self.log
+                    .line(&format!("Removed IP address {ip}, which the script had left"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Unmounts a file system with everything below it. `force`: kill the processes that use them.
+    fn unmount(&self, table: &[Mount], mount: &Mount, force: bool) -> Result<(), ReleaseError> {
+        let own = self.holdings.claim_on(mount).max(Some(Claim::Presumed));
+        if let Some((package, _)) = self.others.iter().find(|(_, other)| other.claim_on(mount) > own) {
+            return Err(ReleaseError::OtherPackage {
+                point: mount.point.clone(),
+                package: package.clone(),
+            });
+        }
+        let point = mount.point.as_str();
+        let below = mounts::children(table, mount);
+        let has_twin = |other: &Mount| other.device == mount.device && other.id != mount.id;
+        if !below.is_empty() && table.iter().any(has_twin) {
+            // Otherwise, unmounting what is below a recursive bind mount, such as /dev in a chroot, unmounts the originals, too.
+            let _ = tool::run(&["mount", "--make-rslave", "--", point]);
+        }
+        below
+            .into_iter()
+            .try_for_each(|below| self.unmount(table, below, force))?;
+        for round in 0.. {
+            if !mounts::table().contains(mount) {
+                break;
+            }
+            let Err(why) = tool::run_within(STORAGE_TIMEOUT, &["umount", "--no-canonicalize", "--", point]) else {
+                self.log.line(&format!("Unmounted {point}, which the script had left"));
+                self.unmounted_any.set(true);
+                break;
+            };
+            if !force || round == KILL_ROUNDS {
+                let (device, point) = (mount.source.clone(), point.to_string());
+                return Err(ReleaseError::Mounted { device, point, why });
+            }
+            for pid in mounts::users(point) {
+                let process = mounts::describe(pid);
+                self.log.line(&format!("Killing process {process}, which uses {point}"));
+                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            }
+            std::thread::sleep(KILL_PAUSE);
+        }
+        Ok(())
+    }
+
+    /// Unmounts a disk of the package at all other mount points, and in other mount namespaces if nothing uses it there.
+    fn release_disk(&self, disk: &Disk) -> Result<(), ReleaseError> {
+        let table = mounts::table();
+        let of_disk = |mount: &&Mount| mount.device == disk.number;
+        let left: Vec<&Mount> = table.iter().rev().filter(of_disk).collect();
+        let was_mounted = self.holdings.disks.was_mounted(&disk.number);
+        if was_mounted.unwrap_or(!left.is_empty()) {
+            return Ok(());
+        }
+        // The package had only a bind mount of a disk that somebody else mounted after its start.
+        let whole = |mount: &&&Mount| mount.root == "/" && self.holdings.claim_on(mount).is_none();
+        let claimed = |(mount, _): &(Mount, Claim)| mount.device == disk.number && mount.root == "/";
+        let had_whole = self.holdings.mounts.iter().any(claimed)
+            || self
+                .before
+                .iter()
+                .filter(of_disk)
+                .any(|mount| mount.root == "/" && !table.contains(mount));
+        if !had_whole && left.iter().any(|mount| whole(&mount)) {
+            return Ok(());
+        }
+        left.into_iter()
+            .try_for_each(|mount| self.unmount(&table, mount, true))?;
+        for (pid, table) in mounts::other_namespaces(&disk.number) {
+            let pid = pid.to_string();
+            for mount in table.iter().rev().filter(of_disk) {
+                let _ = tool::run(&["mount", "--namespace", &pid, "--make-rslave", "--", &mount.point]);
+                let args = ["umount", "--namespace", &pid, "--recursive", "--", &mount.point];
+                if tool::run_within(STORAGE_TIMEOUT, &args).is_ok() {
+                    self.unmounted_any.set(true);
+                }
+            }
+        }
+        let path = disk.path.clone();
+        if let Some((pid, _)) = mounts::other_namespaces(&disk.number).first() {
+            let process = mounts::describe(*pid);
+            return Err(ReleaseError::Namespace { disk: path, process });
+        }
+        match mounts::detached_user(Path::new(&path)).map(mounts::describe) {
+            Some(process) => Err(ReleaseError::Detached { disk: path, process }),
+            None => Ok(()),
+        }
+    }
+
+    fn deactivate(&self, group: &str) -> Result<(), ReleaseError> {
+        let shared = |(_, other): &(String, StartRecord)| other.volume_groups.iter().any(|theirs| theirs == group);
+        if self.others.iter().any(shared) {
+            return Ok(());
+        }
+        if let Some(name) = group.strip_prefix("drbd:") {
+            if tool::run(&["drbdadm", "role", name])
+                .is_ok_and(|role| role.lines().any(|line| line.starts_with("Primary")))
+            {
+                self.log.line(&format!(
+                    "Demoting the DRBD resource {name}, which the script had left primary"
+                ));
+                let demoted = tool::run_within(STORAGE_TIMEOUT, &["drbdadm", "secondary", name]);
+                demoted.map_err(|why| ReleaseError::Drbd(name.to_string(), why))?;
+            }
+        // A volume group has its directory only while a volume is active.
+        } else if !group.is_empty() && self.paths.at("/dev").join(group).is_dir() {
+            self.log.line(&format!(
+                "Deactivating volume group {group}, which the script had left active"
+            ));
+            let deactivated = tool::run_within(STORAGE_TIMEOUT, &["vgchange", "-a", "n", group]);
+            deactivated.map_err(|why| ReleaseError::VolumeGroup(group.to_string(), why))?;
+        }
+        Ok(())
+    }
+}
