@@ -10,6 +10,12 @@ use nix::sys::stat::{FileStat, SFlag};
 pub struct Meta(pub(super) FileStat);
 
 impl Meta {
+    /// A copy with other values, for an object as a dry run would leave it.
+    pub fn edited(mut self, edit: impl FnOnce(&mut FileStat)) -> Meta {
+        edit(&mut self.0);
+        self
+    }
+
     /// Of what a path leads to, through links.
     pub fn following(path: &Path) -> io::Result<Meta> {
         Ok(Meta(nix::sys::stat::stat(path)?))
