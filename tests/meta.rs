@@ -314,6 +314,15 @@ fn fan_out_options_are_documented_and_tested() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// Manual pages of other packages that ours may refer to.
+const FOREIGN_PAGES: &str = "apt-get awk bash chmod corosync-qdevice corosync.conf crm_simulate cron crontab cut diff dnf dpkg drbd.conf \
+    find fnmatch fsck fstab getent git glob gzip hostname hosts inotify ip journalctl journald.conf kill logger \
+    logrotate lvm man mandoc mount netgroup nginx nslookup nsswitch.conf openat2 openssl passwd patch ps \
+    re_format regex resolv.conf resolver rpm rsync rsyslogd sbd scp sd_notify sendmail services sh sha256sum \
+    signal snmptrap snmptrapd ssh ssh-agent ssh-keygen ssh-keyscan ssh_config sshd sshd_config sudo sudoers \
+    sysexits syslog syslogd systemctl systemd systemd-run systemd.service systemd.time systemd.unit tar umask \
+    unlink useradd userdel usermod vgchange visudo wall xargs zgrep zypper";
+
 #[test]
 fn man_pages_are_valid() {
     let pages: Vec<PathBuf> = fs::read_dir(root().join("man"))
@@ -347,73 +356,7 @@ fn man_pages_are_valid() {
             };
             let mut words = rest.split_whitespace();
             let (name, section) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-            let foreign = [
-                "ssh",
-                "sshd",
-                "ssh-keygen",
-                "ssh-keyscan",
-                "scp",
-                "crontab",
-                "cron",
-                "systemd",
-                "systemctl",
-                "sendmail",
-                "syslog",
-                "nslookup",
-                "awk",
-                "cut",
-                "openssl",
-                "sha256sum",
-                "regex",
-                "services",
-                "hosts",
-                "nsswitch.conf",
-                "resolver",
-                "ssh_config",
-                "sshd_config",
-                "ssh-agent",
-                "glob",
-                "re_format",
-                "sh",
-                "tar",
-                "find",
-                "xargs",
-                "syslogd",
-                "passwd",
-                "netgroup",
-                "fnmatch",
-                "umask",
-                "chmod",
-                "signal",
-                "ps",
-                "rsync",
-                "corosync.conf",
-                "corosync-qdevice",
-                "bash",
-                "sd_notify",
-                "systemd-run",
-                "sysexits",
-                "resolv.conf",
-                "mandoc",
-                "man",
-                "unlink",
-                "inotify",
-                "openat2",
-                "dpkg",
-                "apt-get",
-                "rpm",
-                "hostname",
-                "fstab",
-                "ip",
-                "kill",
-                "mount",
-                "wall",
-                "patch",
-                "sudo",
-                "getent",
-                "diff",
-            ];
-            let known = ours.contains(&format!("{name}.{section}")) || foreign.contains(&name);
+            let known = ours.contains(&format!("{name}.{section}")) || FOREIGN_PAGES.split(' ').any(|page| page == name);
             assert!(
                 known,
                 "{} refers to {name}({section}), which does not exist",
