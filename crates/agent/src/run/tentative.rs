@@ -47,7 +47,7 @@ impl Run<'_> {
     /// In a dry run, in place of a command or a package manager: any file or user may exist afterwards, and the classes of
     /// `define=` and `elsedefine=` may be defined.
     pub fn would_run(&mut self, job: &Job) {
-        self.effects.has_unknown_effects = true;
+        self.effects.plan_unknown_effects();
         for attribute in ["define", "elsedefine"] {
             for class in self.query.class_list(job, attribute) {
                 self.may_define(class.as_bstr());
@@ -77,6 +77,11 @@ impl Run<'_> {
 }
 
 impl Effects<'_> {
+    /// In a dry run: any file or user may exist from here on.
+    pub fn plan_unknown_effects(&mut self) {
+        self.has_unknown_effects = true;
+    }
+
     /// As [`Run::may_follow`], without counting the promise.
     pub fn may_follow(&mut self, object: impl Display, change: impl Display) -> bool {
         if !self.has_unknown_effects {
