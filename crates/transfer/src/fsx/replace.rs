@@ -223,38 +223,16 @@ impl<'a> StagedFile<'a> {
             (Some(_), Some(keep)) => Some(backup::save(self.dir, name, keep)?),
             _ => None,
         };
-        match self.dir.rename(self.temp.as_ref(), self.dir, name) {
-            Err(error) if error.raw_os_error() == Some(nix::libc::EBUSY) => {
-                // Dropping `self` removes the temporary file.
-                self.overwrite(name, wanted)?;
-                return Ok(saved);
+        if let Err(error) = rename_or_overwrite(self.dir, self.temp.as_ref(), name) {
+            // Unless a mounted file was being overwritten, the old file stays and needs no backup.
+            if let Some(saved) = saved.filter(|_| error.kind() != io::ErrorKind::ResourceBusy) {
+                saved.take_back();
             }
-            // The old file stays, so it needs no backup.
-            Err(error) => {
-                if let Some(saved) = &saved {
-                    saved.take_back();
-                }
-                return Err(error);
-            }
-            Ok(()) => {}
+            return Err(error);
         }
         self.live = false;
         self.dir.sync()?;
         Ok(saved)
-    }
-
-    /// Writes the content over a file that is a mount point, as `/etc/hosts` is in a container: no other file can get its
-    /// name. A crash on the way leaves a part of the new content; the backup has the old one.
-    fn overwrite(&self, name: &BStr, wanted: &Wanted) -> io::Result<()> {
-        let mut new = self.dir.read(self.temp.as_ref())?;
-        let mut file = self.dir.open_or_create(name, wanted.mode)?;
-        let len = io::copy(&mut new, &mut file)?;
-        file.set_len(len)?;
-        if wanted.uid.is_some() || wanted.gid.is_some() {
-            at::file_chown(&file, wanted.uid, wanted.gid)?;
-        }
-        at::file_chmod(&file, wanted.mode)?;
-        file.sync_all()
     }
 
     /// Checks the content and sets the metadata, but keeps the temporary name, which is returned. The caller syncs several
@@ -327,6 +305,35 @@ impl<'a> StagedFile<'a> {
             }
         }
     }
+}
+
+/// Renames a staged file to `name`. A file that is a mount point, as `/etc/hosts` is in a container, cannot be replaced and is
+/// overwritten in place instead. If that fails (`ResourceBusy`) or the machine crashes, only the backup has the old content.
+pub fn rename_or_overwrite(dir: &Dir, temp: &BStr, name: &BStr) -> io::Result<()> {
+    match dir.rename(temp, dir, name) {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => overwrite(dir, temp, name).map_err(|error| {
+            let why = format!("cannot overwrite the mounted file: {error}");
+            io::Error::new(io::ErrorKind::ResourceBusy, why)
+        }),
+        other => other,
+    }
+}
+
+fn overwrite(dir: &Dir, temp: &BStr, name: &BStr) -> io::Result<()> {
+    let mut new = dir.read(temp)?;
+    let meta = at::file_meta(&new)?;
+    let mut file = dir.open_or_create(name, meta.mode())?;
+    // Before the content, which the old permissions might expose.
+    let old = at::file_meta(&file)?;
+    if (old.uid(), old.gid()) != (meta.uid(), meta.gid()) {
+        at::file_chown(&file, Some(meta.uid()), Some(meta.gid()))?;
+    }
+    at::file_chmod(&file, meta.mode())?;
+    let len = io::copy(&mut new, &mut file)?;
+    file.set_len(len)?;
+    at::file_times(&file, meta.atime(), meta.mtime())?;
+    file.sync_all()?;
+    dir.unlink(temp)
 }
 
 fn read_piece(reader: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
