@@ -334,6 +334,9 @@ impl Connection<'_> {
             program: BString::from(concat!("cfservd ", env!("CARGO_PKG_VERSION"))),
         };
         self.reply(id, &welcome)?;
+        if features & wire::REVISIONS != 0 {
+            self.reply(id, &Reply::Revision(None))?;
+        }
         if features & wire::PACKED != 0 {
             self.channel.start_packing()?;
         }

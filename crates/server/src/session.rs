@@ -291,6 +291,7 @@ fn describe(request: &Request) -> &'static str {
         Request::Ranges { .. } => "a request for parts of a file",
         Request::Policy(_) => "the name of its policy",
         Request::Report(_) => "the report of a run",
+        Request::Pin(_) => "the ID of a revision",
     }
 }
 

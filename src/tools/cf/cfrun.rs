@@ -6,6 +6,7 @@ mod last_failed;
 mod outcome;
 mod output;
 mod own_host;
+pub mod role;
 mod select;
 
 use std::ffi::OsString;

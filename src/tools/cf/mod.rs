@@ -12,6 +12,8 @@ mod policy_reader;
 pub mod policy_report;
 pub mod undo_history;
 
+pub use cfrun::role;
+
 use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;

@@ -103,6 +103,11 @@ impl Paths {
         self.work().join("state")
     }
 
+    /// History and revisions of a single master.
+    pub fn records(&self) -> PathBuf {
+        self.at("/var/opt/dsau/cfengine/records")
+    }
+
     /// Backups of csync_wizard.
     pub fn backups(&self) -> PathBuf {
         self.work().join("backups")

@@ -1,55 +1,89 @@
-//! The contents of files by digest, each kept once. A content that a power cut has damaged counts as missing.
+//! The contents of files by digest, each kept once. A content gets its name only when it is on the disk.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use bstr::{BStr, ByteSlice};
+use crate::records::remove_all;
+use dsau_transfer::fsx::{self, Dir};
 
-use dsau_transfer::fsx::{self, Dir, StagedFile, Wanted};
+/// The largest file whose content is kept for the history alone.
+const MAX_HISTORY_FILE: u64 = 64 << 20;
+/// Bytes that new contents leave free for the other records.
+const RESERVE: u64 = 1 << 20;
+/// For more new files, one syncfs(2) is faster than an fsync(2) of each.
+const MAX_SYNCED_SINGLY: usize = 64;
 
-/// Larger files are named in the log, but their contents are not kept.
-const MAX_FILE: u64 = 64 << 20;
+/// What a tree is kept for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// Diffs and rollbacks. Large files are only named.
+    History,
+    /// It is served as a revision, so every file must be kept.
+    Revision,
+}
 
-pub(super) struct Contents(PathBuf);
+impl Retention {
+    pub(super) fn keeps(self, size: u64) -> bool {
+        self == Retention::Revision || size <= MAX_HISTORY_FILE
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Contents(PathBuf);
 
 impl Contents {
-    pub fn at(dir: &Path) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        let _ = fsx::sweep(&Dir::open(dir)?);
-        Ok(Contents(dir.to_path_buf()))
+    /// The contents in the directory of a history.
+    pub fn of(pushes: &Path) -> Self {
+        Contents(pushes.join("contents"))
     }
 
-    /// Keeps the content of a file of the tree.
-    pub fn add(&self, tree: &Dir, path: &BStr, digest: &str) -> io::Result<()> {
-        if self.0.join(digest).exists() {
-            return Ok(());
-        }
-        let (from, name) = tree.parent_of(path)?;
-        let file = from.read(name)?;
-        if file.metadata()?.len() > MAX_FILE {
-            return Ok(());
-        }
-        let dir = Dir::open(&self.0)?;
-        let mut staged = StagedFile::new(&dir)?;
-        staged.fill(&mut file.take(MAX_FILE + 1))?;
-        let temp = staged.stage(digest.as_bytes().as_bstr(), &Wanted::default())?;
-        dir.rename(temp.as_bstr(), &dir, digest.as_bytes().as_bstr())
+    pub fn path(&self, digest: &str) -> PathBuf {
+        self.0.join(digest)
     }
 
-    /// Opens a content that is whole.
+    pub fn has(&self, digest: &str, size: u64) -> bool {
+        fs::metadata(self.path(digest)).is_ok_and(|meta| meta.len() == size)
+    }
+
+    /// Begins to add contents of `size` bytes in all.
+    pub fn batch(&self, size: u64) -> io::Result<Batch<'_>> {
+        let dir = self.0.with_file_name("incoming");
+        remove_all(&dir)?;
+        fs::create_dir_all(&self.0)?;
+        let space = nix::sys::statvfs::statvfs(&self.0)?;
+        let free = space.blocks_available().saturating_mul(space.fragment_size());
+        if size > 0 && space.blocks() > 0 && free < size.saturating_add(RESERVE) {
+            let (needed, free) = (size.saturating_add(RESERVE) >> 10, free >> 10);
+            let text = format!(
+                "not enough space in {}: {needed} KiB needed, {free} KiB free",
+                self.0.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        fs::create_dir(&dir)?;
+        Ok(Batch {
+            contents: self,
+            dir,
+            digests: Vec::new(),
+            buffer: vec![0; 128 << 10],
+        })
+    }
+
+    /// Opens a content that is whole. A damaged one is removed, so that the next push stores it again.
     pub fn open(&self, digest: &str) -> io::Result<File> {
-        let open = || File::open(self.0.join(digest));
+        let open = || File::open(self.path(digest));
         let found = fsx::digest_of(open()?)?;
         if blake3::Hash::from_bytes(found).to_hex().as_str() != digest {
-            let _ = fs::remove_file(self.0.join(digest));
+            let _ = fs::remove_file(self.path(digest));
             return Err(io::ErrorKind::NotFound.into());
         }
         open()
     }
 
-    /// The content for a diff; `None` if it is missing or too long.
+    /// The content of a text file; `None` if it is missing or too long.
     pub fn text(&self, digest: &str, limit: u64) -> Option<Vec<u8>> {
         let mut text = Vec::new();
         self.open(digest).ok()?.take(limit + 1).read_to_end(&mut text).ok()?;
@@ -68,5 +102,60 @@ impl Contents {
                 let _ = fs::remove_file(file.path());
             }
         }
+    }
+}
+
+/// New contents. They are dropped unless [`Batch::commit`] succeeds.
+pub(crate) struct Batch<'a> {
+    contents: &'a Contents,
+    dir: PathBuf,
+    /// By the number that is the name of the file.
+    digests: Vec<String>,
+    buffer: Vec<u8>,
+}
+
+impl Batch<'_> {
+    fn file(&self, number: usize) -> PathBuf {
+        self.dir.join(number.to_string())
+    }
+
+    /// Copies a content; returns the digest and size of exactly what was copied.
+    pub fn add(&mut self, reader: &mut dyn Read) -> io::Result<(String, u64)> {
+        let path = self.file(self.digests.len());
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        let mut hasher = blake3::Hasher::new();
+        loop {
+            let read = reader.read(&mut self.buffer)?;
+            if read == 0 {
+                break;
+            }
+            hasher.update(&self.buffer[..read]);
+            file.write_all(&self.buffer[..read])?;
+        }
+        let digest = hasher.finalize().to_hex().to_string();
+        self.digests.push(digest.clone());
+        Ok((digest, hasher.count()))
+    }
+
+    pub fn commit(self) -> io::Result<()> {
+        if self.digests.is_empty() {
+            return Ok(());
+        }
+        let contents = Dir::open(&self.contents.0)?;
+        if self.digests.len() > MAX_SYNCED_SINGLY {
+            contents.sync_file_system()?;
+        } else {
+            (0..self.digests.len()).try_for_each(|number| File::open(self.file(number))?.sync_all())?;
+        }
+        for (number, digest) in self.digests.iter().enumerate() {
+            fs::rename(self.file(number), self.contents.path(digest))?;
+        }
+        contents.sync()
+    }
+}
+
+impl Drop for Batch<'_> {
+    fn drop(&mut self) {
+        let _ = remove_all(&self.dir);
     }
 }

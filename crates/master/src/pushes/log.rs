@@ -1,6 +1,6 @@
-//! The list of pushes in the state directory, with the tree of each.
+//! The list of pushes, with the tree of each.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
-use super::content::Contents;
-use super::restore::restore;
-use super::tree::{Change, TreeState, path_of};
-use dsau_base::diff;
+use super::content::{Contents, Retention};
+use super::diff::diff;
+use super::restore::{MasterName, restore};
+use super::tree::{Change, TreeState};
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::{Store, key_of};
 
@@ -24,13 +24,13 @@ const MAX_PUSHES: usize = 500;
 const MAX_BYTES: u64 = 1 << 30;
 /// Changed paths that an entry names.
 const MAX_PATHS: usize = 50;
-/// The largest file that a diff shows line by line.
-const MAX_DIFF: u64 = 1 << 20;
+/// Pushes beyond [`MAX_PUSHES`] that are dropped together.
+const PRUNE_STEP: usize = 20;
 
-const LOG: &str = "log";
+pub(super) const LOG: &str = "log";
 const TREE: &str = "tree.";
 
-fn file_of(number: u64) -> String {
+pub(crate) fn file_of(number: u64) -> String {
     format!("{TREE}{number}")
 }
 
@@ -40,7 +40,7 @@ fn file_of(number: u64) -> String {
 pub struct Push {
     /// Counted from 1.
     pub number: u64,
-    /// The push that had this tree first.
+    /// The push that had this tree first: the number of its revision. 0: the tree was not recorded.
     pub tree: u64,
     /// In seconds since the epoch.
     pub at: i64,
@@ -56,30 +56,31 @@ pub struct Push {
     pub left_out: usize,
     /// Its result: `12 hosts: 12 done`. Empty if it was interrupted.
     pub outcome: String,
+    /// It was a rollout that stopped, and its hosts went back. A rollback skips it.
+    pub stopped: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Pushes {
-    pushes: Vec<Push>,
+pub(super) struct Pushes {
+    pub pushes: Vec<Push>,
 }
 
 /// The pushes of a master.
 pub struct PushLog {
-    store: Store,
-    contents: Contents,
-    tree: PathBuf,
+    pub(crate) store: Store,
+    pub(crate) contents: Contents,
+    pub(super) tree: PathBuf,
     /// Held as long as this exists: two pushes at once would have one number.
     _lock: File,
 }
 
 impl PushLog {
-    /// Opens the log in this state directory for the tree that the master serves.
-    pub fn open(state: &Path, tree: &Path) -> io::Result<PushLog> {
-        Store::open(state)?;
-        let store = Store::open(&state.join("pushes"))?;
+    /// Opens the log in a directory of records, for this working tree.
+    pub(crate) fn open(records: &Path, tree: &Path) -> io::Result<PushLog> {
+        let store = Store::open(&records.join("pushes"))?;
         let lock = Dir::open(store.dir())?.open_or_create(b"lock".as_bstr(), 0o600)?;
         lock.lock()?;
-        let contents = Contents::at(&store.dir().join("contents"))?;
+        let contents = Contents::of(store.dir());
         Ok(PushLog {
             store,
             contents,
@@ -94,19 +95,20 @@ impl PushLog {
     }
 
     /// The tree that a push had first; `None` if it is not kept any more.
-    fn tree(&self, number: u64) -> io::Result<Option<TreeState>> {
+    pub(crate) fn tree(&self, number: u64) -> io::Result<Option<TreeState>> {
         Store::peek(&self.store.dir().join(file_of(number)))
     }
 
-    fn tree_at(&self, number: u64) -> io::Result<TreeState> {
+    /// The tree of a push.
+    pub fn tree_at(&self, number: u64) -> io::Result<TreeState> {
         let pushes = self.pushes()?;
         let push = pushes.iter().find(|push| push.number == number);
-        let push = push.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "there is no such push"))?;
-        let gone = || io::Error::new(io::ErrorKind::NotFound, "its tree is not kept any more");
+        let push = push.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such push"))?;
+        let gone = || io::Error::new(io::ErrorKind::NotFound, "its files are no longer kept");
         self.tree(push.tree)?.ok_or_else(gone)
     }
 
-    fn newest(&self) -> io::Result<TreeState> {
+    pub(crate) fn newest(&self) -> io::Result<TreeState> {
         let last = self.pushes()?.last().map(|push| push.tree);
         Ok(last.and_then(|tree| self.tree(tree).ok().flatten()).unwrap_or_default())
     }
@@ -121,82 +123,92 @@ impl PushLog {
         Ok(Some(before.changes(&now)))
     }
 
-    /// Records the tree as it is now. The number, the changes and the time of `push` are filled in; gives the number.
-    pub fn record(&self, mut push: Push, now: i64) -> io::Result<u64> {
-        let before = self.newest()?;
-        let state = TreeState::read(&self.tree, &before)?;
-        let tree = Dir::open(&self.tree)?;
-        for (key, object) in state.objects.iter().filter(|(_, object)| object.kind == "f") {
-            match self.contents.add(&tree, path_of(key).as_bstr(), &object.digest) {
-                // Gone or changed meanwhile: the next push has it.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                other => other?,
-            }
-        }
-        let changes = before.changes(&state);
-        let last = self.pushes()?.last().cloned().unwrap_or_default();
-        push.number = last.number + 1;
-        push.tree = if changes.is_empty() { last.tree } else { push.number };
-        push.at = now;
+    /// Stores the contents of the working tree as it is now.
+    pub fn freeze(&self, retention: Retention) -> io::Result<TreeState> {
+        TreeState::freeze(&self.tree, &self.newest()?, &self.contents, retention)
+    }
+
+    /// Appends a push of a frozen tree. Its numbers and changes are filled in; returns its number.
+    pub fn record(&self, mut push: Push, frozen: &TreeState) -> io::Result<u64> {
+        let pushes = self.pushes()?;
+        let last = pushes.last().map_or(0, |push| push.tree);
+        let before = self.tree(last).ok().flatten();
+        let changes = before.as_ref().unwrap_or(&TreeState::default()).changes(frozen);
+        // The trees count too: a revision that is in use must keep its number even if the list is lost.
+        let numbers = pushes.iter().map(|push| push.number).chain(self.trees()?);
+        let number = numbers.max().unwrap_or_default() + 1;
+        push.number = number;
+        push.tree = if before.is_some() && changes.is_empty() {
+            last
+        } else {
+            number
+        };
         push.left_out = changes.len().saturating_sub(MAX_PATHS);
         let named = changes.into_iter().take(MAX_PATHS);
         push.changes = named.map(|(path, change)| (change.letter(), key_of(&path))).collect();
-        let number = push.number;
         if push.tree == number {
             self.store
-                .update(&file_of(number), |old: &mut TreeState| *old = state)?;
+                .update(&file_of(number), |tree: &mut TreeState| tree.clone_from(frozen))?;
         }
         self.store.update(LOG, |log: &mut Pushes| log.pushes.push(push))?;
-        self.forget()?;
         Ok(number)
     }
 
-    /// Records the result of a push.
-    pub fn conclude(&self, number: u64, outcome: &str) -> io::Result<()> {
+    /// Records the result of a push. `stopped`: it was a rollout that failed and was taken back.
+    pub fn conclude(&self, number: u64, outcome: &str, stopped: bool) -> io::Result<()> {
         let change = |log: &mut Pushes| {
             if let Some(push) = log.pushes.iter_mut().find(|push| push.number == number) {
                 outcome.clone_into(&mut push.outcome);
+                push.stopped = stopped;
             }
         };
         self.store.update(LOG, change).map(drop)
     }
 
-    /// Keeps the list, the trees and the contents within their limits.
-    fn forget(&self) -> io::Result<()> {
+    /// The numbers of the trees that are kept.
+    fn trees(&self) -> io::Result<BTreeSet<u64>> {
+        let names = std::fs::read_dir(self.store.dir())?
+            .flatten()
+            .map(|entry| entry.file_name());
+        Ok(names
+            .filter_map(|name| name.to_str()?.strip_prefix(TREE)?.parse().ok())
+            .collect())
+    }
+
+    /// Keeps the list, the trees and the contents within their limits. The trees `in_use` stay in any case.
+    pub fn prune(&self, in_use: &BTreeSet<u64>) -> io::Result<()> {
         let mut pushes = self.pushes()?;
         let surplus = pushes.len().saturating_sub(MAX_PUSHES);
-        if surplus > 0 {
+        // Several at once, because all trees are read to find unused contents.
+        if surplus >= PRUNE_STEP {
             self.store
                 .update(LOG, |log: &mut Pushes| drop(log.pushes.drain(..surplus)))?;
             pushes.drain(..surplus);
-        }
-        if surplus == 0 && self.size() <= MAX_BYTES {
+        } else if self.size() <= MAX_BYTES {
             return Ok(());
         }
-        let mut trees: Vec<u64> = pushes.iter().map(|push| push.tree).collect();
-        trees.dedup();
+        let mut recent: Vec<u64> = pushes.iter().map(|push| push.tree).collect();
+        recent.dedup();
         loop {
             let mut used = HashSet::new();
-            for tree in &trees {
-                let state = self.tree(*tree).ok().flatten().unwrap_or_default();
-                used.extend(state.objects.into_values().map(|object| object.digest));
-            }
-            self.contents.keep_only(&used);
-            for name in std::fs::read_dir(self.store.dir())?
-                .flatten()
-                .map(|entry| entry.file_name())
-            {
-                let name = name.to_string_lossy();
-                let number = name.strip_prefix(TREE).and_then(|number| number.parse().ok());
-                if number.is_some_and(|number| !trees.contains(&number)) {
-                    self.store.remove(&name)?;
+            for tree in self.trees()? {
+                if in_use.contains(&tree) || recent.contains(&tree) {
+                    let state = match self.tree(tree) {
+                        Err(error) if in_use.contains(&tree) => return Err(error),
+                        read => read.ok().flatten().unwrap_or_default(),
+                    };
+                    used.extend(state.objects.into_values().map(|object| object.digest));
+                } else {
+                    self.store.remove(&file_of(tree))?;
+                    self.store.remove(&format!("{}.lock", file_of(tree)))?;
                 }
             }
+            self.contents.keep_only(&used);
             // The last two trees stay in any case: the one before is what a rollback needs.
-            if self.size() <= MAX_BYTES || trees.len() <= 2 {
+            if self.size() <= MAX_BYTES || recent.len() <= 2 {
                 return Ok(());
             }
-            trees.drain(..(trees.len() / 2).min(trees.len() - 2));
+            recent.drain(..(recent.len() / 2).min(recent.len() - 2));
         }
     }
 
@@ -221,7 +233,8 @@ impl PushLog {
         }
         let Some(now) = now else { return Ok(None) };
         let current = self.without_clients(now.number)?;
-        for push in pushes.iter().rev().filter(|push| push.tree < now.tree) {
+        let earlier = pushes.iter().position(|push| push.tree == now.tree).unwrap_or_default();
+        for push in pushes.iter().take(earlier).rev().filter(|push| !push.stopped) {
             if !self.without_clients(push.number)?.changes(&current).is_empty() {
                 return Ok(Some(push.number));
             }
@@ -237,9 +250,12 @@ impl PushLog {
     }
 
     /// Restores the tree of a push; returns the changed paths. The list of clients is not changed, because clients are added
-    /// together with their keys.
-    pub fn restore(&self, number: u64) -> io::Result<Vec<BString>> {
+    /// together with their keys; nor is the name of the master, which clients could not reach under an earlier one.
+    pub fn restore(&self, number: u64, name: Option<&MasterName<'_>>) -> io::Result<Vec<BString>> {
         let mut wanted = self.tree_at(number)?;
+        if let Some(name) = name {
+            name.apply(&mut wanted, &self.contents)?;
+        }
         let now = TreeState::read(&self.tree, &self.newest()?)?;
         let clients = key_of(CLIENTS);
         match now.objects.get(&clients) {
@@ -249,161 +265,14 @@ impl PushLog {
         restore(&self.tree, &now, &wanted, &self.contents)
     }
 
-    /// The differences that a push made, as unified diffs.
-    pub fn diff(&self, number: u64) -> io::Result<Vec<BString>> {
+    /// The differences that a push made, as unified diffs. Private files are only named, unless `show_private` is set.
+    pub fn diff(&self, number: u64, show_private: bool) -> io::Result<Vec<BString>> {
         let new = self.tree_at(number)?;
         let pushes = self.pushes()?;
-        let before = pushes
-            .iter()
-            .rev()
-            .map(|push| push.number)
-            .find(|earlier| *earlier < number);
-        let old = match before {
-            Some(before) => self.tree_at(before)?,
-            None => TreeState::default(),
+        let old = match pushes.iter().take_while(|push| push.number != number).last() {
+            Some(before) if before.tree > 0 => self.tree_at(before.number)?,
+            _ => TreeState::default(),
         };
-        Ok(self.diff_of(&old, &new))
-    }
-
-    fn diff_of(&self, old: &TreeState, new: &TreeState) -> Vec<BString> {
-        let mut lines = Vec::new();
-        for (path, change) in old.changes(new) {
-            let key = key_of(&path);
-            let [before, after] = [old, new].map(|state| state.objects.get(&key));
-            let text = |object: Option<&super::tree::TreeObject>| match object {
-                Some(object) if object.kind == "f" => self.contents.text(&object.digest, MAX_DIFF),
-                Some(object) if object.kind == "l" => Some(format!("-> {}\n", object.target).into_bytes()),
-                _ => Some(Vec::new()),
-            };
-            let digest = |object: Option<&super::tree::TreeObject>| {
-                object.map(|object| (object.digest.clone(), object.target.clone()))
-            };
-            let names = [
-                if change == Change::Added {
-                    "/dev/null".into()
-                } else {
-                    format!("a/{path}")
-                },
-                if change == Change::Removed {
-                    "/dev/null".into()
-                } else {
-                    format!("b/{path}")
-                },
-            ];
-            if let (Some(before), Some(after)) = (before, after)
-                && (before.mode, before.uid, before.gid) != (after.mode, after.uid, after.gid)
-            {
-                lines.push(BString::from(format!(
-                    "{path}: mode {:o} owner {}:{} -> mode {:o} owner {}:{}",
-                    before.mode, before.uid, before.gid, after.mode, after.uid, after.gid
-                )));
-            }
-            if digest(before) == digest(after) {
-                continue;
-            }
-            match (text(before), text(after)) {
-                (Some(old), Some(new)) if !old.contains(&0) && !new.contains(&0) => {
-                    let hunks = diff::unified(&names[0], &names[1], &old, &new);
-                    if hunks.is_empty() {
-                        lines.push(BString::from(format!("{} {path}", change.letter())))
-                    } else {
-                        lines.extend(hunks)
-                    }
-                }
-                _ => lines.push(BString::from(format!(
-                    "{} {path}: binary, too long or not kept",
-                    change.letter()
-                ))),
-            }
-        }
-        lines
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use super::*;
-
-    #[test]
-    fn earlier_tree_is_restored() {
-        let top = tempfile::tempdir().unwrap();
-        let (state, tree) = (top.path().join("state"), top.path().join("tree"));
-        fs::create_dir_all(tree.join("inputs")).unwrap();
-        fs::write(tree.join("inputs/cf.main"), "one\n").unwrap();
-        fs::write(tree.join("motd"), "hello\n").unwrap();
-        std::os::unix::fs::symlink("motd", tree.join("link")).unwrap();
-        let log = PushLog::open(&state, &tree).unwrap();
-        assert_eq!((log.before_last().unwrap(), log.unpushed().unwrap()), (None, None));
-        log.record(Push::default(), 10).unwrap();
-        fs::write(tree.join("inputs/cf.main"), "two\n").unwrap();
-        fs::remove_file(tree.join("motd")).unwrap();
-        fs::create_dir(tree.join("new")).unwrap();
-        fs::write(tree.join("new/file"), "new\n").unwrap();
-        assert_eq!(log.unpushed().unwrap().unwrap().len(), 4);
-        assert_eq!(log.record(Push::default(), 20).unwrap(), 2);
-        // A push without a change is no step of its own.
-        assert_eq!(log.record(Push::default(), 30).unwrap(), 3);
-        assert_eq!(log.unpushed().unwrap().unwrap(), []);
-        let diff = bstr::join("\n", log.diff(2).unwrap()).to_str_lossy().into_owned();
-        assert!(
-            diff.contains("-one\n+two") && diff.contains("--- a/motd\n+++ /dev/null"),
-            "{diff}"
-        );
-        assert_eq!(log.before_last().unwrap(), Some(1));
-        assert_eq!(log.restore(1).unwrap().len(), 4);
-        assert_eq!(fs::read_to_string(tree.join("inputs/cf.main")).unwrap(), "one\n");
-        assert_eq!(fs::read_to_string(tree.join("link")).unwrap(), "hello\n");
-        assert!(!tree.join("new").exists());
-        let rollback = Push {
-            restores: 1,
-            ..Push::default()
-        };
-        log.record(rollback, 40).unwrap();
-        assert_eq!(log.before_last().unwrap(), None);
-        // The way forward is still there.
-        log.restore(3).unwrap();
-        assert_eq!(fs::read_to_string(tree.join("new/file")).unwrap(), "new\n");
-    }
-
-    #[test]
-    fn file_that_is_too_large_to_be_kept_is_not_removed() {
-        let top = tempfile::tempdir().unwrap();
-        let (state, tree) = (top.path().join("state"), top.path().join("tree"));
-        fs::create_dir_all(&tree).unwrap();
-        fs::write(tree.join("a"), "one").unwrap();
-        let log = PushLog::open(&state, &tree).unwrap();
-        log.record(Push::default(), 1).unwrap();
-        File::create(tree.join("image")).unwrap().set_len(65 << 20).unwrap();
-        fs::write(tree.join("a"), "two").unwrap();
-        log.record(Push::default(), 2).unwrap();
-        let error = log.restore(1).unwrap_err().to_string();
-        assert!(error.starts_with("image would be lost"), "{error}");
-        assert!(tree.join("image").exists());
-        assert_eq!(fs::read_to_string(tree.join("a")).unwrap(), "two");
-    }
-
-    #[test]
-    fn nothing_is_touched_when_a_content_is_missing() {
-        let top = tempfile::tempdir().unwrap();
-        let (state, tree) = (top.path().join("state"), top.path().join("tree"));
-        fs::create_dir_all(&tree).unwrap();
-        for text in ["one", "two"] {
-            fs::write(tree.join("a"), text).unwrap();
-            fs::write(tree.join("b"), format!("b{text}")).unwrap();
-            PushLog::open(&state, &tree)
-                .unwrap()
-                .record(Push::default(), 1)
-                .unwrap();
-        }
-        let old = blake3::hash(b"bone").to_hex().to_string();
-        fs::write(state.join("pushes/contents").join(old), "damaged").unwrap();
-        let error = PushLog::open(&state, &tree).unwrap().restore(1).unwrap_err();
-        assert!(
-            error.to_string().contains("the old content of b was not kept"),
-            "{error}"
-        );
-        assert_eq!(fs::read_to_string(tree.join("a")).unwrap(), "two");
+        Ok(diff(&old, &new, &self.contents, show_private))
     }
 }

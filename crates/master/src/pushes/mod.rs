@@ -1,17 +1,25 @@
 //! What a master has pushed: who, when, and the tree of policy and golden files as it was, so that an earlier one can be
-//! restored.
+//! restored or served.
 //!
 //! | file | owns |
 //! |---|---|
 //! | `log` | the list of pushes, [`PushLog`] |
 //! | `tree` | the tree as it was at one moment, [`TreeState`], and what differs between two |
 //! | `content` | the contents of files, each kept once |
+//! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
+//! | `import` | the history of earlier versions |
 
 mod content;
+mod diff;
+mod import;
 mod log;
 mod restore;
+#[cfg(test)]
+mod tests;
 mod tree;
 
+pub use content::Retention;
 pub use log::{Push, PushLog};
-pub use tree::{Change, TreeState};
+pub use restore::MasterName;
+pub use tree::{Change, TreeState, WORK_FILES, is_work_file};

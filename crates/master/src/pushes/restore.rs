@@ -6,9 +6,50 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::content::Contents;
-use super::tree::{Change, TreeObject, TreeState};
+use super::tree::{Change, ObjectKind, TreeObject, TreeState};
 use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
 use dsau_transfer::state::key_of;
+
+/// The largest policy file that is edited.
+const MAX_POLICY: u64 = 32 << 20;
+
+/// The name of the master, which a rollback keeps.
+pub struct MasterName<'a> {
+    /// `policyhost` in the tree that is restored.
+    pub old: &'a str,
+    /// `policyhost` now.
+    pub current: &'a str,
+}
+
+impl MasterName<'_> {
+    /// Puts the current name into the lines of a policy that set `policyhost`.
+    pub(super) fn apply(&self, tree: &mut TreeState, contents: &Contents) -> io::Result<()> {
+        let mut batch = contents.batch(0)?;
+        let mut found = false;
+        for (_, object) in tree.objects.iter_mut().filter(|(key, _)| key.starts_with("inputs/")) {
+            let Some(text) = contents.text(&object.digest, MAX_POLICY) else {
+                continue;
+            };
+            let lines = text.lines_with_terminator().map(|line| {
+                if line.to_ascii_lowercase().contains_str("policyhost") {
+                    line.replace(self.old, self.current)
+                } else {
+                    line.to_vec()
+                }
+            });
+            let edited = bstr::concat(lines);
+            if edited != text {
+                *object = object.with_content(batch.add(&mut edited.as_slice())?);
+                found = true;
+            }
+        }
+        if !found {
+            let text = format!("it would change the master from {} to {}", self.current, self.old);
+            return Err(io::Error::other(text));
+        }
+        batch.commit()
+    }
+}
 
 /// Changes the tree from `now` to `wanted`; gives the changed paths.
 pub(super) fn restore(
@@ -20,7 +61,10 @@ pub(super) fn restore(
     let changes = now.changes(wanted);
     for (path, _) in &changes {
         let file = |state: &TreeState| {
-            let object = state.objects.get(&key_of(path)).filter(|object| object.kind == "f");
+            let object = state
+                .objects
+                .get(&key_of(path))
+                .filter(|object| object.kind == ObjectKind::File);
             object.map(|object| object.digest.clone())
         };
         let (current, old) = (file(now), file(wanted));
@@ -76,8 +120,8 @@ fn remove(top: &Dir, path: &BStr) -> io::Result<()> {
 
 fn put(top: &Dir, path: &BStr, object: &TreeObject, contents: &Contents) -> io::Result<()> {
     let (dir, name) = top.parent_of(path)?;
-    match object.kind.as_str() {
-        "d" => {
+    match object.kind {
+        ObjectKind::Dir => {
             if dir.look(name)?.is_none() {
                 dir.mkdir(name, 0o700)?;
             }
@@ -85,8 +129,8 @@ fn put(top: &Dir, path: &BStr, object: &TreeObject, contents: &Contents) -> io::
             made.chown(Some(object.uid), Some(object.gid))?;
             made.chmod(object.mode)
         }
-        "l" => place_symlink(&dir, name, Vec::unescape_bytes(&object.target).as_bstr()),
-        _ => {
+        ObjectKind::Link => place_symlink(&dir, name, Vec::unescape_bytes(&object.target).as_bstr()),
+        ObjectKind::File => {
             let mut staged = StagedFile::new(&dir)?;
             staged.fill(&mut contents.open(&object.digest)?)?;
             let wanted = Wanted {

@@ -1,41 +1,57 @@
 //! The objects of a tree with their attributes and the digests of their contents.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
-use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select};
+use super::content::{Contents, Retention};
+use dsau_base::sys::at::file_meta;
+use dsau_base::sys::clock;
+use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp};
 use dsau_transfer::state::key_of;
 
-/// Backups of editors and repositories, which no client gets.
-const IGNORED: [&str; 2] = ["*~", ".git"];
+/// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
+pub const WORK_FILES: [&str; 9] = [".git", ".hg", ".svn", ".bzr", "CVS", "*~", ".*.sw[a-p]", "#*#", ".#*"];
 
 /// A tree at one moment. Paths are escaped by [`key_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeState {
-    pub(super) objects: BTreeMap<String, TreeObject>,
+    pub(crate) objects: BTreeMap<String, TreeObject>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct TreeObject {
-    /// `f`, `d` or `l`.
-    pub kind: String,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ObjectKind {
+    #[serde(rename = "f")]
+    File,
+    #[serde(rename = "d")]
+    Dir,
+    #[serde(rename = "l")]
+    Link,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TreeObject {
+    pub kind: ObjectKind,
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
     /// Nanoseconds since the epoch.
     pub mtime: i64,
     /// For finding unchanged files.
-    ctime: i64,
-    inode: u64,
+    pub ctime: i64,
+    pub inode: u64,
     pub size: u64,
     /// BLAKE3 of a file, in hexadecimal.
     pub digest: String,
     /// Where a link leads to, escaped.
     pub target: String,
+    /// Equal times do not prove that the file is unchanged: it was read within a clock tick of its last change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    recheck: bool,
 }
 
 /// What is different about one object.
@@ -63,14 +79,19 @@ impl Change {
 impl TreeObject {
     fn same_file(&self, entry: &Entry) -> bool {
         let (ctime, mtime) = (nanos(entry.ctime), nanos(entry.mtime));
-        self.kind == "f" && (self.inode, self.size, self.ctime, self.mtime) == (entry.inode.1, entry.size, ctime, mtime)
+        self.kind == ObjectKind::File
+            && !self.recheck
+            && (self.inode, self.size, self.ctime, self.mtime) == (entry.inode.1, entry.size, ctime, mtime)
     }
 
     /// Whether a client would see a difference. Times of directories and links do not count.
     pub fn equals(&self, other: &TreeObject) -> bool {
-        let content = |object: &TreeObject| (object.kind.clone(), object.digest.clone(), object.target.clone());
-        let rights = |object: &TreeObject| (object.kind != "l").then_some((object.mode, object.uid, object.gid));
-        content(self) == content(other) && rights(self) == rights(other)
+        (self.kind, &self.digest, &self.target) == (other.kind, &other.digest, &other.target)
+            && self.permissions() == other.permissions()
+    }
+
+    fn permissions(&self) -> Option<[u32; 3]> {
+        (self.kind != ObjectKind::Link).then_some([self.mode, self.uid, self.gid])
     }
 }
 
@@ -78,60 +99,163 @@ fn nanos(time: i128) -> i64 {
     i64::try_from(time).unwrap_or_default()
 }
 
-pub(super) fn path_of(key: &str) -> BString {
+pub(crate) fn path_of(key: &str) -> BString {
     Vec::unescape_bytes(key).into()
 }
 
+/// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
+pub fn is_work_file(name: &[u8]) -> bool {
+    WORK_FILES.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name))
+}
+
+fn in_path(path: &BStr, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{path}: {error}"))
+}
+
+impl TreeObject {
+    fn of(entry: &Entry, kind: ObjectKind, began: i128) -> TreeObject {
+        TreeObject {
+            kind,
+            mode: entry.mode,
+            uid: entry.uid,
+            gid: entry.gid,
+            mtime: nanos(entry.mtime),
+            ctime: nanos(entry.ctime),
+            inode: entry.inode.1,
+            size: entry.size,
+            digest: String::new(),
+            target: key_of(&entry.target),
+            recheck: kind == ObjectKind::File && !Stamp::of_entry(entry).settled(began),
+        }
+    }
+
+    /// This file with another content, which the working tree does not have.
+    pub fn with_content(&self, (digest, size): (String, u64)) -> TreeObject {
+        let now = nanos(clock::now());
+        TreeObject {
+            digest,
+            size,
+            mtime: now,
+            ctime: now,
+            inode: 0,
+            recheck: true,
+            ..self.clone()
+        }
+    }
+}
+
 impl TreeState {
+    pub(crate) fn get(&self, path: &[u8]) -> Option<&TreeObject> {
+        self.objects.get(&key_of(path))
+    }
+
+    /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
+    pub(crate) fn is_private(&self, path: &[u8]) -> bool {
+        let closed = |object: &TreeObject| object.kind == ObjectKind::File && object.mode & 0o004 == 0;
+        !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
+    }
+
     /// Looks at the tree. Files that have not changed since `before` are not read again.
     pub fn read(tree: &Path, before: &TreeState) -> io::Result<TreeState> {
+        let (mut state, unknown) = TreeState::list(tree, before, |_| true)?;
+        state.fill(tree, unknown, false, &mut |file| hash(file))?;
+        Ok(state)
+    }
+
+    /// As [`TreeState::read`], and stores the contents durably.
+    pub(super) fn freeze(
+        tree: &Path,
+        before: &TreeState,
+        contents: &Contents,
+        retention: Retention,
+    ) -> io::Result<Self> {
+        let is_kept = |object: &TreeObject| !retention.keeps(object.size) || contents.has(&object.digest, object.size);
+        let (mut state, unknown) = TreeState::list(tree, before, is_kept)?;
+        let sizes = unknown.iter().map(|entry| entry.size);
+        let mut batch = contents.batch(sizes.filter(|size| retention.keeps(*size)).sum())?;
+        state.fill(tree, unknown, retention == Retention::Revision, &mut |mut file| {
+            if retention.keeps(file.metadata()?.len()) {
+                batch.add(&mut file)
+            } else {
+                hash(file)
+            }
+        })?;
+        batch.commit()?;
+        Ok(state)
+    }
+
+    /// The objects that are known without reading a file, and the other files.
+    fn list(tree: &Path, before: &TreeState, reuse: impl Fn(&TreeObject) -> bool) -> io::Result<(Self, Vec<Entry>)> {
         let select = Select {
             recurse: u32::MAX,
-            include: Vec::new(),
-            exclude: Vec::new(),
-            ignore: IGNORED.map(BString::from).to_vec(),
-            xdev: false,
-            digest: false,
+            ignore: WORK_FILES.map(BString::from).to_vec(),
+            ..Select::default()
         };
-        let mut trouble = None;
-        let entries = fsx::scan(tree, &select, &mut |path, error| {
-            trouble.get_or_insert_with(|| io::Error::new(error.kind(), format!("{path}: {error}")));
+        let (began, mut trouble) = (clock::now(), None);
+        // With the dot, a tree that is a link is followed.
+        let entries = fsx::scan(&tree.join("."), &select, &mut |path, error| {
+            trouble.get_or_insert_with(|| in_path(path, &error));
         })?;
         if let Some(error) = trouble {
             return Err(error);
         }
-        let dir = Dir::open(tree)?;
-        let mut state = TreeState::default();
+        let (mut state, mut unknown) = (TreeState::default(), Vec::new());
         for entry in entries.into_iter().filter(|entry| !entry.path.is_empty()) {
             let key = key_of(&entry.path);
-            let known = before.objects.get(&key).filter(|known| known.same_file(&entry));
-            let (kind, digest) = match (entry.kind, known) {
-                (Kind::File, Some(known)) => ("f", known.digest.clone()),
-                (Kind::File, None) => match digest(&dir, entry.path.as_bstr()) {
-                    Ok(digest) => ("f", digest),
-                    // Gone meanwhile.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                    Err(error) => return Err(error),
+            let known = before.objects.get(&key);
+            let object = match entry.kind {
+                Kind::Dir => TreeObject::of(&entry, ObjectKind::Dir, began),
+                Kind::Link => TreeObject::of(&entry, ObjectKind::Link, began),
+                Kind::File => match known.filter(|known| known.same_file(&entry) && reuse(known)) {
+                    Some(known) => known.clone(),
+                    None => {
+                        unknown.push(entry);
+                        continue;
+                    }
                 },
-                (Kind::Dir, _) => ("d", String::new()),
-                (Kind::Link, _) => ("l", String::new()),
                 _ => continue,
-            };
-            let object = TreeObject {
-                kind: kind.into(),
-                mode: entry.mode,
-                uid: entry.uid,
-                gid: entry.gid,
-                mtime: nanos(entry.mtime),
-                ctime: nanos(entry.ctime),
-                inode: entry.inode.1,
-                size: entry.size,
-                digest,
-                target: key_of(&entry.target),
             };
             state.objects.insert(key, object);
         }
-        Ok(state)
+        Ok((state, unknown))
+    }
+
+    /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.
+    fn fill(&mut self, tree: &Path, files: Vec<Entry>, strict: bool, read: &mut ReadFile<'_>) -> io::Result<()> {
+        let top = Dir::open(tree)?;
+        let mut one = |path: &BStr| {
+            let began = clock::now();
+            let (dir, name) = top.parent_of(path)?;
+            let file = dir.read(name)?;
+            let before = file_meta(&file)?;
+            let mut object = TreeObject::of(&Entry::of(path.into(), &before), ObjectKind::File, began);
+            (object.digest, object.size) = read(&file)?;
+            if strict && (Stamp::of(&file_meta(&file)?) != Stamp::of(&before) || object.size != before.size()) {
+                return Err(io::Error::other("file changed while it was read"));
+            }
+            Ok(object)
+        };
+        for entry in files {
+            match one(entry.path.as_bstr()) {
+                Ok(object) => drop(self.objects.insert(key_of(&entry.path), object)),
+                // Removed since it was listed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !strict => {}
+                Err(error) => return Err(in_path(entry.path.as_bstr(), &error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// A digest of all that a client can see of the tree except times, in hexadecimal.
+    pub fn id(&self) -> String {
+        let mut hasher = blake3::Hasher::new();
+        for (key, object) in &self.objects {
+            hasher.update(format!("{key}\0{:?}\0{}\0{}\0", object.kind, object.digest, object.target).as_bytes());
+            for number in object.permissions().unwrap_or_default() {
+                hasher.update(&number.to_be_bytes());
+            }
+        }
+        hasher.finalize().to_hex()[..32].to_string()
     }
 
     /// The paths that differ, and how `newer` differs there.
@@ -151,8 +275,11 @@ impl TreeState {
     }
 }
 
-fn digest(tree: &Dir, path: &BStr) -> io::Result<String> {
-    let (dir, name) = tree.parent_of(path)?;
-    let digest = fsx::digest_of(dir.read(name)?)?;
-    Ok(blake3::Hash::from_bytes(digest).to_hex().to_string())
+/// Reads a file; returns its digest and size.
+type ReadFile<'a> = dyn FnMut(&File) -> io::Result<(String, u64)> + 'a;
+
+fn hash(file: &File) -> io::Result<(String, u64)> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update_reader(file)?;
+    Ok((hasher.finalize().to_hex().to_string(), hasher.count()))
 }

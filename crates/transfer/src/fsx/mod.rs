@@ -40,7 +40,7 @@ pub use replace::{StagedFile, Sync, Wanted, sync_staged, write_staged, write_who
 pub use scan::{Bounds, DigestOf, digest_of, scan, scan_in};
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
 pub use tree::{
-    BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, RefetchWhole, Select, Source, SourceError,
-    WriteAt,
+    BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,
+    SourceError, WriteAt,
 };
 pub use wild::{any_matches, matches};

@@ -216,6 +216,17 @@ pub struct OwnerNames {
     pub groups: Vec<(u32, BString)>,
 }
 
+/// A frozen tree of a master with staging.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Revision {
+    /// Its number in the history; 0 for the candidate of a preview.
+    pub number: u64,
+    /// A digest of its content, in hexadecimal.
+    pub id: String,
+    /// The revision is on trial: unless the master confirms it within this time after a run, the host undoes the run.
+    pub confirm_timeout: Option<std::time::Duration>,
+}
+
 /// Where trees come from: this machine or a server. One manifest and one stream of content; no round trip for each file.
 pub trait Source {
     /// `localhost`, or the name of the server, for messages.
@@ -233,6 +244,11 @@ pub trait Source {
         _meanwhile: &mut dyn FnMut(&[Entry]),
     ) -> Result<Vec<Entry>, SourceError> {
         self.manifest(root, select)
+    }
+
+    /// The revision from which the master's files come, for as long as this source exists. `None` without staging.
+    fn revision(&self) -> Option<&Revision> {
+        None
     }
 
     /// Whether a reader of [`Source::fetch`] verifies the digest of the entry before it gives the last byte.
@@ -292,6 +308,10 @@ impl<S: Source + ?Sized> Source for &mut S {
         meanwhile: &mut dyn FnMut(&[Entry]),
     ) -> Result<Vec<Entry>, SourceError> {
         (**self).manifest_while(root, select, meanwhile)
+    }
+
+    fn revision(&self) -> Option<&Revision> {
+        (**self).revision()
     }
 
     fn vouches(&self) -> bool {

@@ -16,7 +16,7 @@ use nix::sys::time::TimeVal;
 use super::backoff::{backoff, jitter};
 use super::frames::FrameStream;
 use super::{NO_KEYS, Remote};
-use crate::fsx::SourceError;
+use crate::fsx::{Revision, SourceError};
 use crate::keys::{KeyError, KeyStore, PublicKey};
 use crate::tls::{Deadline, Identity, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request, RunningPolicy};
@@ -76,6 +76,8 @@ pub struct Options {
     pub patience: Duration,
     /// The policy that runs here; the server records it.
     pub policy: Option<RunningPolicy>,
+    /// The ID of the candidate that a preview reads instead of the revision of this host.
+    pub candidate: Option<String>,
     /// Whether the server is to pack what it sends.
     pub compress: Compress,
     /// The address to connect from.
@@ -98,6 +100,7 @@ impl Default for Options {
             timeout: Duration::from_secs(20),
             patience: Duration::ZERO,
             policy: None,
+            candidate: None,
             compress: Compress::default(),
             bind: None,
             ipv4_only: false,
@@ -195,6 +198,8 @@ pub(super) struct Session {
     pub notes: Vec<String>,
     /// The features of the protocol that both sides have.
     pub features: u32,
+    /// The revision that the server offers.
+    pub revision: Option<Revision>,
 }
 
 /// What is needed to connect, and to connect again.
@@ -241,6 +246,7 @@ impl ConnectParams {
             ));
         }
         let features = self.hello(&mut stream)?;
+        let revision = self.offered_revision(&mut stream, features)?;
         if known.is_none() {
             self.trust(&key)?;
         }
@@ -248,7 +254,21 @@ impl ConnectParams {
             stream,
             notes,
             features,
+            revision,
         })
+    }
+
+    fn offered_revision(&self, stream: &mut FrameStream, features: u32) -> Result<Option<Revision>, SourceError> {
+        if features & wire::REVISIONS == 0 {
+            return Ok(None);
+        }
+        match stream.next().map_err(|e| self.lost(e))? {
+            (_, Reply::Revision(revision)) => Ok(revision),
+            _ => Err(SourceError::Protocol(format!(
+                "{} did not name its revision",
+                self.server
+            ))),
+        }
     }
 
     pub fn deadline(&self) -> Deadline {

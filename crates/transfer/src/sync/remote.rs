@@ -13,7 +13,7 @@ use super::content::Content;
 use super::frames::FrameStream;
 use super::manifest::{Listing, Manifest};
 use super::manifest_cache::{self, ManifestCache};
-use crate::fsx::{BasisFiles, Deliver, Entry, OwnerNames, Select, Source, SourceError};
+use crate::fsx::{BasisFiles, Deliver, Entry, OwnerNames, Revision, Select, Source, SourceError};
 use crate::tls::Deadline;
 use crate::wire::{self, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
 
@@ -22,6 +22,8 @@ pub struct Remote {
     pub(super) params: ConnectParams,
     pub(super) stream: Option<FrameStream>,
     features: u32,
+    /// The revision of the first connection. Later connections ask for it again.
+    revision: Option<Revision>,
     id: u32,
     unread: Vec<(BString, String)>,
     notes: Vec<String>,
@@ -35,8 +37,18 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Remote {
     pub(super) fn open(params: ConnectParams, tcp: TcpStream) -> Result<Self, SourceError> {
-        let session = params.greet(tcp)?;
+        let mut session = params.greet(tcp)?;
+        let candidate = params.options.candidate.clone().filter(|_| session.revision.is_some());
+        let revision = match candidate {
+            Some(id) => Some(Revision {
+                id,
+                ..Revision::default()
+            }),
+            None => session.revision.clone(),
+        };
+        pin(&params, &mut session, revision.as_ref())?;
         Ok(Remote {
+            revision,
             params,
             stream: Some(session.stream),
             features: session.features,
@@ -158,6 +170,11 @@ impl Remote {
         self.features & wire::REPORTS != 0
     }
 
+    /// Whether the server knows revisions, and its agent can preview and confirm them.
+    pub fn supports_revisions(&self) -> bool {
+        self.features & wire::REVISIONS != 0
+    }
+
     /// Sends the server the report of a run. There is no answer: a report that is lost is replaced by that of the next run.
     /// `false` if it was not sent.
     pub fn send_report(&mut self, report: &[u8]) -> bool {
@@ -195,14 +212,11 @@ impl Remote {
         let stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
-                let Session {
-                    stream,
-                    notes,
-                    features,
-                } = self.params.greet(self.params.tcp()?)?;
-                self.notes.extend(notes);
-                self.features = features;
-                stream
+                let mut session = self.params.greet(self.params.tcp()?)?;
+                pin(&self.params, &mut session, self.revision.as_ref())?;
+                self.notes.extend(session.notes);
+                self.features = session.features;
+                session.stream
             }
         };
         Ok(self.stream.insert(stream))
@@ -323,6 +337,20 @@ impl Remote {
     }
 }
 
+/// Makes a new connection serve the revision of the run. The request goes out with the next one.
+fn pin(params: &ConnectParams, session: &mut Session, wanted: Option<&Revision>) -> Result<(), SourceError> {
+    match (wanted, &session.revision) {
+        (Some(wanted), Some(offered)) if wanted.id != offered.id => Request::Pin(wanted.id.as_str().into())
+            .encode(0, session.stream.buffer())
+            .map_err(|e| SourceError::Protocol(e.to_string())),
+        (Some(_), None) | (None, Some(_)) => {
+            let text = format!("{}: staging was switched on or off during this run", params.server);
+            Err(SourceError::Refused(text))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// A file as its manifest says it is.
 pub(super) fn want_of(entry: &Entry) -> FileRequest {
     FileRequest {
@@ -391,6 +419,10 @@ impl Source for Remote {
                 Ok(entries)
             }
         }
+    }
+
+    fn revision(&self) -> Option<&Revision> {
+        self.revision.as_ref()
     }
 
     fn vouches(&self) -> bool {

@@ -64,8 +64,12 @@ pub const OWNERS: u32 = 16;
 pub const PACKED: u32 = 4;
 /// Feature: REPORT in both directions, and an agent that can preview a new policy.
 pub const REPORTS: u32 = 8;
+/// Feature: REVISION, PIN and DELTA, and an agent that knows `--candidate` and `--confirm`.
+pub const REVISIONS: u32 = 32;
+/// Paths in one DELTA.
+pub const MAX_REMOVED: usize = 16;
 /// All features of this program.
-pub const FEATURES: u32 = CHUNKS | FLEET | OWNERS | PACKED | REPORTS;
+pub const FEATURES: u32 = CHUNKS | FLEET | OWNERS | PACKED | REPORTS | REVISIONS;
 /// The largest report of a run, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// WANT frames that a client sends before the first of them is answered.

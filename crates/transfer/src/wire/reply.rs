@@ -1,12 +1,16 @@
 //! Messages of a server, see share/doc/protocol.md, "Replies".
 
+use std::time::Duration;
+
 use bstr::BString;
 
 use super::codec::{PayloadReader, PayloadWriter};
 use super::entry::{MIN_ENTRY, put_entry, relative, take_entry};
 use super::frame::{DATA, ENTRIES, Header, put_frame};
-use super::{MAX_CHUNKS, MAX_DATA, MAX_NAME, MAX_OWNERS, MAX_PATH, MAX_REPLY, MAX_REPORT, MAX_TEXT, WireError};
-use crate::fsx::Entry;
+use super::{
+    MAX_CHUNKS, MAX_DATA, MAX_NAME, MAX_OWNERS, MAX_PATH, MAX_REMOVED, MAX_REPLY, MAX_REPORT, MAX_TEXT, WireError,
+};
+use crate::fsx::{Entry, Revision};
 use dsau_base::digest::Chunk;
 
 const WELCOME: u8 = 0x81;
@@ -27,6 +31,8 @@ const RAN: u8 = 0x90;
 const BUSY: u8 = 0x91;
 // 0x92 is PACKED.
 const REPORT: u8 = 0x93;
+const REVISION: u8 = 0x95;
+const DELTA: u8 = 0x96;
 
 /// The reason of an ERROR or a FILE_ERROR. Sent as a number, starting with 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,6 +106,10 @@ pub enum Reply {
         time: i64,
         program: BString,
     },
+    /// Follows WELCOME: the revision that the client gets; `None` without staging.
+    Revision(Option<Revision>),
+    /// The manifest is the one that the client has, without these paths, and with the entries that follow.
+    Delta(Vec<BString>),
     /// Some entries of a manifest.
     Entries(Vec<Entry>),
     /// A part of the tree could not be read: the client must not conclude that it is empty.
@@ -143,6 +153,8 @@ impl Reply {
     pub fn encode(&self, id: u32, out: &mut Vec<u8>) -> Result<(), WireError> {
         let kind = match self {
             Reply::Welcome { .. } => WELCOME,
+            Reply::Revision(_) => REVISION,
+            Reply::Delta(_) => DELTA,
             Reply::Entries(_) => ENTRIES,
             Reply::Unread { .. } => UNREAD,
             Reply::ManifestEnd { .. } => MANIFEST_END,
@@ -179,6 +191,13 @@ impl Reply {
                 put.i64(*time);
                 put.text("a program name", program, MAX_NAME)
             }
+            Reply::Revision(None) => Ok(()),
+            Reply::Revision(Some(revision)) => {
+                put.u64(revision.number);
+                put.u64(revision.confirm_timeout.map_or(0, |timeout| timeout.as_secs()));
+                put.text("a revision", revision.id.as_bytes(), MAX_NAME)
+            }
+            Reply::Delta(removed) => put.texts("a path", removed, MAX_REMOVED, MAX_PATH),
             Reply::Entries(entries) => {
                 put.count("a list of entries", entries.len(), MAX_REPLY)?;
                 entries.iter().try_for_each(|entry| put_entry(entry, put.0))
@@ -255,6 +274,18 @@ impl Reply {
                 time: take.i64()?,
                 program: take.text("a program name", MAX_NAME)?,
             },
+            REVISION if payload.is_empty() => Reply::Revision(None),
+            REVISION => Reply::Revision(Some(Revision {
+                number: take.u64()?,
+                confirm_timeout: Some(take.u64()?)
+                    .filter(|seconds| *seconds > 0)
+                    .map(Duration::from_secs),
+                id: String::from_utf8(take.text("a revision", MAX_NAME)?.into())
+                    .ok()
+                    .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+                    .ok_or(WireError::Value("a revision"))?,
+            })),
+            DELTA => Reply::Delta(take.texts("a path", MAX_REMOVED, MAX_PATH)?),
             ENTRIES => {
                 let count = take.count("a list of entries", MAX_REPLY, MIN_ENTRY)?;
                 let entries = (0..count).map(|_| take_entry(&mut take)).collect::<Result<_, _>>()?;

@@ -18,6 +18,7 @@ const OWNERS: u8 = 0x0a;
 const RANGES: u8 = 0x07;
 const POLICY: u8 = 0x08;
 const REPORT: u8 = 0x09;
+const PIN: u8 = 0x0b;
 /// The first bytes of HELLO. They tell another protocol over TLS apart.
 const MAGIC: &[u8; 4] = b"dsau";
 /// Files in one WANT.
@@ -102,6 +103,8 @@ pub enum Request {
     Policy(RunningPolicy),
     /// What the last run of the client did, as JSON. Has no reply.
     Report(BString),
+    /// Asks to be served from the revision or candidate with this ID instead of the offered one. Has no reply.
+    Pin(BString),
 }
 
 impl Request {
@@ -118,6 +121,7 @@ impl Request {
             Request::Ranges { .. } => RANGES,
             Request::Policy(_) => POLICY,
             Request::Report(_) => REPORT,
+            Request::Pin(_) => PIN,
         };
         put_frame(out, kind, id, MAX_REQUEST, |out| self.payload(&mut PayloadWriter(out)))
     }
@@ -175,6 +179,7 @@ impl Request {
                 put.text("a version", &policy.version, MAX_NAME)
             }
             Request::Report(report) => put.text("a report", report, MAX_REPORT),
+            Request::Pin(id) => put.text("a revision", id, MAX_NAME),
         }
     }
 
@@ -240,6 +245,7 @@ impl Request {
                 version: take.text("a version", MAX_NAME)?,
             }),
             REPORT => Request::Report(take.text("a report", MAX_REPORT)?),
+            PIN => Request::Pin(take.text("a revision", MAX_NAME)?),
             other => return Err(WireError::Type(other)),
         };
         take.end()?;

@@ -129,6 +129,7 @@ impl Run<'_> {
             timeout: SILENCE_TIMEOUT,
             patience: SILENCE_TIMEOUT,
             policy: None,
+            candidate: None,
             compress: Compress::Auto,
             bind: self.list.bind_to,
             ipv4_only: false,

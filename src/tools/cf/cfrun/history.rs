@@ -7,11 +7,12 @@ use std::time::Duration;
 use bstr::{BString, ByteSlice};
 use serde_json::json;
 
-use crate::tools::cf::policy_check;
+use crate::tools::cf::{policy_check, role};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
-use dsau_master::pushes::{Change, Push, PushLog};
+use dsau_master::Master;
+use dsau_master::pushes::{Change, Push, PushLog, Retention};
 
 /// Paths of one push in the list.
 const MAX_PATHS: usize = 3;
@@ -33,17 +34,9 @@ fn cannot(what: &str) -> impl Fn(io::Error) -> Fail {
 }
 
 fn open(paths: &Paths) -> Result<PushLog, Fail> {
-    if !policy_check::is_master(paths) {
-        let fail = Fail::new(
-            Exit::Failed,
-            "this machine is not the master, and only a master has a history",
-        );
-        return Err(match policy_check::master_name(paths) {
-            Some(master) => fail.hint(format!("run this on {master}")),
-            None => fail,
-        });
-    }
-    PushLog::open(&paths.state(), &paths.master()).map_err(cannot("cannot read the history of pushes"))
+    role::master(paths)?
+        .push_log()
+        .map_err(cannot("cannot read the history of pushes"))
 }
 
 /// Answers `--history`, if it was given.
@@ -55,7 +48,7 @@ fn show(number: Option<u64>, json: bool, paths: &Paths) -> Result<Exit, Fail> {
     let log = open(paths)?;
     let lines: Vec<BString> = match number {
         Some(number) => log
-            .diff(number)
+            .diff(number, false)
             .map_err(cannot(&format!("cannot show push {number}")))?,
         None => {
             let pushes = log.pushes().map_err(cannot("cannot read the history of pushes"))?;
@@ -145,12 +138,15 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths) -> Result<u64, Fail> {
             outcome: "edited and not pushed".into(),
             ..Push::default()
         };
-        let number = log.record(push, now()).map_err(cannot(&failed))?;
+        let number = log
+            .freeze(Retention::History)
+            .and_then(|tree| log.record(Push { at: now(), ..push }, &tree))
+            .map_err(cannot(&failed))?;
         stderr_line(&format!(
             "cfrun: what was edited since the last push is kept as {number}"
         ));
     }
-    let changed = log.restore(target).map_err(cannot(&failed))?;
+    let changed = log.restore(target, None).map_err(cannot(&failed))?;
     stderr_line(&format!(
         "cfrun: restored the files of push {target}, {} changed",
         changed.len()
@@ -184,10 +180,13 @@ pub fn begin(paths: &Paths, restores: u64) -> Option<u64> {
         restores,
         ..Push::default()
     };
-    let log = PushLog::open(&paths.state(), &paths.master());
+    let log = Master::find(paths).ok()?.push_log();
     let recorded = log.and_then(|log| {
         let unpushed = log.unpushed()?.unwrap_or_default();
-        Ok((log.record(push, now())?, unpushed))
+        Ok((
+            log.record(Push { at: now(), ..push }, &log.freeze(Retention::History)?)?,
+            unpushed,
+        ))
     });
     match recorded {
         Ok((number, unpushed)) => {
@@ -234,7 +233,8 @@ fn is_for_all(path: &BString, tree: &Path) -> bool {
 
 pub fn end(paths: &Paths, number: Option<u64>, outcome: &str) {
     if let Some(number) = number
-        && let Err(error) = PushLog::open(&paths.state(), &paths.master()).and_then(|log| log.conclude(number, outcome))
+        && let Ok(master) = Master::find(paths)
+        && let Err(error) = master.push_log().and_then(|log| log.conclude(number, outcome, false))
     {
         ::log::info!("the history does not have the outcome: {error}");
     }

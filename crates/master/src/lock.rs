@@ -1,0 +1,85 @@
+//! One push at a time. The lock is released when its process ends; its file names the holder.
+
+use std::fs::{File, TryLockError};
+use std::io::{self, Read, Write};
+
+use bstr::ByteSlice;
+use nix::unistd::{User, getuid};
+
+use crate::Master;
+use crate::pushes::Push;
+use dsau_transfer::fsx::Dir;
+use dsau_transfer::state::Store;
+
+/// The right to push, to preview, and to change what hosts get.
+pub struct PushLock(File);
+
+impl PushLock {
+    /// Takes the lock for `purpose`. If it is held, `wait` gets a description of the holder and decides whether to wait; otherwise
+    /// the error is [`io::ErrorKind::WouldBlock`].
+    pub fn acquire(master: &Master, purpose: &str, wait: &mut dyn FnMut(&str) -> bool) -> io::Result<PushLock> {
+        let store = Store::open(master.records())?;
+        let mut file = Dir::open(store.dir())?.open_or_create(b"push.lock".as_bstr(), 0o600)?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::Error(error)) => return Err(error),
+            Err(TryLockError::WouldBlock) => {
+                let mut holder = String::new();
+                let _ = File::open(store.dir().join("push.lock"))?
+                    .take(500)
+                    .read_to_string(&mut holder);
+                if !wait(&holder) {
+                    return Err(io::Error::new(io::ErrorKind::WouldBlock, holder));
+                }
+                file.lock()?;
+            }
+        }
+        let since = jiff::Zoned::now().strftime("%H:%M:%S");
+        let holder = format!("{purpose} by {}, PID {}, since {since}", user(), std::process::id());
+        // The description is optional: a full disk must not prevent a retry.
+        let _ = file.set_len(0).and_then(|()| file.write_all(holder.as_bytes()));
+        Ok(PushLock(file))
+    }
+
+    /// A new entry of the history, with the user and the time.
+    pub fn entry(&self) -> Push {
+        Push {
+            user: user(),
+            at: jiff::Timestamp::now().as_second(),
+            ..Push::default()
+        }
+    }
+}
+
+impl Drop for PushLock {
+    fn drop(&mut self) {
+        let _ = self.0.set_len(0);
+    }
+}
+
+/// The person who runs this program, also behind sudo(8) and su(1).
+fn user() -> String {
+    let login = std::fs::read_to_string("/proc/self/loginuid").ok();
+    let login = login
+        .and_then(|uid| uid.trim().parse().ok())
+        .filter(|uid| *uid != u32::MAX);
+    let sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
+    let uid = sudo.or(login).unwrap_or(getuid().as_raw());
+    let user = User::from_uid(uid.into()).ok().flatten();
+    user.map_or_else(|| uid.to_string(), |user| user.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Site;
+
+    #[test]
+    fn second_push_learns_who_is_in_the_way() {
+        let site = Site::new();
+        let _first = PushLock::acquire(&site.master, "preview", &mut |_| unreachable!()).unwrap();
+        let error = PushLock::acquire(&site.master, "push", &mut |_| false).err().unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+        assert!(error.to_string().starts_with("preview by "), "{error}");
+    }
+}

@@ -1,0 +1,196 @@
+use std::fs::{self, File};
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use bstr::ByteSlice;
+
+use super::*;
+use crate::testing::Site;
+use dsau_transfer::state::Store;
+
+fn diff_of(site: &Site, number: u64, show_private: bool) -> String {
+    let lines = site.master.push_log().unwrap().diff(number, show_private).unwrap();
+    bstr::join("\n", lines).to_str_lossy().into_owned()
+}
+
+#[test]
+fn earlier_tree_is_restored() {
+    let site = Site::new();
+    let (tree, log) = (site.master.tree(), || site.master.push_log().unwrap());
+    site.write("inputs/cf.main", "one\n");
+    site.write("motd", "hello\n");
+    symlink("motd", tree.join("link")).unwrap();
+    assert_eq!(log().before_last().unwrap(), None);
+    site.record();
+    site.write("inputs/cf.main", "two\n");
+    fs::remove_file(tree.join("motd")).unwrap();
+    site.write("new/file", "new\n");
+    assert_eq!(log().unpushed().unwrap().unwrap().len(), 4);
+    assert_eq!(site.record(), 2);
+    // A push without a change is not a step of its own.
+    assert_eq!(site.record(), 3);
+    let diff = diff_of(&site, 2, false);
+    assert!(
+        diff.contains("-one\n+two") && diff.contains("--- a/motd\n+++ /dev/null"),
+        "{diff}"
+    );
+    assert_eq!(log().before_last().unwrap(), Some(1));
+    assert_eq!(log().restore(1, None).unwrap().len(), 4);
+    assert_eq!([site.read("inputs/cf.main"), site.read("link")], ["one\n", "hello\n"]);
+    assert!(!tree.join("new").exists());
+    site.record_as(Push {
+        restores: 1,
+        ..Push::default()
+    });
+    assert_eq!(log().before_last().unwrap(), None);
+    log().restore(3, None).unwrap();
+    assert_eq!(site.read("new/file"), "new\n");
+}
+
+#[test]
+fn file_that_is_too_large_to_be_kept_is_not_removed() {
+    let site = Site::new();
+    site.write("a", "one");
+    site.record();
+    let image = site.master.tree().join("image");
+    File::create(&image).unwrap().set_len(65 << 20).unwrap();
+    site.write("a", "two");
+    site.record();
+    let error = site.master.push_log().unwrap().restore(1, None).unwrap_err();
+    assert!(error.to_string().starts_with("image would be lost"), "{error}");
+    assert!(image.exists());
+    assert_eq!(site.read("a"), "two");
+}
+
+#[test]
+fn nothing_is_touched_when_a_content_is_missing() {
+    let site = Site::new();
+    for text in ["one", "two"] {
+        site.write("a", text);
+        site.write("b", &format!("b{text}"));
+        site.record();
+    }
+    let log = site.master.push_log().unwrap();
+    fs::write(log.contents.path(&blake3::hash(b"bone").to_hex()), "damaged").unwrap();
+    let error = log.restore(1, None).unwrap_err().to_string();
+    assert!(error.contains("the old content of b was not kept"), "{error}");
+    assert_eq!(site.read("a"), "two");
+}
+
+#[test]
+fn tree_may_be_a_link() {
+    let site = Site::new();
+    let real = site.master.paths().at("/real");
+    fs::rename(site.master.tree(), &real).unwrap();
+    symlink(&real, site.master.tree()).unwrap();
+    for text in ["good", "bad"] {
+        site.write("motd", text);
+        site.record();
+    }
+    assert_eq!(site.master.push_log().unwrap().restore(1, None).unwrap(), ["motd"]);
+    assert_eq!(site.read("motd"), "good");
+}
+
+#[test]
+fn work_files_are_not_recorded() {
+    let site = Site::new();
+    site.record();
+    for name in [
+        ".git/HEAD",
+        ".svn/x",
+        "motd~",
+        ".motd.swp",
+        ".motd.swo",
+        "#motd#",
+        ".#motd",
+        ".profile",
+    ] {
+        site.write(name, "x");
+    }
+    let unpushed = site.master.push_log().unwrap().unpushed().unwrap().unwrap();
+    assert_eq!(unpushed, [(".profile".into(), Change::Added)]);
+}
+
+#[test]
+fn private_content_is_shown_only_on_request() {
+    let site = Site::new();
+    let key = site.master.tree().join("master_files/key");
+    // The second push makes it readable, and its diff would still show the old secret.
+    for (text, mode) in [("SECRET\n", 0o600), ("open\n", 0o644)] {
+        site.write("master_files/key", text);
+        fs::set_permissions(&key, fs::Permissions::from_mode(mode)).unwrap();
+        let number = site.record();
+        let diff = diff_of(&site, number, false);
+        assert!(
+            diff.contains("master_files/key: private") && !diff.contains("SECRET"),
+            "{diff}"
+        );
+        assert!(diff_of(&site, number, true).contains("SECRET"));
+    }
+}
+
+#[test]
+fn rollback_keeps_the_name_of_the_master() {
+    let site = Site::new();
+    site.write("inputs/cf.main", "policyhost = ( \"n1.x\" )\nweb = ( n1.x )\n");
+    site.record();
+    site.write("inputs/cf.main", "policyhost = ( \"csync.x\" )\n");
+    site.record();
+    let log = site.master.push_log().unwrap();
+    let name = |old| MasterName {
+        old,
+        current: "csync.x",
+    };
+    let error = log.restore(1, Some(&name("computed.x"))).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "it would change the master from csync.x to computed.x"
+    );
+    log.restore(1, Some(&name("n1.x"))).unwrap();
+    assert_eq!(
+        site.read("inputs/cf.main"),
+        "policyhost = ( \"csync.x\" )\nweb = ( n1.x )\n"
+    );
+}
+
+#[test]
+fn histories_of_members_are_merged() {
+    let site = Site::new();
+    let state = site.master.paths().state();
+    // As the first releases wrote it: a real tree on a single master, an empty one behind the link of a package.
+    let member = |pushes: &[(i64, bool)]| {
+        Store::open(&state).unwrap();
+        let old = PushLog::open(&state, site.master.tree()).unwrap();
+        for (at, has_tree) in pushes {
+            let tree = if *has_tree {
+                old.freeze(Retention::History).unwrap()
+            } else {
+                TreeState::default()
+            };
+            old.record(
+                Push {
+                    at: *at,
+                    ..Push::default()
+                },
+                &tree,
+            )
+            .unwrap();
+        }
+    };
+    site.write("motd", "single");
+    member(&[(20, false), (40, false)]);
+    drop(site.master.push_log().unwrap());
+    member(&[(10, true), (30, false)]);
+    site.write("motd", "good");
+    site.master.take_over().unwrap();
+    assert!(!state.join("pushes").exists());
+    site.write("motd", "bad");
+    site.record();
+    let log = site.master.push_log().unwrap();
+    let pushes = log.pushes().unwrap();
+    let numbers: Vec<(u64, u64)> = pushes.iter().map(|push| (push.number, push.tree)).collect();
+    assert_eq!(numbers, [(3, 3), (1, 0), (4, 0), (2, 0), (5, 5), (6, 6)]);
+    assert!(pushes[2].changes.is_empty());
+    assert_eq!(log.before_last().unwrap(), Some(5));
+    log.restore(3, None).unwrap();
+    assert_eq!(site.read("motd"), "single");
+}

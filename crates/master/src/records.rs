@@ -1,0 +1,224 @@
+//! Whether this machine is a master, and where its records are.
+//!
+//! History, attempts and revisions belong to the master, not to a machine. They are one directory outside the served tree; in
+//! a cluster it is on the package's file system.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use crate::PushLock;
+use crate::pushes::{PushLog, Retention};
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::Dir;
+use dsau_transfer::state::Store;
+
+/// The control script of the package `csync`, which every member has.
+const PACKAGE_SCRIPT: &str = "/etc/cmcluster/csync/csync";
+/// The served tree, below the mount point of the package.
+const PACKAGE_TREE: &str = "dsau/cfengine_master";
+/// The file in the records that switches staging on.
+pub(crate) const TARGETS: &str = "targets";
+
+/// A single master, or the member of a cluster that runs the package `csync`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Master {
+    paths: Paths,
+    tree: PathBuf,
+    records: PathBuf,
+    is_package: bool,
+}
+
+/// Why this machine cannot act as the master.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotMaster {
+    #[error("this machine is not the master")]
+    Client,
+    /// A member of the cluster that does not run the package now.
+    #[error("the package csync is not running on this node")]
+    Standby,
+    #[error("permission denied for the files of the master")]
+    NoAccess,
+}
+
+impl Master {
+    /// The master that this machine is now.
+    pub fn find(paths: &Paths) -> Result<Master, NotMaster> {
+        let is_member = || paths.at(PACKAGE_SCRIPT).exists();
+        let target = fs::read_link(paths.master()).ok();
+        let mount = target.as_deref().filter(|target| target.ends_with(PACKAGE_TREE));
+        // A single master may be a link too, but only csync_mon keeps keys beside the tree.
+        let mount = mount.and_then(|target| target.ancestors().nth(2));
+        let master = match mount.filter(|mount| is_member() || mount.join("dsau/ppkeys").is_dir()) {
+            Some(mount) => Master::on_package(paths, mount),
+            None => Master::single(paths),
+        };
+        match fs::metadata(master.tree.join("inputs/cfagent.conf")) {
+            Ok(_) => Ok(master),
+            // Clients do not depend on the working tree of a master with staging.
+            Err(_) if master.tree.is_dir() && master.records.join(TARGETS).exists() => Ok(master),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(NotMaster::NoAccess),
+            Err(_) if is_member() => Err(NotMaster::Standby),
+            Err(_) => Err(NotMaster::Client),
+        }
+    }
+
+    /// The places of a single master, whether or not this machine is one.
+    pub fn single(paths: &Paths) -> Master {
+        Master {
+            paths: paths.clone(),
+            tree: paths.master(),
+            records: paths.records(),
+            is_package: false,
+        }
+    }
+
+    /// The places on the package's file system, whether or not the package runs.
+    pub fn on_package(paths: &Paths, mount: &Path) -> Master {
+        Master {
+            paths: paths.clone(),
+            tree: mount.join(PACKAGE_TREE),
+            records: mount.join("dsau/records"),
+            is_package: true,
+        }
+    }
+
+    /// Whether the master is a package of a cluster. `cfservd` cannot write its records then, and must not keep them open.
+    pub fn is_package(&self) -> bool {
+        self.is_package
+    }
+
+    /// The paths of this machine.
+    pub fn paths(&self) -> &Paths {
+        &self.paths
+    }
+
+    /// The working tree: the policy and golden files that administrators edit.
+    pub fn tree(&self) -> &Path {
+        &self.tree
+    }
+
+    /// The directory of the records. It is created when the first one is written.
+    pub fn records(&self) -> &Path {
+        &self.records
+    }
+
+    /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.
+    pub fn push_log(&self) -> io::Result<PushLog> {
+        Store::open(&self.records)?;
+        let log = PushLog::open(&self.records, &self.tree)?;
+        log.import(&self.paths.state())?;
+        Ok(log)
+    }
+
+    /// For a node that starts to run the package. Earlier versions kept no trees on a package, so the tree that clients have
+    /// now is recorded: the next push can be rolled back.
+    pub fn take_over(&self) -> io::Result<()> {
+        if !self.paths.state().join("pushes").exists() {
+            return Ok(());
+        }
+        let lock = PushLock::acquire(self, "upgrade of the history", &mut |_| true)?;
+        let log = self.push_log()?;
+        let is_staged = self.records.join(TARGETS).exists();
+        if !is_staged && log.pushes()?.last().is_some_and(|last| last.tree == 0) {
+            let frozen = log.freeze(Retention::History)?;
+            let number = log.record(lock.entry(), &frozen)?;
+            log.conclude(number, "recorded at the upgrade", false)?;
+        }
+        Ok(())
+    }
+
+    /// Copies the records to another place of the master, for a conversion to a package or back. Records that are there already
+    /// are kept as `records.old`.
+    pub fn copy_records_to(&self, to: &Master) -> io::Result<()> {
+        let _lock = PushLock::acquire(self, "conversion of the master", &mut |_| true)?;
+        let _log = self.push_log()?;
+        let partial = to.records.with_extension("new");
+        remove_all(&partial)?;
+        let parent = to.records.parent().unwrap_or(Path::new("/"));
+        fs::create_dir_all(parent)?;
+        let parent = Dir::open(parent)?;
+        if let Err(error) = copy_tree(&self.records, &partial).and_then(|()| parent.sync_file_system()) {
+            let _ = remove_all(&partial);
+            return Err(error);
+        }
+        to.retire_records()?;
+        fs::rename(&partial, &to.records)?;
+        parent.sync()
+    }
+
+    /// Renames the records to `records.old`, in place of an earlier directory of that name.
+    pub fn retire_records(&self) -> io::Result<()> {
+        if !self.records.exists() {
+            return Ok(());
+        }
+        let old = self.records.with_extension("old");
+        remove_all(&old)?;
+        fs::rename(&self.records, old)
+    }
+}
+
+pub(crate) fn remove_all(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Copies directories and plain files with their modes and owners.
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    let meta = fs::symlink_metadata(from)?;
+    if meta.is_dir() {
+        fs::create_dir(to)?;
+        fs::set_permissions(to, meta.permissions())?;
+        for entry in fs::read_dir(from)? {
+            let name = entry?.file_name();
+            copy_tree(&from.join(&name), &to.join(&name))?;
+        }
+    } else if meta.is_file() {
+        fs::copy(from, to)?;
+    } else {
+        return Ok(());
+    }
+    lchown(to, Some(meta.uid()), Some(meta.gid()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Site, write};
+
+    #[test]
+    fn role_follows_the_package() {
+        let top = tempfile::tempdir().unwrap();
+        let (paths, mount) = (Paths::under(top.path()), top.path().join("csync"));
+        assert_eq!(Master::find(&paths), Err(NotMaster::Client));
+        write(&paths.at(PACKAGE_SCRIPT), "");
+        assert_eq!(Master::find(&paths), Err(NotMaster::Standby));
+        // A link that a power cut has left, while the disk is not mounted.
+        fs::create_dir_all(paths.work()).unwrap();
+        std::os::unix::fs::symlink(mount.join(PACKAGE_TREE), paths.master()).unwrap();
+        assert_eq!(Master::find(&paths), Err(NotMaster::Standby));
+        write(&mount.join(PACKAGE_TREE).join("inputs/cfagent.conf"), "");
+        assert_eq!(Master::find(&paths).unwrap().records(), mount.join("dsau/records"));
+        fs::remove_file(paths.at(PACKAGE_SCRIPT)).unwrap();
+        assert_eq!(Master::find(&paths), Ok(Master::single(&paths)));
+    }
+
+    #[test]
+    fn records_survive_a_conversion_and_back() {
+        let site = Site::new();
+        site.record();
+        let package = Master::on_package(site.master.paths(), &site.master.paths().at("/csync"));
+        site.master.copy_records_to(&package).unwrap();
+        site.master.retire_records().unwrap();
+        assert_eq!(package.push_log().unwrap().pushes().unwrap().len(), 1);
+        package.copy_records_to(&site.master).unwrap();
+        site.write("master_files/motd", "two");
+        site.record();
+        let log = site.master.push_log().unwrap();
+        assert_eq!(log.before_last().unwrap(), Some(1));
+        assert_eq!(log.restore(1, None).unwrap(), ["master_files/motd"]);
+    }
+}
