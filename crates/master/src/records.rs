@@ -47,6 +47,7 @@ impl Master {
     pub fn find(paths: &Paths) -> Result<Master, NotMaster> {
         let is_member = || paths.at(PACKAGE_SCRIPT).exists();
         let target = fs::read_link(paths.master()).ok();
+        let target = target.map(|target| paths.master().with_file_name(target));
         let mount = target.as_deref().filter(|target| target.ends_with(PACKAGE_TREE));
         // A single master may be a link too, but only csync_mon keeps keys beside the tree.
         let mount = mount.and_then(|target| target.ancestors().nth(2));
@@ -219,6 +220,6 @@ mod tests {
         site.record();
         let log = site.master.push_log().unwrap();
         assert_eq!(log.before_last().unwrap(), Some(1));
-        assert_eq!(log.restore(1, None).unwrap(), ["master_files/motd"]);
+        assert_eq!(log.restore(1).unwrap(), ["master_files/motd"]);
     }
 }

@@ -36,7 +36,7 @@ pub use link::{SavedLink, place_hard_link, place_symlink};
 pub use local::Local;
 pub use place::Place;
 pub use remove::remove_tree;
-pub use replace::{StagedFile, Sync, Wanted, sync_staged, write_staged, write_whole};
+pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged, write_whole};
 pub use scan::{Bounds, DigestOf, digest_of, scan, scan_in};
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
 pub use tree::{
