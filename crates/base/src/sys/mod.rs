@@ -10,6 +10,7 @@ pub mod environment;
 pub mod fd_passing;
 pub mod identity;
 pub mod memory;
+pub mod mount_table;
 #[allow(unsafe_code)]
 pub mod names;
 pub mod neighbour;
@@ -18,6 +19,7 @@ pub mod paths;
 pub mod pid_file;
 pub mod process;
 mod process_group;
+pub mod procfs;
 mod replace;
 pub mod retransmission;
 pub mod round_trip;

@@ -3,7 +3,6 @@
 #![allow(unsafe_code)] // two `pre_exec`
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -15,6 +14,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getppid, setsid};
 use serde::{Deserialize, Serialize};
 
+use super::procfs::{Stat, processes};
+
 /// How long processes that were killed may take to go: one that waits for a disk does not go at once.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,16 +26,6 @@ pub struct ProcessId {
     pub pid: i32,
     /// When it started, in clock ticks since boot.
     pub start: u64,
-}
-
-/// A line of the process table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Process {
-    id: ProcessId,
-    parent: i32,
-    group: i32,
-    session: i32,
-    zombie: bool,
 }
 
 /// Starts a program in a session of its own, without a terminal.
@@ -64,8 +55,7 @@ pub fn signal_on_parent_exit(command: &mut Command, signal: Signal) {
 
 /// The identity of a process that runs now.
 pub fn identify(pid: u32) -> Option<ProcessId> {
-    let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    parse(&String::from_utf8_lossy(&text)).map(|process| process.id)
+    Stat::of(pid.try_into().ok()?).map(|Stat { pid, start, .. }| ProcessId { pid, start })
 }
 
 /// Kills every process of a session and what these started, this process excepted. False: some did not go in time.
@@ -73,7 +63,7 @@ pub fn identify(pid: u32) -> Option<ProcessId> {
 pub fn kill_session(leader: ProcessId) -> bool {
     let here = getpid().as_raw();
     kill_all(|table| {
-        let reused = |process: &Process| process.id.pid == leader.pid && process.id.start != leader.start;
+        let reused = |process: &Stat| process.pid == leader.pid && process.start != leader.start;
         if table.iter().any(reused) {
             BTreeSet::new()
         } else {
@@ -86,7 +76,7 @@ pub fn kill_session(leader: ProcessId) -> bool {
 pub fn kill_group(leader: ProcessId) -> bool {
     let here = getpid().as_raw();
     kill_all(|table| {
-        let reused = |process: &Process| process.id.pid == leader.pid && process.id.start != leader.start;
+        let reused = |process: &Stat| process.pid == leader.pid && process.start != leader.start;
         if table.iter().any(reused) {
             BTreeSet::new()
         } else {
@@ -97,15 +87,15 @@ pub fn kill_group(leader: ProcessId) -> bool {
 
 /// Whether a process group has a member that has not ended.
 pub fn is_group_alive(leader: ProcessId) -> bool {
-    let mut members = processes().into_iter().filter(|process| process.group == leader.pid);
+    let mut members = processes().filter(|process| process.group == leader.pid);
     members.any(|process| !process.zombie)
 }
 
 /// Kills until nothing is left: a process may fork between the look and the signal.
-fn kill_all(choose: impl Fn(&[Process]) -> BTreeSet<i32>) -> bool {
+fn kill_all(choose: impl Fn(&[Stat]) -> BTreeSet<i32>) -> bool {
     let deadline = Instant::now() + KILL_TIMEOUT;
     loop {
-        let chosen = choose(&processes());
+        let chosen = choose(&processes().collect::<Vec<_>>());
         if chosen.is_empty() {
             return true;
         }
@@ -121,20 +111,16 @@ fn kill_all(choose: impl Fn(&[Process]) -> BTreeSet<i32>) -> bool {
 
 /// The processes chosen by `root`, and their children to the last. `su -c` gives its child a session of its own, so the
 /// number of the session or group alone would miss it.
-fn with_descendants(table: &[Process], root: impl Fn(&Process) -> bool, except: i32) -> BTreeSet<i32> {
-    let alive = || {
-        table
-            .iter()
-            .filter(|process| !process.zombie && process.id.pid != except)
-    };
+fn with_descendants(table: &[Stat], root: impl Fn(&Stat) -> bool, except: i32) -> BTreeSet<i32> {
+    let alive = || table.iter().filter(|process| !process.zombie && process.pid != except);
     let mut chosen: BTreeSet<i32> = alive()
         .filter(|process| root(process))
-        .map(|process| process.id.pid)
+        .map(|process| process.pid)
         .collect();
     loop {
         let before = chosen.len();
         let children = alive().filter(|process| chosen.contains(&process.parent));
-        let children: Vec<i32> = children.map(|process| process.id.pid).collect();
+        let children: Vec<i32> = children.map(|process| process.pid).collect();
         chosen.extend(children);
         if chosen.len() == before {
             return chosen;
@@ -142,41 +128,10 @@ fn with_descendants(table: &[Process], root: impl Fn(&Process) -> bool, except: 
     }
 }
 
-fn processes() -> Vec<Process> {
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
-    };
-    let numbers = entries.flatten().filter(|entry| {
-        let name = entry.file_name();
-        name.as_encoded_bytes().iter().all(u8::is_ascii_digit)
-    });
-    let stats = numbers.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
-    stats
-        .filter_map(|text| parse(&String::from_utf8_lossy(&text)))
-        .collect()
-}
-
-/// A line of proc_pid_stat(5). The name of the program, in parentheses, may hold blanks and parentheses itself.
-fn parse(stat: &str) -> Option<Process> {
-    let pid = stat.split(' ').next()?.parse().ok()?;
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
-    Some(Process {
-        id: ProcessId {
-            pid,
-            start: fields.get(19)?.parse().ok()?,
-        },
-        parent: number(1)?,
-        group: number(2)?,
-        session: number(3)?,
-        zombie: matches!(*fields.first()?, "Z" | "X"),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::process::{Child, Stdio};
 
     fn session(line: &str) -> (Child, ProcessId) {
@@ -186,14 +141,6 @@ mod tests {
         let child = command.spawn().unwrap();
         let id = identify(child.id()).unwrap();
         (child, id)
-    }
-
-    #[test]
-    fn program_names_may_hold_parentheses() {
-        let process = parse("42 (a) b) S 7 42 41 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 9876 2 3").unwrap();
-        assert_eq!(process.id, ProcessId { pid: 42, start: 9876 });
-        assert_eq!((process.parent, process.group, process.session), (7, 42, 41));
-        assert!(!process.zombie);
     }
 
     #[test]
@@ -215,7 +162,7 @@ mod tests {
         };
         assert!(kill_session(id));
         assert!(!child.wait().unwrap().success());
-        assert!(!processes().iter().any(|p| p.id == escaped && !p.zombie));
+        assert!(!processes().any(|p| (p.pid, p.start) == (escaped.pid, escaped.start) && !p.zombie));
     }
 
     #[test]
