@@ -17,6 +17,7 @@
 //! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
 //! | `definers`, `uses` | where classes are defined, where classes and variables are used |
 //! | `hard`, `satisfy` | names of hard classes; whether predicates can be true together |
+//! | `outline` | groups and constants as a master can evaluate them for other hosts |
 //! | `world` | the interface to the machine |
 //! | `program`, `evaluate`, `control`, `groups` | loading a policy with its imports into a [`Program`] |
 
@@ -45,6 +46,7 @@ mod lexer;
 mod lint;
 mod look_alikes;
 mod names;
+mod outline;
 mod parse;
 mod parse_braces;
 mod parse_entries;
@@ -71,6 +73,7 @@ pub use expand::{MAX_PRODUCTS, TooMany, split_list};
 pub use explain::{About, Explained, Mention, class_dirs, explain};
 pub use lint::{CHECKS, Check, Finding, GoldenFile, Severity, golden_files, lint, uncopied_golden_files};
 pub use names::ACTIONS as ACTION_WORDS;
+pub use outline::{HostClasses, Membership, Outline};
 pub use print::print;
 pub use program::{Options, Phase, Program, SequenceEntry, load};
 pub use rule::{Attr, Attrs, Body, EditCommand, Rule};
