@@ -105,6 +105,14 @@ const FENCE_AGENTS: &str = "/usr/sbin";
 /// fails.
 pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, MemberError)> {
     let devices = cluster.nodes.iter().flat_map(|node| &node.fencing);
+    let devices = devices.filter(|device| !plan::is_watchdog(device));
+    let watchdog = match plan::watchdog_timeouts(cluster) {
+        Ok(timeouts) => timeouts,
+        Err(error) => {
+            let (node, why) = (error.node.clone(), error.to_string());
+            return vec![(error.pos, MemberError::Refused { node, why })];
+        }
+    };
     let locks = cluster.nodes.iter().filter_map(|node| node.lock_lun.as_ref());
     let agents = devices.map(|device| (device.agent.as_str(), &device.agent.pos));
     let agents = agents.chain(locks.map(|lun| (plan::LOCK_AGENT, &lun.pos)));
@@ -121,7 +129,10 @@ pub fn check_needs(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Vec<(Pos, M
     {
         let lun = cluster.node(&member.name).and_then(|node| node.lock_lun.as_ref());
         let server = cluster.quorum_server.as_ref().map(|server| &server.host);
+        let device = cluster.node(&member.name).and_then(|node| node.fencing.first());
         let checks = [
+            (device.zip(watchdog.clone()))
+                .map(|(device, timeouts)| (&device.agent.pos, Request::CheckWatchdog { timeouts })),
             lun.map(|lun| {
                 let device = lun.to_string_lossy().into_owned();
                 (&lun.pos, Request::CheckDevice { device })
@@ -160,12 +171,14 @@ pub fn check_fencing(
         else {
             continue;
         };
-        for device in node.fencing.iter().filter(|device| !known(node, device)) {
+        let devices = node.fencing.iter().filter(|device| !plan::is_watchdog(device));
+        for device in devices.filter(|device| !known(node, device)) {
             let pair = |(name, value): &(Spanned<String>, String)| (name.to_string(), value.clone());
             let request = Request::CheckFencing {
                 agent: device.agent.to_string(),
                 parameters: device.parameters.iter().map(pair).collect(),
                 node: node.name.to_string(),
+                running: nodes.members.iter().any(|member| *member.name == *node.name),
             };
             tries.push((&device.agent.pos, member, request));
         }

@@ -95,13 +95,20 @@ impl NodeAgent {
                 }
             }
             Request::CheckScripts { paths } => check_scripts(paths),
-            Request::CheckDevice { device } => lock_device::check(&self.paths, device),
+            Request::CheckDevice { device } => {
+                lock_device::check(&self.paths, device).map_err(|error| error.to_string())
+            }
+            Request::CheckWatchdog { timeouts } => {
+                lock_device::check_watchdog(&self.paths, timeouts).map_err(|error| error.to_string())
+            }
             Request::CheckQuorumServer { host } => check_quorum_server(host),
             Request::CheckFencing {
                 agent,
                 parameters,
                 node,
-            } => fencing::check(&self.paths.at("/usr/sbin").join(agent), parameters, node),
+                running,
+            } => fencing::check(&self.paths.at("/usr/sbin").join(agent), parameters, node, *running)
+                .map_err(|error| error.to_string()),
             Request::CheckReach { hosts, addresses } => check_reach(hosts, addresses),
             Request::Lock => self.lock(),
             Request::Stage { files } => self.check_free().and_then(|()| self.change.stage(&self.paths, files)),

@@ -1,14 +1,33 @@
-//! Trying a fence device: whether it can tell the state of a node's power. Pacemaker asks it the same way.
+//! Checks a fence device by asking it for the state of a node, as Pacemaker would call it.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::engine::run_program;
+use crate::plan::{names_plug, needs_unfencing};
 
 /// How long a management board may take.
 const LIMIT: Duration = Duration::from_secs(40);
-/// The exit status of a fence agent if the power is off. The device works then, too.
+/// The exit status of a fence agent if the node is off.
 const OFF: i32 = 2;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FenceError {
+    #[error("cannot run {}: {}", program.display(), dsau_base::diag::plain(&source.to_string()))]
+    Run { program: PathBuf, source: io::Error },
+    #[error("the fence device of {node} ({agent}) does not answer within {} s", LIMIT.as_secs())]
+    Timeout { node: String, agent: String },
+    #[error("the fence device of {node} does not work: {reason}")]
+    Failed { node: String, reason: String },
+    #[error(
+        "the fence device of {0} reports 'off' although the node is running, so it would not cut the node off; \
+         check its address and plug"
+    )]
+    OffWhileRunning(String),
+    #[error("{0} needs unfencing, which is supported only for fence_scsi and fence_mpath")]
+    Unfencing(String),
+}
 
 /// The parameters for an agent: one a line on its standard input, so that nobody sees passwords.
 fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String {
@@ -19,12 +38,15 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
             .map(|(_, value)| value.as_str())
     };
     let mut input = format!("action=status\nnodename={node}\n");
-    for (name, value) in parameters.iter().filter(|(name, _)| !name.starts_with("pcmk_")) {
+    // An action among the parameters would be carried out in place of the query.
+    let passed = |name: &str| !name.starts_with("pcmk_") && !matches!(name, "action" | "option");
+    for (name, value) in parameters.iter().filter(|(name, _)| passed(name)) {
         input.push_str(&format!("{name}={value}\n"));
     }
     // A device that serves several machines gets the name of one as a parameter.
-    let known = |name: &&&str| metadata.contains(&format!("name=\"{name}\""));
-    let argument = given("pcmk_host_argument").or(["port", "plug"].iter().find(known).copied());
+    let has_plug = names_plug(parameters.iter().map(|(name, _)| name.as_str()));
+    let known = |name: &&str| !has_plug && metadata.contains(&format!("name=\"{name}\""));
+    let argument = given("pcmk_host_argument").or(["port", "plug"].into_iter().find(known));
     if let Some(argument) = argument.filter(|argument| *argument != "none" && given(argument).is_none()) {
         let map = given("pcmk_host_map").unwrap_or_default();
         let mut entries = map
@@ -36,36 +58,58 @@ fn input(metadata: &str, parameters: &[(String, String)], node: &str) -> String 
     input
 }
 
-/// Asks the device of `node` for the state of its power.
-pub(super) fn check(program: &Path, parameters: &[(String, String)], node: &str) -> Result<(), String> {
+/// Whether each node must run the action `on` itself. Until it has, `off` succeeds without any effect.
+fn registers_nodes(metadata: &str) -> bool {
+    let mut elements = metadata.split('<');
+    elements.any(|element| element.starts_with("action name=\"on\"") && element.contains("on_target=\"1\""))
+}
+
+/// Asks the device of `node` for its state. `running`: the node is known to run.
+pub(super) fn check(
+    program: &Path,
+    parameters: &[(String, String)],
+    node: &str,
+    running: bool,
+) -> Result<(), FenceError> {
     let agent = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let run = |args: &[&str], stdin: &str| {
-        let output = run_program(program, args, stdin, LIMIT).map_err(|error| {
-            let why = dsau_base::diag::plain(&error.to_string());
-            format!("cannot run {}: {why}", program.display())
+        let output = run_program(program, args, stdin, LIMIT).map_err(|source| FenceError::Run {
+            program: program.to_path_buf(),
+            source,
         })?;
-        output.ok_or_else(|| {
-            format!(
-                "the fence device of {node} ({agent}) does not answer within {} s",
-                LIMIT.as_secs()
-            )
+        output.ok_or_else(|| FenceError::Timeout {
+            node: node.to_string(),
+            agent: agent.clone(),
         })
     };
     let metadata = run(&["-o", "metadata"], "")?.stdout;
-    let output = run(&[], &input(&metadata, parameters, node))?;
-    if output.status == 0 || output.status == OFF {
-        return Ok(());
+    let unfences = needs_unfencing(&agent);
+    if registers_nodes(&metadata) && !unfences {
+        return Err(FenceError::Unfencing(agent));
     }
-    let mut said = [&output.stdout, &output.stderr]
-        .into_iter()
-        .flat_map(|text| text.lines().map(str::trim));
-    let last = said.rfind(|line| !line.is_empty()).unwrap_or("it gave no reason");
-    let last: String = last.chars().take(300).collect();
-    Err(format!("the fence device of {node} does not work: {last}"))
+    let output = run(&[], &input(&metadata, parameters, node))?;
+    match output.status {
+        OFF if running && !unfences => Err(FenceError::OffWhileRunning(node.to_string())),
+        0 | OFF => Ok(()),
+        _ => {
+            let lines = [&output.stdout, &output.stderr]
+                .into_iter()
+                .flat_map(|text| text.lines());
+            // Agents end their errors with advice to use -h.
+            let mut lines = lines.map(str::trim).filter(|line| !line.contains("'-h' for usage"));
+            let last = lines.rfind(|line| !line.is_empty()).unwrap_or("it gave no reason");
+            Err(FenceError::Failed {
+                node: node.to_string(),
+                reason: last.chars().take(300).collect(),
+            })
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -76,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn device_is_told_which_machine() {
+    fn device_gets_the_plug_of_the_node() {
         let plug = |metadata: &str, given: &[(&str, &str)]| {
             let input = input(metadata, &pairs(given), "n1");
             input.lines().skip(2).collect::<Vec<_>>().join(" ")
@@ -90,19 +134,63 @@ mod tests {
         assert_eq!(plug("<parameter name=\"ip\">", &[("ip", "x")]), "ip=x");
     }
 
+    /// fence_dummy keeps the state of its outlets in a file, and parses its input as the agents of real devices do.
     #[test]
-    fn device_works_when_it_tells_the_power() {
+    fn real_agent_is_only_queried_and_must_see_a_running_node() {
+        if !testkit::has_program("fence_dummy") {
+            return;
+        }
         let top = tempfile::tempdir().unwrap();
-        let agent = top.path().join("fence_x");
-        let check = |end: &str| {
-            dsau_base::sys::samples::write_program(
-                &agent,
-                format!("#!/bin/sh\n[ $# = 0 ] || exit 0\ngrep -q action=status || exit 9\n{end}\n"),
-            );
-            check(&agent, &[], "n1")
+        let file = top.path().join("outlet");
+        let check = |given: &[(&str, &str)], running| {
+            let given = [given, &[("status_file", file.to_str().unwrap())]].concat();
+            check(Path::new("/usr/sbin/fence_dummy"), &pairs(&given), "n1", running)
         };
-        assert_eq!((check("exit 0"), check("exit 2")), (Ok(()), Ok(())));
-        let wrong = check("echo Unable to connect >&2; exit 1").unwrap_err();
-        assert_eq!(wrong, "the fence device of n1 does not work: Unable to connect");
+        fs::write(&file, "on").unwrap();
+        check(&[("action", "off")], true).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "on");
+        fs::write(&file, "off").unwrap();
+        check(&[], false).unwrap();
+        assert!(matches!(check(&[], true), Err(FenceError::OffWhileRunning(_))));
+    }
+
+    #[test]
+    fn real_agent_gets_the_plug_of_the_file() {
+        if !testkit::has_program("fence_virsh") {
+            return;
+        }
+        // A stand-in for ssh, with the shell of a hypervisor that knows the virtual machine "vm7".
+        let top = tempfile::tempdir().unwrap();
+        let ssh = top.path().join("ssh");
+        let shell = "#!/bin/sh\nwhile printf '[EXPECT]# ' && read -r line; do case $line in\n\
+                     *'domstate vm7'*) echo running ;; *domstate*) echo 'error: failed to get domain' ;; quit* | exit*) exit ;;\nesac; done\n";
+        dsau_base::sys::samples::write_program(&ssh, shell);
+        let ssh = ssh.to_str().unwrap();
+        let check = |plug: &[(&str, &str)]| {
+            let login = [
+                ("ip", "localhost"),
+                ("username", "root"),
+                ("ssh_path", ssh),
+                ("identity_file", ssh),
+            ];
+            let given = [&login, plug, &[("login_timeout", "30"), ("shell_timeout", "30")]].concat();
+            check(Path::new("/usr/sbin/fence_virsh"), &pairs(&given), "n1", true)
+        };
+        check(&[("plug", "vm7")]).unwrap();
+        assert!(matches!(check(&[]), Err(FenceError::Failed { .. })));
+    }
+
+    #[test]
+    fn unfencing_is_configured_or_refused() {
+        if !testkit::has_program("fence_scsi") {
+            return;
+        }
+        let top = tempfile::tempdir().unwrap();
+        let renamed = top.path().join("fence_san");
+        std::os::unix::fs::symlink("/usr/sbin/fence_scsi", &renamed).unwrap();
+        assert!(matches!(
+            check(&renamed, &[], "n1", true),
+            Err(FenceError::Unfencing(_))
+        ));
     }
 }

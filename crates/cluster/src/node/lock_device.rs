@@ -1,90 +1,276 @@
-//! The lock device, over which sbd(8) has a node reset itself. `sbd message` reports success whether or not the node reads it, so
-//! every node must have the daemon and a watchdog: without them it would count as cut off and go on writing.
+//! Checks that sbd(8) can reset this node, on a message on the lock device or by its watchdog alone. Nothing confirms such a
+//! reset: a node that misses it counts as fenced and goes on writing.
+
+mod settings;
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileTypeExt;
+use std::io;
+use std::ops::RangeInclusive;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::time::Duration;
 
+use nix::sys::stat::{major, minor};
+
 use super::daemons::{run, systemd};
 use crate::engine::run_program;
+use crate::plan::CONF_HEADER;
 use dsau_base::sys::Paths;
+use dsau_base::sys::procfs::daemon_runs;
+use settings::Settings;
 
 /// How long a shared disk may take.
 const LIMIT: Duration = Duration::from_secs(30);
-/// Where distributions keep the settings of sbd.
-const SETTINGS: [&str; 2] = ["/etc/default/sbd", "/etc/sysconfig/sbd"];
+/// The device number of /dev/watchdog.
+const WATCHDOG_NUMBER: (u64, u64) = (10, 130);
 
-/// A value of the settings, which are lines for a shell.
-fn setting(text: &str, name: &str) -> Option<String> {
-    let mut lines = text.lines().map(str::trim).filter_map(|line| line.split_once('='));
-    let last = lines.rfind(|(other, _)| *other == name)?.1;
-    let value = last.trim_matches(['"', '\'']);
-    (!value.is_empty()).then(|| value.to_string())
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SbdError {
+    #[error("{device}: {}", dsau_base::diag::plain(&source.to_string()))]
+    Device { device: String, source: io::Error },
+    #[error("{0} is not a block device")]
+    NoBlockDevice(String),
+    #[error("sbd is not installed here (package sbd)")]
+    NotInstalled,
+    #[error("{0} has no message slots; if nothing else is on it, create them: 'sbd -d {0} create'")]
+    NoSlots(String),
+    #[error(
+        "{device} has a watchdog timeout of {watchdog} s and a msgwait of {msgwait} s: a node could count as fenced before \
+         its reset; with the cluster halted, run 'sbd -d {device} -1 {watchdog} -4 {} create'", 2 * watchdog
+    )]
+    Msgwait {
+        device: String,
+        watchdog: u64,
+        msgwait: u64,
+    },
+    #[error("sbd does not read {device}: set SBD_DEVICE=\"{device}\" in {file}")]
+    Unread { device: String, file: &'static str },
+    #[error(
+        "sbd also reads {other}, so it could miss a reset request and keep the node running: remove it from {file}"
+    )]
+    OtherDevice { other: String, file: &'static str },
+    #[error("sbd needs the watchdog {0}: load its driver, or softdog where the machine has none")]
+    NoWatchdog(String),
+    #[error("{device} is not a watchdog, so nothing would reset this node: correct SBD_WATCHDOG_DEV in {file}")]
+    NotAWatchdog { device: String, file: &'static str },
+    #[error("with {setting}, sbd would not reset this node: remove it from {file}")]
+    Disarmed { setting: &'static str, file: &'static str },
+    #[error(
+        "the watchdog timeout of sbd does not match the cluster file: set SBD_WATCHDOG_TIMEOUT={seconds} in {file}"
+    )]
+    Timeout { seconds: u64, file: &'static str },
+    #[error("sbd does not start with the cluster: 'systemctl enable sbd'")]
+    NotEnabled,
+    #[error("sbd is not running: {0}")]
+    NotRunning(&'static str),
 }
 
-/// Whether a node can be cut off over this device.
-pub(super) fn check(paths: &Paths, device: &str) -> Result<(), String> {
-    let plain = |error: std::io::Error| format!("{device}: {}", dsau_base::diag::plain(&error.to_string()));
-    if !fs::metadata(device).map_err(plain)?.file_type().is_block_device() {
-        return Err(format!("{device} is not a block device"));
+/// Checks that this node can be fenced over a lock device.
+pub(super) fn check(paths: &Paths, device: &str) -> Result<(), SbdError> {
+    check_header(device)?;
+    check_lock_settings(&Settings::read(paths), device)?;
+    check_daemon(paths)
+}
+
+/// Checks that this node resets itself without a lock device, within one of these numbers of seconds.
+pub(super) fn check_watchdog(paths: &Paths, timeouts: &RangeInclusive<u64>) -> Result<(), SbdError> {
+    if !paths.at("/usr/sbin/sbd").exists() {
+        return Err(SbdError::NotInstalled);
     }
-    File::open(device).map_err(plain)?;
-    let dump = run_program(Path::new("sbd"), &["-d", device, "dump"], "", LIMIT);
-    let dump = dump.map_err(|_| "sbd is not installed here (package sbd)".to_string())?;
-    if dump.is_none_or(|output| output.status != 0) {
-        return Err(format!(
-            "{device} has no message slots; if nothing else is on it, create them: 'sbd -d {device} create'"
-        ));
+    check_diskless_settings(&Settings::read(paths), timeouts)?;
+    check_daemon(paths)
+}
+
+fn check_header(device: &str) -> Result<(), SbdError> {
+    let device = device.to_string();
+    let unusable = |source| SbdError::Device {
+        device: device.clone(),
+        source,
+    };
+    if !fs::metadata(&device).map_err(unusable)?.file_type().is_block_device() {
+        return Err(SbdError::NoBlockDevice(device));
     }
-    let texts = SETTINGS
-        .iter()
-        .filter_map(|path| fs::read_to_string(paths.at(path)).ok());
-    let settings = texts.collect::<Vec<_>>().join("\n");
-    check_settings(&settings, device, |path| Path::new(path).exists())?;
+    File::open(&device).map_err(unusable)?;
+    let dump = run_program(Path::new("sbd"), &["-d", &device, "dump"], "", LIMIT);
+    let dump = dump.map_err(|_| SbdError::NotInstalled)?;
+    let dump = dump.filter(|output| output.status == 0);
+    // `Timeout (msgwait)  : 10`
+    let timeout = |name: &str| {
+        let mut lines = dump.as_ref()?.stdout.lines();
+        let line = lines.find(|line| line.starts_with(&format!("Timeout ({name})")))?;
+        line.rsplit(':').next()?.trim().parse::<u64>().ok()
+    };
+    match (timeout("watchdog"), timeout("msgwait")) {
+        // The rule of sbd(8). A timeout of 0 switches the watchdog off.
+        (Some(watchdog @ 1..), Some(msgwait)) if msgwait >= 2 * watchdog => Ok(()),
+        (Some(watchdog @ 1..), Some(msgwait)) => Err(SbdError::Msgwait {
+            device,
+            watchdog,
+            msgwait,
+        }),
+        _ => Err(SbdError::NoSlots(device)),
+    }
+}
+
+fn check_lock_settings(settings: &Settings, device: &str) -> Result<(), SbdError> {
+    let own = fs::canonicalize(device).ok();
+    let same = |other: &String| other == device || (own.is_some() && fs::canonicalize(other).ok() == own);
+    let file = settings.file;
+    if !settings.devices.iter().any(same) {
+        let device = device.to_string();
+        return Err(SbdError::Unread { device, file });
+    }
+    // Requests go to the lock device only, and sbd is content with reading the others.
+    if let Some(other) = settings.devices.iter().find(|other| !same(other)).cloned() {
+        return Err(SbdError::OtherDevice { other, file });
+    }
+    check_armed(settings)
+}
+
+fn check_diskless_settings(settings: &Settings, timeouts: &RangeInclusive<u64>) -> Result<(), SbdError> {
+    let file = settings.file;
+    let disarmed = (!settings.devices.is_empty()).then_some("SBD_DEVICE");
+    if let Some(setting) = disarmed.or(settings.needs_device) {
+        return Err(SbdError::Disarmed { setting, file });
+    }
+    if !settings.timeout.is_some_and(|seconds| timeouts.contains(&seconds)) {
+        let seconds = *timeouts.end();
+        return Err(SbdError::Timeout { seconds, file });
+    }
+    check_armed(settings)
+}
+
+/// The watchdog is not opened: that would start it.
+fn check_armed(settings: &Settings) -> Result<(), SbdError> {
+    let (device, file) = (settings.watchdog.clone(), settings.file);
+    if let Some(setting) = settings.disarmed {
+        return Err(SbdError::Disarmed { setting, file });
+    }
+    let Ok(meta) = fs::metadata(&device) else {
+        return Err(SbdError::NoWatchdog(device));
+    };
+    let number = (major(meta.rdev()), minor(meta.rdev()));
+    let class = fs::read_link(format!("/sys/dev/char/{}:{}/subsystem", number.0, number.1));
+    let is_watchdog = number == WATCHDOG_NUMBER || class.is_ok_and(|class| class.ends_with("watchdog"));
+    if meta.file_type().is_char_device() && is_watchdog {
+        Ok(())
+    } else {
+        Err(SbdError::NotAWatchdog { device, file })
+    }
+}
+
+fn check_daemon(paths: &Paths) -> Result<(), SbdError> {
     // Corosync's unit starts sbd only if that is enabled.
     if systemd() && run("systemctl", &["--quiet", "is-enabled", "sbd.service"]).is_err() {
-        return Err("sbd does not start with the cluster: 'systemctl enable sbd'".to_string());
+        return Err(SbdError::NotEnabled);
+    }
+    if daemon_runs("sbd") {
+        return Ok(());
+    }
+    if !systemd() {
+        return Err(SbdError::NotRunning("without systemd, the cluster does not start it"));
+    }
+    // The sample cluster of a distribution is stopped when the configuration is applied.
+    let conf = fs::read_to_string(paths.at("/etc/corosync/corosync.conf"));
+    if daemon_runs("corosync") && conf.is_ok_and(|conf| conf.starts_with(CONF_HEADER)) {
+        return Err(SbdError::NotRunning(
+            "it starts only together with Corosync; halt the cluster first, or reboot this node",
+        ));
     }
     Ok(())
 }
 
-/// Whether the daemon watches the device, and a watchdog the daemon.
-fn check_settings(settings: &str, device: &str, exists: impl Fn(&str) -> bool) -> Result<(), String> {
-    let devices = setting(settings, "SBD_DEVICE").unwrap_or_default();
-    let own = fs::canonicalize(device).ok();
-    let same = |other: &str| other == device || (own.is_some() && fs::canonicalize(other).ok() == own);
-    if !devices.split(';').map(str::trim).any(same) {
-        return Err(format!(
-            "sbd does not read {device}: set SBD_DEVICE=\"{device}\" in {}",
-            SETTINGS.join(" or ")
-        ));
-    }
-    let watchdog = setting(settings, "SBD_WATCHDOG_DEV").unwrap_or_else(|| "/dev/watchdog".to_string());
-    if exists(&watchdog) {
-        Ok(())
-    } else {
-        Err(format!(
-            "sbd needs the watchdog {watchdog}: load its driver, or softdog where the machine has none"
-        ))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
+    use nix::sys::stat::{Mode, SFlag, makedev, mknod};
+
     use super::*;
 
+    /// The messages for settings that follow good ones; empty if they are accepted.
+    fn refusals(good: &str, check: impl Fn(&Settings) -> Result<(), SbdError>, table: &[(&str, &str)]) {
+        if !testkit::is_root() {
+            return;
+        }
+        let top = tempfile::tempdir().unwrap();
+        let watchdog = top.path().join("watchdog");
+        let number = makedev(WATCHDOG_NUMBER.0, WATCHDOG_NUMBER.1);
+        mknod(&watchdog, SFlag::S_IFCHR, Mode::empty(), number).unwrap();
+        for (line, wanted) in table {
+            let text = format!("{good}\nSBD_WATCHDOG_DEV={}\n{line}\n", watchdog.display());
+            let said =
+                check(&Settings::parse(&text, "FILE")).map_or_else(|error| error.to_string(), |()| String::new());
+            assert!(
+                said.contains(wanted) && said.is_empty() == wanted.is_empty(),
+                "{line}: {said}"
+            );
+        }
+    }
+
     #[test]
-    fn node_without_daemon_or_watchdog_is_refused() {
-        let check = |settings: &str, watchdog| check_settings(settings, "/dev/lock", |_| watchdog);
-        let good = "# SBD_DEVICE=\"\"\nSBD_DEVICE=\"/dev/other;/dev/lock\"\n";
-        assert_eq!(check(good, true), Ok(()));
-        assert!(check(good, false).unwrap_err().contains("/dev/watchdog"));
-        assert!(
-            check("SBD_DEVICE=\"\"\n", true)
-                .unwrap_err()
-                .contains("SBD_DEVICE=\"/dev/lock\"")
-        );
-        assert!(check("", true).is_err());
+    fn settings_that_fence_nobody_are_refused() {
+        let table = [
+            ("", ""),
+            ("SBD_OPTS=\"-W -P\"", ""),
+            ("#SBD_DEVICE=\"\"", ""),
+            ("SBD_DEVICE=\"\"", "set SBD_DEVICE=\"/dev/lock\""),
+            ("SBD_DEVICE=\"/dev/other;/dev/lock\"", "also reads /dev/other"),
+            ("SBD_OPTS='-d /dev/other'", "also reads /dev/other"),
+            ("SBD_WATCHDOG_DEV=/dev/null", "not a watchdog"),
+            ("SBD_WATCHDOG_DEV=/etc/passwd", "not a watchdog"),
+            ("SBD_WATCHDOG_DEV=/dev/absent", "load its driver"),
+            ("SBD_OPTS=-w/dev/null", "not a watchdog"),
+            ("SBD_OPTS=\"-W -W\"", "-W -W"),
+            ("SBD_OPTS=-vZZ", "-Z"),
+            ("SBD_WATCHDOG=no", "SBD_WATCHDOG=no"),
+        ];
+        let check = |settings: &Settings| check_lock_settings(settings, "/dev/lock");
+        refusals("SBD_DEVICE=/dev/lock", check, &table);
+    }
+
+    #[test]
+    fn watchdog_alone_must_match_the_cluster() {
+        let table = [
+            ("", ""),
+            ("SBD_WATCHDOG_TIMEOUT=41", "SBD_WATCHDOG_TIMEOUT=40"),
+            ("SBD_WATCHDOG_TIMEOUT=", "SBD_WATCHDOG_TIMEOUT=40"),
+            ("SBD_OPTS='-1 90'", "SBD_WATCHDOG_TIMEOUT=40"),
+            ("SBD_PACEMAKER=no", "SBD_PACEMAKER=no"),
+            ("SBD_OPTS=-T", "-T"),
+            ("SBD_DEVICE=/dev/lock", "SBD_DEVICE"),
+            ("SBD_WATCHDOG_DEV=/dev/null", "not a watchdog"),
+        ];
+        let check = |settings: &Settings| check_diskless_settings(settings, &(36..=40));
+        refusals("SBD_WATCHDOG_TIMEOUT=36", check, &table);
+    }
+
+    #[test]
+    fn timeouts_that_sbd_wrote_are_checked() {
+        if !testkit::is_root() || !testkit::has_program("sbd") {
+            return;
+        }
+        let image = tempfile::NamedTempFile::new().unwrap();
+        image.as_file().set_len(2 << 20).unwrap();
+        let attached = Command::new("losetup")
+            .args(["--find", "--show"])
+            .arg(image.path())
+            .output();
+        let device = String::from_utf8(attached.unwrap().stdout).unwrap().trim().to_string();
+        if device.is_empty() {
+            return testkit::skip("no loop device");
+        }
+        // A device that is open is detached when it is closed, whatever becomes of the test.
+        let _open = File::open(&device).unwrap();
+        run("losetup", &["--detach", &device]).unwrap();
+        let created = |options: &[&str]| {
+            run("sbd", &[&["-d", &device], options, &["create"]].concat()).unwrap();
+            check_header(&device)
+        };
+        assert!(matches!(check_header(&device), Err(SbdError::NoSlots(_))));
+        created(&[]).unwrap();
+        let error = created(&["-1", "60"]).unwrap_err().to_string();
+        assert!(error.ends_with("-1 60 -4 120 create'"), "{error}");
+        created(&["-1", "60", "-4", "120"]).unwrap();
     }
 }

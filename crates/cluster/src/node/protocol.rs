@@ -44,6 +44,14 @@ pub enum Request {
         parameters: Vec<(String, String)>,
         /// The node that it cuts off.
         node: String,
+        /// That node is known to run.
+        #[serde(default)]
+        running: bool,
+    },
+    /// Check that this node resets itself in time when it hangs or loses quorum.
+    CheckWatchdog {
+        /// The watchdog timeouts that are safe, in seconds.
+        timeouts: std::ops::RangeInclusive<u64>,
     },
     /// Check that these nodes accept an ssh login from here.
     CheckReach {

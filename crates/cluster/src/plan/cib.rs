@@ -1,15 +1,15 @@
-//! Pacemaker's configuration as a whole: options, nodes, fencing, and what the packages need.
+//! Pacemaker's configuration as a whole: options, nodes, and what the packages need.
 
 use std::collections::BTreeSet;
 
-use super::by_node;
+use super::fencing;
 use super::ids;
 use super::network::SubnetMonitors;
 use super::package;
 use super::xml::Element;
 use crate::applied::Applied;
 use crate::files::unfenced_nodes;
-use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig, Spanned};
+use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig};
 
 /// What a node can run when no `package_limit` says so: more than all packages of a cluster weigh. The free part of it tells
 /// Pacemaker which node runs the fewest.
@@ -17,8 +17,6 @@ const PACKAGES_MAX: u32 = 1_000_000_000;
 
 /// What a node has of a capacity that it does not limit: as much as can be written, in thousandths.
 const UNLIMITED: u32 = 1_000_000_000;
-/// The fence agent that resets a node over a lock device.
-pub const LOCK_AGENT: &str = "fence_sbd";
 /// The utilization attribute that counts packages.
 pub(super) const PACKAGES: &str = "packages";
 
@@ -55,7 +53,7 @@ pub(super) fn configuration(cluster: &ClusterConfig, packages: &[PackageConfig],
 
 fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Applied) -> Element {
     let monitors = SubnetMonitors::of(cluster, packages);
-    let fencing = fencing(cluster);
+    let fencing = fencing::devices(cluster);
     let mut resources = monitors.resources();
     resources.push(vote_keeper());
     resources.extend(fencing.iter().map(|device| device.resource.clone()));
@@ -66,7 +64,13 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
         resources.push(package::resource(cluster, package, fenced));
         constraints.extend(package::constraints(cluster, package, packages, &monitors));
     }
-    let options = Element::pairs("cluster_property_set", "sg-options", options(cluster, packages));
+    let options = options(cluster, packages).into_iter();
+    let options = options.map(|(name, value)| (name, value.to_string()));
+    let options = Element::pairs(
+        "cluster_property_set",
+        "sg-options",
+        options.chain(fencing::timeouts(cluster)),
+    );
     let levels = fencing.iter().flat_map(|device| device.levels.clone());
     Element::new("configuration").with([
         Element::new("crm_config").with(options),
@@ -78,10 +82,6 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
 }
 
 fn options(cluster: &ClusterConfig, packages: &[PackageConfig]) -> Vec<(&'static str, &'static str)> {
-    let fencing = cluster
-        .nodes
-        .iter()
-        .any(|node| !node.fencing.is_empty() || node.lock_lun.is_some());
     let balanced = packages
         .iter()
         .any(|package| package.failover_policy == FailoverPolicy::MinPackageNode);
@@ -90,7 +90,10 @@ fn options(cluster: &ClusterConfig, packages: &[PackageConfig]) -> Vec<(&'static
         // A package runs only where its file says so.
         ("symmetric-cluster", "false"),
         ("no-quorum-policy", "stop"),
-        ("stonith-enabled", if fencing { "true" } else { "false" }),
+        (
+            "stonith-enabled",
+            if fencing::is_enabled(cluster) { "true" } else { "false" },
+        ),
         ("concurrent-fencing", "true"),
         ("start-failure-is-fatal", "true"),
         (
@@ -169,117 +172,4 @@ fn anywhere(resource: &str) -> Element {
         .set("score", 0)
         .with([every]);
     Element::with_id("rsc_location", id).set("rsc", resource).with([rule])
-}
-
-/// A fencing device, and at which level it serves which nodes.
-struct Fencing {
-    resource: Element,
-    levels: Vec<Element>,
-    /// Keeps the device off the node that it fences. Otherwise it would have to start on another node first.
-    elsewhere: Option<Element>,
-}
-
-/// The delay before the first of two nodes is fenced, if there is no quorum server. Without it, the nodes would fence each other at the
-/// same moment.
-const ADVANTAGE: &str = "5s";
-/// How long fencing over a lock device may take. A node has `msgwait` of sbd(8) to read its message; the default of 60 s would
-/// be over before that.
-const LOCK_TIMEOUT: &str = "600s";
-
-fn fencing(cluster: &ClusterConfig) -> Vec<Fencing> {
-    let mut devices = Vec::new();
-    let undecided = cluster.nodes.len() == 2 && cluster.quorum_server.is_none();
-    for (position, node) in cluster.nodes.iter().enumerate() {
-        for (index, device) in node.fencing.iter().enumerate() {
-            let level = index + 1;
-            let id = format!("sg-fence-{}-{level}", node.name);
-            let mut parameters: Vec<(&str, &str)> = Vec::new();
-            if !device.parameters.iter().any(|(name, _)| name.starts_with("pcmk_host_")) {
-                parameters.extend([
-                    ("pcmk_host_list", node.name.as_str()),
-                    ("pcmk_host_check", "static-list"),
-                ]);
-            }
-            let delayed = |(name, _): &(Spanned<String>, String)| name.starts_with("pcmk_delay_");
-            if undecided && position == 0 && !device.parameters.iter().any(delayed) {
-                parameters.push(("pcmk_delay_base", ADVANTAGE));
-            }
-            let written = device
-                .parameters
-                .iter()
-                .map(|(name, value)| (name.as_str(), value.as_str()));
-            parameters.extend(written);
-            devices.push(Fencing {
-                resource: fence_resource(
-                    &id,
-                    &device.agent,
-                    Element::pairs("instance_attributes", &format!("{id}-parameters"), parameters),
-                ),
-                levels: vec![fence_level(&node.name, level, &id)],
-                elsewhere: Some(
-                    Element::with_id("rsc_location", format!("{id}-elsewhere"))
-                        .set("rsc", &id)
-                        .set("node", &node.name)
-                        .set("score", -1000),
-                ),
-            });
-        }
-    }
-    // One lock device serves all nodes: each reads there whether it must reset itself.
-    let luns = cluster
-        .nodes
-        .iter()
-        .filter_map(|node| Some((node.name.as_str(), node.lock_lun.as_ref()?.to_str()?)));
-    let luns: Vec<(&str, &str)> = luns.collect();
-    if !luns.is_empty() {
-        let id = "sg-fence-lock";
-        let names: Vec<&str> = luns.iter().map(|(node, _)| *node).collect();
-        let names = names.join(" ");
-        let parameters = by_node::parameters(id, luns, |lun| {
-            [
-                ("pcmk_host_list", names.as_str()),
-                ("devices", lun),
-                ("pcmk_reboot_timeout", LOCK_TIMEOUT),
-                ("pcmk_off_timeout", LOCK_TIMEOUT),
-                // A random delay, so that two nodes do not fence each other at the same moment.
-                ("pcmk_delay_max", ADVANTAGE),
-            ]
-        });
-        let level = |node: &Node| fence_level(&node.name, node.fencing.len() + 1, id);
-        devices.push(Fencing {
-            resource: fence_resource(id, LOCK_AGENT, parameters),
-            levels: cluster.nodes.iter().map(level).collect(),
-            elsewhere: None,
-        });
-    }
-    devices
-}
-
-fn fence_resource(id: &str, agent: &str, parameters: impl IntoIterator<Item = Element>) -> Element {
-    let monitor = Element::with_id("op", format!("{id}-monitor"))
-        .set("name", "monitor")
-        .set("interval", "60s")
-        .set("timeout", "60s");
-    Element::with_id("primitive", id)
-        .set("class", "stonith")
-        .set("type", agent)
-        .with(Element::pairs(
-            "meta_attributes",
-            &format!("{id}-meta"),
-            [
-                // A device that did not answer for a while is used again by itself.
-                ("failure-timeout", "60s"),
-                // Moving a fence device while a node fails would delay the packages.
-                ("resource-stickiness", "100"),
-            ],
-        ))
-        .with(parameters)
-        .with([Element::new("operations").with([monitor])])
-}
-
-fn fence_level(node: &str, level: usize, device: &str) -> Element {
-    Element::with_id("fencing-level", format!("sg-fence-{node}-level-{level}"))
-        .set("target", node)
-        .set("index", level)
-        .set("devices", device)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::applied::Applied;
 use crate::files::heartbeat_links;
-use crate::model::ClusterConfig;
+use crate::model::{ClusterConfig, QuorumServer};
 
 /// How a corosync.conf made here begins.
 pub const CONF_HEADER: &str = "# Made from the cluster file";
@@ -88,7 +88,7 @@ fn quorum(conf: &mut Conf, cluster: &ClusterConfig, voters: usize, times: &Times
             conf.item("model", "net");
             conf.item("votes", 1);
             conf.item("timeout", times.token * 3 + extension);
-            conf.item("sync_timeout", times.token * 5 + extension);
+            conf.item("sync_timeout", sync_timeout(cluster, server).as_millis());
             conf.section("net", |conf| {
                 conf.item("host", &server.host);
                 // The other algorithm, ffsplit, refuses nodes with two votes.
@@ -98,6 +98,11 @@ fn quorum(conf: &mut Conf, cluster: &ClusterConfig, voters: usize, times: &Times
             });
         });
     }
+}
+
+/// How long a node waits for the quorum server's vote after the membership has changed.
+pub(super) fn sync_timeout(cluster: &ClusterConfig, server: &QuorumServer) -> Duration {
+    Duration::from_millis(Times::of(cluster).token * 5) + server.timeout_extension
 }
 
 /// Times in milliseconds.

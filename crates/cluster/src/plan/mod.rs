@@ -4,7 +4,8 @@
 //! | file | owns |
 //! |---|---|
 //! | `corosync` | corosync.conf: membership, heartbeat, quorum |
-//! | `cib` | Pacemaker's configuration: options, nodes, fencing |
+//! | `cib` | Pacemaker's configuration: options, nodes |
+//! | `fencing` | fence devices, the lock device, watchdogs |
 //! | `package` | the resource of a package and where it may run |
 //! | `network` | resources that watch the subnets of packages |
 //! | `by_node` | parameters that are not the same on all nodes |
@@ -19,6 +20,7 @@ mod by_node;
 mod cib;
 mod corosync;
 mod difference;
+mod fencing;
 mod ids;
 mod network;
 mod package;
@@ -26,9 +28,10 @@ mod package;
 mod tests;
 mod xml;
 
-pub use cib::{LOCK_AGENT, cib};
+pub use cib::cib;
 pub use corosync::{CONF_HEADER, corosync_conf, corosync_conf_adding};
 pub use difference::difference;
+pub use fencing::{LOCK_AGENT, WatchdogError, is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
 
 use crate::model::{ClusterConfig, Subnet};
 

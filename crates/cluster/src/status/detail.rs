@@ -193,7 +193,14 @@ fn node_detail(
     let agents = node.fencing.iter().enumerate();
     let mut fencing: Vec<(String, &'static str)> = agents
         .map(|(index, agent)| {
-            let status = device(format!("sg-fence-{}-{}", node.name, index + 1));
+            // Pacemaker does not stay up on a node whose sbd does not run.
+            let status = if crate::plan::is_watchdog(agent) {
+                let online =
+                    |state: &EngineState| state.nodes.iter().any(|other| other.name == *node.name && other.online);
+                if state.is_some_and(online) { "up" } else { "unknown" }
+            } else {
+                device(format!("sg-fence-{}-{}", node.name, index + 1))
+            };
             (agent.agent.to_string(), status)
         })
         .collect();

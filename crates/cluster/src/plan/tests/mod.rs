@@ -14,7 +14,7 @@ use crate::files::{check_packages, read_cluster, read_package};
 use crate::model::{ClusterConfig, PackageConfig};
 
 /// Nodes `n1`, `n2` ... with two heartbeat networks; `extra` is put below each node.
-fn cluster(nodes: usize, extra: &str, rest: &str) -> ClusterConfig {
+pub(super) fn cluster(nodes: usize, extra: &str, rest: &str) -> ClusterConfig {
     let mut text = "CLUSTER_NAME alpha\n".to_string();
     for node in 1..=nodes {
         text.push_str(&format!(
@@ -26,7 +26,7 @@ fn cluster(nodes: usize, extra: &str, rest: &str) -> ClusterConfig {
     read_cluster("c", text.as_bytes()).unwrap().config
 }
 
-fn package(name: &str, rest: &str) -> PackageConfig {
+pub(super) fn package(name: &str, rest: &str) -> PackageConfig {
     let script = format!("/etc/cmcluster/{name}/{name}.sh");
     let nodes = if rest.contains("NODE_NAME") {
         ""
@@ -40,7 +40,7 @@ fn package(name: &str, rest: &str) -> PackageConfig {
 const FENCED: &str = " FENCE_AGENT fence_ipmilan\n FENCE_PARAMETER ip=NODE-power\n FENCE_PARAMETER password=\"<&'>\"\n";
 
 /// Whether Pacemaker's tools are installed. Where tests are said to be complete they must be.
-fn tools() -> bool {
+pub(super) fn tools() -> bool {
     let found = Command::new("crm_verify").arg("--version").output().is_ok();
     if !found {
         testkit::skip("Pacemaker's tools are not installed");
@@ -49,7 +49,7 @@ fn tools() -> bool {
 }
 
 /// Runs one of Pacemaker's tools on a configuration in a file; no cluster is involved.
-fn tool(program: &str, args: &[&str], cib: &str) -> (bool, String) {
+pub(super) fn tool(program: &str, args: &[&str], cib: &str) -> (bool, String) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(cib.as_bytes()).unwrap();
     let path = file.path().to_str().unwrap().to_string();
@@ -63,7 +63,7 @@ fn tool(program: &str, args: &[&str], cib: &str) -> (bool, String) {
 }
 
 /// A configuration as it is when all its nodes are up.
-fn running(cib: &str) -> Element {
+pub(super) fn running(cib: &str) -> Element {
     let mut cib = Element::parse(cib).unwrap().set("have-quorum", 1);
     let nodes = cib.children[0].child("nodes").unwrap().children.clone();
     let state = |node: Element| {
@@ -87,7 +87,7 @@ fn running(cib: &str) -> Element {
 }
 
 #[track_caller]
-fn verify(cib: &str) {
+pub(super) fn verify(cib: &str) {
     if tools() {
         let (fine, said) = tool("crm_verify", &["-V", "--xml-file", "FILE"], &running(cib).to_string());
         assert!(fine && said.trim().is_empty(), "{said}");
