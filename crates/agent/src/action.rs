@@ -61,6 +61,11 @@ pub struct ActionTable {
     pub actions: &'static [&'static Action],
     /// `alerts:` run after the action sequence, and have no word in it.
     pub alerts: &'static Action,
+    /// `services:` run after the passes, whether the action sequence names them or not.
+    pub services: &'static Action,
+    /// Begins to watch the files of services, before any rule changes one.
+    pub watch: fn(&mut Run<'_>),
+    pub unwatch: fn(&mut Run<'_>),
 }
 
 impl ActionTable {

@@ -14,12 +14,15 @@
 //! | `run_state`, `run_record`, `history` | what one run leaves for the next |
 //! | `lastgood` | the last policy that parsed |
 //! | `golden_files` | reads the tree of golden files for `--lint` |
-//! | `undo` | the undo log |
+//! | `undo` | the undo log, and the journals that a revert depends on |
+//! | `services` | service managers; owed reloads and rejected content |
+//! | `triggers`, `owed_commands` | commands that a change triggered, and that have not succeeded |
+//! | `confirm` | a revision on trial, and the watchdog that reverts it |
 //! | `policy_journal` | policy files come all or none |
 //! | `perms`, `mode`, `owner` | mode, owner and access list of one object |
 //! | `objects`, `path_text`, `filters`, `mount_table` | which paths and processes a rule means |
 //! | `checksums`, `suspicious` | changed content and suspicious names |
-//! | `commands`, `module` | starting commands; `module:NAME` in `actionsequence` |
+//! | `commands`, `check`, `module` | starting commands; validators and other checks; `module:NAME` in `actionsequence` |
 //! | `method_call` | the files of calls of methods, and the side that is called |
 //! | `no_effect` | what has no effect on Linux |
 //! | `preconf`, `resources`, `splay` | `cf.preconf`, `cfrc`, `SplayTime` |
@@ -28,8 +31,10 @@
 
 pub mod action;
 mod actions;
+mod check;
 mod checksums;
 mod commands;
+pub mod confirm;
 pub mod diff;
 pub mod event;
 mod filters;
@@ -47,6 +52,7 @@ mod no_effect;
 mod objects;
 mod options;
 mod outcome;
+mod owed_commands;
 pub mod owner;
 mod path_text;
 pub mod perms;
@@ -60,9 +66,11 @@ mod run_record;
 mod run_state;
 mod schedule;
 mod servers;
+mod services;
 pub mod sources;
 mod splay;
 mod suspicious;
+mod triggers;
 pub mod undo;
 
 use dsau_policy::Program;
@@ -81,7 +89,9 @@ pub use phases::{Ending, Setup};
 pub use report::Sink;
 pub use run::{Query, Run};
 pub use servers::Servers;
+pub use services::dismiss_rejections;
 pub use sources::{OpenOptions, Sources};
+pub use triggers::dismiss_commands;
 
 /// Runs the agent.
 pub fn run(setup: Setup<'_>) -> Ending {

@@ -13,7 +13,7 @@ pub struct RunOptions {
     pub dry_run: bool,
     /// `--diff`: show changes of content as unified diffs.
     pub diff: bool,
-    /// Diffs leave out the content of files that are not world-readable: a pushed run without `--show-private`.
+    /// Diffs leave out the content of files that are not world-readable, as in a pushed run.
     pub hide_private: bool,
     /// `--exit-status`: end with 1 when a promise could not be kept.
     pub exit_status: bool,

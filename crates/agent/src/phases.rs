@@ -2,6 +2,7 @@
 //! share/doc/cfengine/reference.md.
 
 mod load;
+mod lock;
 mod method;
 mod unread_policy;
 
@@ -21,15 +22,11 @@ use super::run::{Run, RunParts, StopReason, settings};
 use super::run_state::RunState;
 use super::schedule::Schedule;
 use super::sources::Sources;
-use super::{checksums, history, owner, policy_journal, preconf, splay, undo};
+use super::{checksums, confirm, history, owner, policy_journal, preconf, splay, undo};
 use dsau_base::sys::Paths;
-use dsau_base::sys::at::process_exists;
 use dsau_policy::facts::{self, HostFacts, Machine};
-use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program};
+use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program, Section};
 use dsau_transfer::state::{AgentLock, Classes, RunSummary, Store, key_of};
-
-/// The default of `ExpireAfter`, in minutes: an agent that runs longer counts as stuck.
-const EXPIRE_AFTER: i64 = 120;
 
 /// Bytes of the policy's version that are recorded.
 const MAX_VERSION: usize = 100;
@@ -65,6 +62,8 @@ pub struct Ending {
     pub counts: Counts,
     /// None of the classes of [`RunOptions::if_class`] holds.
     pub not_concerned: bool,
+    /// The number of the revision that the run copied from; none without staging.
+    pub revision: Option<u64>,
 }
 
 /// Ends the run with this exit status.
@@ -115,6 +114,10 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         status,
         counts: whole.counts,
         not_concerned: whole.not_concerned,
+        revision: whole
+            .parts
+            .as_ref()
+            .and_then(|parts| Some(parts.state.trial.revision()?.number)),
     };
     (ending, whole.looked_at)
 }
@@ -159,6 +162,9 @@ impl<'a> AgentRun<'a> {
         let (busy, dry, version) = (self.busy, self.dry, self.version.take());
         let Ok(parts) = self.parts() else { return };
         let undo = parts.state.undo();
+        if let Err(error) = parts.state.trial.finish(&undo) {
+            parts.report.error(error);
+        }
         undo.close();
         if let Some(why) = undo.take_failure() {
             undo::tell(&mut parts.report, &why);
@@ -270,6 +276,9 @@ impl<'a> AgentRun<'a> {
                 parts.state = RunState::open(store, known, &mut parts.report);
                 if !dry {
                     parts.state.note_changes(now);
+                    if let Err(error) = confirm::resume(&dir, &parts.options.program) {
+                        parts.report.error(error);
+                    }
                 }
             }
             Err(error) => parts.report.error(format_args!(
@@ -373,7 +382,7 @@ impl<'a> AgentRun<'a> {
         }
         let parts = self.parts()?;
         let nothing = !program.context.has("any");
-        if program.sequence.is_empty() || nothing {
+        if (program.sequence.is_empty() && program.section(Section::Services).next().is_none()) || nothing {
             let file = program
                 .files
                 .first()
@@ -500,71 +509,6 @@ impl<'a> AgentRun<'a> {
             .verbose(format_args!("Sleeping for SplayTime {seconds} seconds"));
         std::thread::sleep(Duration::from_secs(seconds));
         Ok(())
-    }
-
-    /// Takes the lock of the agent. One that holds it for longer than `ExpireAfter` is ended.
-    fn only_one(&mut self, context: &Context) -> Result<(), EarlyExit> {
-        let parts = self.parts.as_mut().ok_or(EarlyExit(5))?;
-        // The caller of a method holds the lock.
-        if self.single.is_some() || !parts.options.uses_locks() || parts.options.method.is_some() {
-            return Ok(());
-        }
-        let Some(store) = parts.state.store().cloned() else {
-            return Ok(());
-        };
-        let now = parts.now.timestamp().as_second();
-        let minutes = context
-            .get("ExpireAfter")
-            .and_then(|text| text.to_str().ok()?.trim().parse().ok());
-        let expire = minutes.unwrap_or(EXPIRE_AFTER);
-        for attempt in 0..2 {
-            match AgentLock::take(store.dir(), now) {
-                Ok(Ok(single)) => {
-                    self.single = Some(single);
-                    return Ok(());
-                }
-                Ok(Err(holder)) => {
-                    let ran = (now - holder.since) / 60;
-                    if attempt == 0 && ran >= expire && holder.pid > 1 {
-                        parts.report.error(format_args!(
-                            "The cfagent with process number {} has run for {ran} minutes (ExpireAfter {expire}): ending it",
-                            holder.pid
-                        ));
-                        end_process(holder.pid);
-                        continue;
-                    }
-                    self.busy = true;
-                    parts.report.error(format_args!(
-                        "Another cfagent (process number {}) has been at work here for {ran} minutes; nothing was done",
-                        holder.pid
-                    ));
-                    return Err(EarlyExit(1));
-                }
-                Err(error) => {
-                    parts
-                        .report
-                        .error(format_args!("Cannot lock {}: {error}", store.dir().display()));
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Sends SIGINT, SIGTERM and SIGKILL, each after two seconds.
-fn end_process(pid: i32) {
-    use nix::sys::signal::{Signal, kill};
-    for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGKILL] {
-        if kill(nix::unistd::Pid::from_raw(pid), signal).is_err() {
-            return;
-        }
-        for _ in 0..20 {
-            std::thread::sleep(Duration::from_millis(100));
-            if !process_exists(pid) {
-                return;
-            }
-        }
     }
 }
 

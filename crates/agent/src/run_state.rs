@@ -5,9 +5,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::confirm::Trial;
 use super::job::Job;
 use super::report::Report;
 use super::run_record::RunRecord;
+use super::services::Watches;
+use super::triggers::Triggers;
 use super::undo::Undo;
 use dsau_policy::Phase;
 use dsau_transfer::fsx::{Digests, UnsavedDigests};
@@ -29,6 +32,10 @@ pub struct RunState {
     pub watched: WatchedDigests,
     /// For [`super::history`].
     pub history: RunRecord,
+    /// The services that this phase watches.
+    pub(crate) services: Watches,
+    pub(crate) triggers: Triggers,
+    pub(crate) trial: Trial,
     written: Instant,
     /// Digests of copied files; read when first needed.
     digests: Option<Rc<Digests>>,
@@ -48,6 +55,9 @@ impl RunState {
             fresh: Promises::default(),
             watched: WatchedDigests::default(),
             history: RunRecord::default(),
+            services: Watches::default(),
+            triggers: Triggers::default(),
+            trial: Trial::default(),
             written: Instant::now(),
             digests: None,
             undo: Undo::default(),

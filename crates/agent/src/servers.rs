@@ -31,6 +31,8 @@ pub struct Servers {
     seen: Vec<Sighting>,
     /// The policy that was reported to the servers.
     policy: Option<CurrentPolicy>,
+    /// `--candidate`
+    candidate: Option<String>,
 }
 
 impl Servers {
@@ -47,7 +49,13 @@ impl Servers {
             away: BTreeMap::new(),
             seen: Vec::new(),
             policy: None,
+            candidate: None,
         }
+    }
+
+    /// Asks the master for this unpushed tree instead of the revision of this host.
+    pub fn with_candidate(self, candidate: Option<String>) -> Self {
+        Servers { candidate, ..self }
     }
 
     /// Sends the report of the run to the servers that it was connected to, or otherwise to those of `known` that answer at
@@ -108,6 +116,7 @@ impl Sources for Servers {
             how.compress = options.compress;
             how.ipv4_only = options.ipv4_only;
             how.patience = PATIENCE;
+            how.candidate.clone_from(&self.candidate);
             let file = self.paths.state().join(CurrentPolicy::FILE);
             let policy = || Store::peek(&file).ok().flatten();
             self.policy = self.policy.take().or_else(policy);

@@ -262,4 +262,5 @@ pub static ACTIONS: &[&str] = &[
     "netconfig",
     "unmount",
     "checktimezone",
+    "services",
 ];

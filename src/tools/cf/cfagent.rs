@@ -1,5 +1,6 @@
 //! `cfagent`: applies the policy to this machine.
 
+mod pending;
 mod recorder;
 mod terminal;
 
@@ -11,6 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bstr::{BString, ByteSlice};
 use clap::Args;
 
+use self::pending::PendingOptions;
 use self::recorder::Recorder;
 use self::terminal::{Terminal, watch_signals};
 use super::policy_report::PolicyQuery;
@@ -21,9 +23,6 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_policy::facts::{HostFacts, Machine};
-
-/// The variable that stands for `--show-private`; older agents ignore it.
-const SHOW_PRIVATE: &str = "DSAU_SHOW_PRIVATE";
 
 pub static TOOL: Tool = Tool {
     name: "cfagent",
@@ -167,9 +166,11 @@ struct Options {
     /// Show changes of content as unified diffs; with -n, what would change
     #[arg(long)]
     diff: bool,
-    /// In a run that cfrun started, also show diffs of files that are not world-readable
-    #[arg(long)]
-    show_private: bool,
+    /// With -n: preview this unpushed tree of the master; cfrun --preview passes it
+    #[arg(long, value_name = "ID", requires = "dry_run")]
+    candidate: Option<String>,
+    #[command(flatten)]
+    pending: PendingOptions,
     #[command(flatten)]
     past: UndoOptions,
     /// With -p: also report valid but probably unintended rules
@@ -208,6 +209,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(answered) = super::undo_history::answer(&given.past, given.json, given.dry_run) {
         return answered;
     }
+    if let Some(answered) = pending::answer(&given.pending) {
+        return answered;
+    }
     let debug = given.debug.is_some_and(|level| level > 0);
     let levels = Levels {
         silent: given.silent,
@@ -236,7 +240,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         machine = machine.with_inputs(paths.edited_inputs());
     }
     let own = host.interfaces.iter().map(|interface| interface.address).collect();
-    let mut servers = Servers::new(&paths, own, options.force_net_copy);
+    let mut servers = Servers::new(&paths, own, options.force_net_copy).with_candidate(given.candidate.clone());
     let reports = !(options.looks_only() || options.method.is_some());
     let recorder = reports.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
     let terminal = Terminal::new(given.json, recorder.clone());
@@ -327,15 +331,15 @@ fn run_options(given: &Options) -> RunOptions {
             .map(BString::from)
             .collect()
     };
-    let is_set = |name: &str| std::env::var_os(name).is_some();
+    let pushed = std::env::var_os(PUSHED).is_some();
     RunOptions {
         file: values(&given.file).pop(),
         dry_run: given.dry_run,
         diff: given.diff,
-        hide_private: is_set(PUSHED) && !given.show_private && !is_set(SHOW_PRIVATE),
+        hide_private: pushed,
         exit_status: given.exit_status,
         no_locks: given.no_lock || given.auto,
-        pushed: is_set(PUSHED),
+        pushed,
         no_splay: given.no_splay,
         update_only: given.update_only,
         parse_only: given.parse_only,

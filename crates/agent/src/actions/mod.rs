@@ -16,6 +16,7 @@ mod packages;
 mod processes;
 mod required;
 mod resolve;
+mod services;
 mod shellcommands;
 mod tidy;
 
@@ -45,11 +46,15 @@ pub static ACTIONS: &[&Action] = &[
     &netconfig::ACTION,
     &mounts::UNMOUNT,
     &checktimezone::ACTION,
+    &services::ACTION,
 ];
 
 pub static TABLE: ActionTable = ActionTable {
     actions: ACTIONS,
     alerts: &alerts::ACTION,
+    services: &services::ACTION,
+    watch: services::watch,
+    unwatch: services::unwatch,
 };
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::mounts::{servers, time_limit};
-use crate::mount_table::{Mount, Mounts};
 use crate::{Action, BadAttr, BytesPath, Job, Outcome, Run, Work};
+use dsau_base::sys::mount_table::{Mount, Mounts};
 use dsau_policy::Section;
 
 pub static REQUIRED: Action = named("required");

@@ -6,8 +6,11 @@ use std::time::Duration;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::action::iterate;
+use crate::check::{self, Exit, Failed};
 use crate::commands::{label, number, surround};
-use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work};
+use crate::event::{ChangeKind, program_of};
+use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, owed_commands};
+use dsau_base::diag::plain;
 use dsau_base::sys::process::{Argv, Command, run_until};
 use dsau_policy::{Rule, Section};
 
@@ -62,13 +65,23 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
     };
     let preview = run.query.flag(job, "preview", false);
+    let line = job.object.to_string();
+    let program = program_of(&line);
     if run.effects.dry {
         run.effects
             .report
             .say(Level::Silent, format_args!("execute script {}", job.object));
         run.effects.mark(job, Outcome::Repaired);
+        run.effects
+            .changed_showing(program, ChangeKind::Executed, "", vec![job.object.clone()]);
+        run.would_run(job);
         if !preview {
             return;
+        }
+    } else if owed_commands::is_triggered(run, &job.rule) {
+        owed_commands::announce(run, std::slice::from_ref(job));
+        if let Err(error) = run.effects.state.trial.note_command(&job.object, &command) {
+            run.effects.report.error(error);
         }
     }
     let id = |id: Option<u32>| id.map_or_else(|| "-1".to_string(), |id| id.to_string());
@@ -81,10 +94,12 @@ fn work(run: &mut Run<'_>, job: &Job) {
     ));
     let mark = label(&job.object);
     let report = &mut run.effects.report;
+    let mut output = Vec::new();
     let result = run_until(&command, &mut |line| {
         if line.contains_str(DIE) {
             return ControlFlow::Break(());
         }
+        check::push_line(&mut output, line);
         if preview {
             show_preview(report, mark, line);
         } else if !line.trim().is_empty() {
@@ -96,10 +111,10 @@ fn work(run: &mut Run<'_>, job: &Job) {
     if run.effects.dry {
         return;
     }
-    match result {
+    let limit = command.timeout.map_or(0, |limit| limit.as_secs());
+    let exit = match result {
         Ok(outcome) => {
             if outcome.timed_out {
-                let limit = command.timeout.map_or(0, |limit| limit.as_secs());
                 run.effects.report.error(format_args!(
                     "Shellcommand {} was ended: it took more than {limit} s",
                     job.object
@@ -113,20 +128,44 @@ fn work(run: &mut Run<'_>, job: &Job) {
             run.effects
                 .report
                 .inform(format_args!("Finished script {}", job.object));
-            conclude(run, job, outcome.success());
+            match outcome.status {
+                _ if outcome.timed_out => Some(Exit::Timeout(limit)),
+                0 => None,
+                status => Some(Exit::Status(status)),
+            }
         }
         Err(error) => {
             run.effects
                 .report
                 .error(format_args!("Couldn't run {}: {error}", job.object));
-            conclude(run, job, false);
+            Some(Exit::NotStarted(plain(&error.to_string())))
         }
+    };
+    match &exit {
+        None => run
+            .effects
+            .changed_showing(program, ChangeKind::Executed, "", vec![job.object.clone()]),
+        Some(Exit::Status(status)) => run
+            .effects
+            .failed(program, format_args!("exited with status {status}"), &output),
+        Some(other) => run.effects.failed(program, other, &output),
     }
+    let success = exit.is_none();
+    owed_commands::conclude(run, job, exit.map(|exit| Failed { exit, output }));
+    conclude(run, job, success);
 }
 
 /// `define=` for status 0, otherwise `elsedefine=`, and the promise counts as failed.
 fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
     if success {
+        if owed_commands::is_triggered(run, &job.rule) {
+            let classes = run.query.class_list(job, "define").into_iter();
+            run.effects
+                .state
+                .triggers
+                .classes
+                .extend(classes.filter(|class| !run.query.has(class)));
+        }
         run.record(job, Outcome::Repaired);
     } else {
         run.record(job, Outcome::Failed);

@@ -13,9 +13,12 @@ use super::job::Job;
 use super::perms::acl;
 use super::report::RuleSwitches;
 use super::run::{Run, StopReason};
-use super::{module, no_effect, owner};
-use dsau_policy::{Phase, PolicyError, SequenceEntry};
+use super::{module, no_effect, owed_commands, owner};
+use dsau_policy::{Phase, PolicyError, Section, SequenceEntry};
 use promise::ActionPromises;
+
+/// How often a service is carried out at most in one phase. What is left stays owed.
+const SERVICE_ROUNDS: usize = 3;
 
 /// Which promises are done, and which are next.
 pub struct Schedule {
@@ -54,13 +57,26 @@ impl Schedule {
         }
         no_effect::report(run);
         acl::note_foreign(run);
-        for pass in 1..=passes {
-            self.pass = pass;
+        (self.actions.watch)(run);
+        if self.passes(run, passes) {
+            self.services(run);
+            self.visit(run, self.actions.alerts);
+            self.pass_over_left_out(run);
+        }
+        owed_commands::report(run);
+        (self.actions.unwatch)(run);
+        run.effects.state.save_digests();
+        run.effects.state.save(&mut run.effects.report);
+    }
+
+    /// Up to `count` further passes. False if the run was stopped before the end of one.
+    fn passes(&mut self, run: &mut Run<'_>, count: u32) -> bool {
+        for _ in 0..count {
+            self.pass += 1;
             for entry in self.sequence.clone() {
                 let effects = &mut run.effects;
                 if effects.stop.is_some() {
-                    effects.state.save_digests();
-                    return effects.state.save(&mut effects.report);
+                    return false;
                 }
                 owner::forget();
                 let before = effects.report.tally;
@@ -78,10 +94,40 @@ impl Schedule {
                 break;
             }
         }
-        self.visit(run, self.actions.alerts);
+        true
+    }
+
+    /// Carries out `services:`. Their classes may start further rules, and those or a revert may change watched files again.
+    fn services(&mut self, run: &mut Run<'_>) {
+        let (action, options) = (self.actions.services, run.query.options);
+        if run.query.rules(action.section).is_empty() {
+            return;
+        }
+        let is_named = |list: &[BString]| list.iter().any(|word| word == action.name);
+        if (!options.just.is_empty() && !is_named(&options.just)) || is_named(&options.avoid) {
+            return self.left_out.push(action.name.into());
+        }
         self.pass_over_left_out(run);
-        run.effects.state.save_digests();
-        run.effects.state.save(&mut run.effects.report);
+        let held = if run.effects.dry {
+            Vec::new()
+        } else {
+            run.effects.state.services.release()
+        };
+        self.done.retain(|id| !held.contains(id));
+        if !held.is_empty() {
+            self.passes(run, 2);
+        }
+        for _ in 0..SERVICE_ROUNDS {
+            if run.effects.stop.is_some() || self.jobs(run, action).is_empty() {
+                return;
+            }
+            self.visit(run, action);
+            if self.more_to_do(run) {
+                self.passes(run, 2);
+            }
+            let unsettled = run.effects.state.services.unsettled();
+            self.done.retain(|id| !unsettled.contains(id));
+        }
     }
 
     /// Reports the promises that `-j` or `-o` excluded in all passes.
@@ -111,6 +157,7 @@ impl Schedule {
         if text.starts_with(b"module:") {
             if self.pass == 1 && !options.no_modules {
                 module::run(run, text.as_bstr());
+                (self.actions.watch)(run);
             }
             return;
         }
@@ -119,6 +166,9 @@ impl Schedule {
         let Some(action) = self.actions.find(word) else {
             return unknown_action(run, entry, word);
         };
+        if action.section == Section::Services {
+            return;
+        }
         let mut set = Vec::new();
         for suffix in words {
             if let Some(minutes) = minutes_of(suffix, b"IfElapsed") {
@@ -145,7 +195,17 @@ impl Schedule {
             let report = &mut run.effects.report;
             report.verbose(format_args!("{} is switched off by an option", action.name));
         } else if self.pass == 1 || !action.once {
+            let before =
+                changes_files(action.section).then(|| (run.effects.report.tally.repaired, run.query.classes()));
             self.visit(run, action);
+            if let Some((repaired, classes)) = before
+                && run.effects.report.tally.repaired != repaired
+                && let Some(commands) = self.actions.find(b"shellcommands")
+            {
+                owed_commands::note_classes(run, &classes);
+                let due = self.jobs(run, commands);
+                owed_commands::announce(run, &due);
+            }
         }
         for class in set {
             run.undefine(class);
@@ -230,6 +290,14 @@ impl Schedule {
             .filter(|action| !action.once)
             .any(|action| !self.jobs(run, action).is_empty())
     }
+}
+
+fn changes_files(section: Section) -> bool {
+    use Section::{Copy, Directories, Disable, EditFiles, Files, Links, Resolve, Tidy};
+    matches!(
+        section,
+        Copy | Directories | Disable | EditFiles | Files | Links | Resolve | Tidy
+    )
 }
 
 fn unknown_action(run: &mut Run<'_>, entry: &SequenceEntry, word: &[u8]) {

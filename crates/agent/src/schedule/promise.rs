@@ -75,6 +75,7 @@ impl Schedule {
                 let text = format!("Nothing promised for [{object}] ({elapsed}/{minutes} minutes elapsed)");
                 run.effects.report.verbose(text);
                 run.effects.left(job);
+                note_unchecked(run, action.name, job);
                 self.end(run, job);
                 return false;
             }
@@ -89,10 +90,14 @@ impl Schedule {
         if !run.query.holds(&job.rule.class) || !self.done.insert(job.id) {
             return false;
         }
+        run.enter(job);
         let effects = &mut run.effects;
+        effects
+            .state
+            .undo()
+            .set_cause(|| RunState::key(run.query.phase, action.name, job));
         effects.report.forget_heard();
         effects.report.doing(&RunState::shown(action.operator, job));
-        effects.conflicts.enter(&job.rule.pos);
         effects.begun.insert(job.id, OpenPromise::new(action.name));
         true
     }
@@ -118,6 +123,7 @@ impl Schedule {
         run.effects.report.forget_heard();
         let mut begun = OpenPromise::new(action.name);
         begun.left = true;
+        note_unchecked(run, action.name, job);
         begun.why = run.effects.report.listens().then(|| why.to_string());
         record_outcome(run, job, begun, Duration::ZERO);
     }
@@ -146,9 +152,20 @@ impl Schedule {
     }
 }
 
+/// Tells the services that this run does not show what the promise would change.
+fn note_unchecked(run: &mut Run<'_>, action: &str, job: &Job) {
+    let services = &mut run.effects.state.services;
+    if !services.by_key.is_empty() {
+        services.unchecked.insert(RunState::key(run.query.phase, action, job));
+    }
+}
+
 /// Counts a promise and sends its event.
 fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Duration) {
     let outcome = begun.outcome();
+    if outcome == PromiseOutcome::Failed {
+        note_unchecked(run, begun.action, job);
+    }
     history::note_promise(run, job, begun.action, outcome, took);
     let effects = &mut run.effects;
     match outcome {

@@ -72,7 +72,7 @@ pub struct Journal(Rc<Shared>);
 #[derive(Debug)]
 struct Shared {
     dir: PathBuf,
-    scope: Scope,
+    scope: RefCell<Rc<Scope>>,
     state: RefCell<State>,
 }
 
@@ -98,7 +98,7 @@ pub struct Reverted {
 impl Journal {
     /// The journal in a directory, which is created when it is first needed.
     pub fn new(dir: PathBuf, scope: Scope) -> Journal {
-        let state = RefCell::default();
+        let (scope, state) = (RefCell::new(Rc::new(scope)), RefCell::default());
         Journal(Rc::new(Shared { dir, scope, state }))
     }
 
@@ -106,8 +106,12 @@ impl Journal {
         &self.0.dir
     }
 
-    pub fn scope(&self) -> &Scope {
-        &self.0.scope
+    pub fn scope(&self) -> Rc<Scope> {
+        Rc::clone(&self.0.scope.borrow())
+    }
+
+    pub fn set_scope(&self, scope: Scope) {
+        self.0.scope.replace(Rc::new(scope));
     }
 
     pub(super) fn is_same(&self, other: &Journal) -> bool {
@@ -166,9 +170,18 @@ impl Journal {
         }
     }
 
-    /// The paths that this run changed, or would change in a dry run.
-    pub fn touched(&self) -> BTreeSet<PathBuf> {
-        self.0.state.borrow().touched.clone()
+    /// The paths that this run has changed since the last call, or would change in a dry run.
+    pub fn take_touched(&self) -> BTreeSet<PathBuf> {
+        std::mem::take(&mut self.0.state.borrow_mut().touched)
+    }
+
+    pub fn is_touched(&self) -> bool {
+        !self.0.state.borrow().touched.is_empty()
+    }
+
+    /// Whether it has no log.
+    pub fn is_empty(&self) -> bool {
+        matches!(UndoStore::open(self.dir()), Ok(None))
     }
 
     /// The lock keys of the promises that made the changes of this run.
@@ -186,11 +199,18 @@ impl Journal {
         logs.collect()
     }
 
-    /// Whether an earlier run left changes in it.
-    pub fn has_earlier_changes(&self) -> io::Result<bool> {
+    /// The paths that earlier runs have left in it.
+    pub fn earlier_paths(&self) -> io::Result<BTreeSet<PathBuf>> {
         let own = self.0.state.borrow().log.as_ref().and_then(Undo::run);
-        let runs = UndoStore::open(self.dir())?.map_or(Ok(Vec::new()), |store| store.runs())?;
-        Ok(runs.into_iter().any(|run| Some(run) != own))
+        let Some(store) = UndoStore::open(self.dir())? else {
+            return Ok(BTreeSet::new());
+        };
+        let mut paths = BTreeSet::new();
+        for run in store.runs()?.into_iter().filter(|run| Some(*run) != own) {
+            let changes = store.record(run)?.unwrap_or_default().changes;
+            paths.extend(changes.iter().map(|change| path_of(&change.path)));
+        }
+        Ok(paths)
     }
 
     /// The paths that differ from what they were before their first change.

@@ -136,7 +136,7 @@ impl Undo {
 
     /// Whether a service watches the path. Such a file gets no backup beside it, which the service might read.
     pub fn is_watched(&self, path: &Path) -> bool {
-        let watches = |journal: &Journal| matches!(journal.scope(), scope @ Scope::Below(_) if scope.contains(path));
+        let watches = |journal: &Journal| matches!(&*journal.scope(), scope @ Scope::Below(_) if scope.contains(path));
         self.0.borrow().journals.iter().any(watches)
     }
 
@@ -157,7 +157,7 @@ impl Undo {
         record: impl Fn(&Undo) -> Option<u32>,
     ) -> Vec<(Undo, Option<u32>)> {
         let inner = self.0.borrow();
-        let concerns = |journal: &&Journal| match (journal.scope(), way) {
+        let concerns = |journal: &&Journal| match (&*journal.scope(), way) {
             (Scope::Everything, KeepMethod::Small) => false,
             (scope, KeepMethod::Moved(_)) => scope.contains(path) || scope.is_inside(path),
             (scope, _) => scope.contains(path),

@@ -77,6 +77,27 @@ pub fn uncopied_golden_files(program: &Program, dir: &str) -> Option<Finding> {
     check.findings.pop()
 }
 
+/// Whether a rule copies from this name at the top of the tree, as from `master_files/etc`: then it is not meant as a class.
+fn is_source_of_rule(program: &Program, dir: &str, name: &[u8]) -> bool {
+    // The policy may reach the tree by another path, such as a link to the disk of a cluster.
+    let top = [
+        b"/",
+        dir.trim_end_matches('/')
+            .rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .as_bytes(),
+        b"/",
+        name,
+        b"/",
+    ]
+    .concat();
+    let mut sources = program
+        .section(Section::Copy)
+        .flat_map(|rule| program.context.iterate(rule.promiser.as_bstr()));
+    sources.any(|source| [source.as_slice(), b"/"].concat().contains_str(&top))
+}
+
 struct Check<'a> {
     dir: &'a str,
     findings: Vec<Finding>,
@@ -111,7 +132,9 @@ impl Check<'_> {
         // A host that is listed by its address may have any name.
         let is_address = |host: &String| host.parse::<std::net::IpAddr>().is_ok();
         let names_all_hosts = !hosts.is_empty() && !hosts.iter().any(is_address);
-        for file in files.iter().filter(|file| !file.path.contains(&b'/')) {
+        let is_top =
+            |file: &&GoldenFile| !file.path.contains(&b'/') && !is_source_of_rule(program, self.dir, &file.path);
+        for file in files.iter().filter(is_top) {
             let class = canonify(&file.path);
             let is_hard = match hard::shape(class.as_bstr()) {
                 Shape::Free => false,
@@ -286,6 +309,14 @@ mod tests {
             found.iter().all(|line| line.starts_with("golden-directory M/")),
             "{found:?}"
         );
+    }
+
+    #[test]
+    fn source_of_another_rule_is_no_class() {
+        let files = [("home/alice/key", 0o644, "")];
+        assert_eq!(findings(POLICY, &files).len(), 1);
+        let policy = format!("{POLICY}copy:\n /srv/M/home/alice/key dest=/home/alice/key\n");
+        assert_eq!(findings(&policy, &files), Vec::<String>::new());
     }
 
     #[test]

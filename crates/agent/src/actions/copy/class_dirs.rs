@@ -6,10 +6,11 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::ledger::Ledger;
 use super::options::CopyOptions;
 use super::taken_paths::TakenPaths;
 use super::templates::Rendered;
-use super::tree;
+use super::tree::{self, Layers};
 use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::canonify;
 use dsau_policy::facts;
@@ -60,17 +61,27 @@ pub(super) fn copy(
         .filter_map(|entry| Some((rank(&run.query, entry.path.as_bstr())?, entry.path)))
         .collect();
     dirs.sort();
-    let mut taken = TakenPaths::default();
-    let mut source = Rendered::new(source, run.query.context());
+    let mut layers = Layers {
+        taken: TakenPaths::default(),
+        ledger: Ledger::open(run, job, source).filter(|_| !options.warn),
+        has_errors: false,
+    };
+    let mut rendered = Rendered::new(source, run.query.context());
     for (_, name) in dirs.iter().rev() {
         let from = from.join(name.as_path());
-        match tree::copy(run, job, options, &mut source, (&from, to), Some(&mut taken)) {
+        match tree::copy(run, job, options, &mut rendered, (&from, to), Some(&mut layers)) {
             Ok(()) => {}
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
-            Err(error) => tree::report_failure(run, job, source.name(), &from, &error),
+            Err(error) => {
+                layers.has_errors = true;
+                tree::report_failure(run, job, rendered.name(), &from, &error);
+            }
         }
     }
-    Ok(())
+    match layers.ledger {
+        Some(ledger) if !layers.has_errors => ledger.remove_dropped(run, job, source, &layers.taken),
+        _ => Ok(()),
+    }
 }
 
 /// `None` where the class does not hold here.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
-use super::options::CopyOptions;
+use super::options::{Compare, CopyOptions};
 use crate::perms::DesiredPerms;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{ClassExpr, Phase};
@@ -42,6 +42,10 @@ pub(super) struct CopyContext<'c> {
     pub digests: Rc<Digests>,
     /// The source checks content against the digests in its manifest.
     pub is_verified: bool,
+    /// As the rule says, but by content where the source is a revision: an older one has older times.
+    pub compare: Compare,
+    /// `classdirs=true`: the objects that did not exist.
+    pub created: RefCell<Vec<BString>>,
     pub last_swept: LastSwept,
     last_desired: RefCell<Option<(DesiredKey, Rc<DesiredPerms>)>>,
     /// `AutoDefine`: classes, and the patterns of the files whose copy defines them.
@@ -75,6 +79,12 @@ impl<'c> CopyContext<'c> {
             prefetched,
             digests: run.effects.state.digests(),
             is_verified: source.vouches(),
+            compare: if source.revision().is_some() {
+                Compare::Content
+            } else {
+                options.compare
+            },
+            created: RefCell::default(),
             last_swept: LastSwept::default(),
             last_desired: RefCell::default(),
         }
@@ -87,6 +97,18 @@ impl<'c> CopyContext<'c> {
                 run.define(class.text());
             }
         }
+    }
+
+    /// For [`super::ledger`].
+    pub fn note_created(&self, item: &Item) {
+        if self.options.class_dirs {
+            self.created.borrow_mut().push(item.rel.clone());
+        }
+    }
+
+    /// Whether a dry run reports a file only after its content has been validated.
+    pub fn validates_preview(&self, run: &Run<'_>) -> bool {
+        run.effects.dry && !self.options.warn && self.options.validate.is_some()
     }
 
     /// The path of an object at the source, for messages.
@@ -233,6 +255,9 @@ impl<'c> CopyContext<'c> {
             .inform(format_args!("Moving {} to {}", place.path.display(), aside.display()));
         let (dir, name) = (&place.dir, place.name());
         if replaced_by_rename && !dir.meta(name)?.is_dir() {
+            if run.effects.state.undo().is_watched(&place.path) {
+                return Ok(());
+            }
             return fsx::save(dir, name, &backup).map(|_| ());
         }
         run.effects.with_undo_of_move((dir, name, &place.path), &aside, || {

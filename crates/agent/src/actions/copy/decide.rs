@@ -7,9 +7,11 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::class_dirs::changed_class;
 use super::context::{CopyContext, Item};
+use super::options::Compare;
 use super::special;
 use crate::Run;
 use crate::perms::Enforcement;
+use crate::undo::Perms;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
 /// A file that is to be fetched or linked.
@@ -68,20 +70,17 @@ pub(super) fn decide(
         return Ok(None);
     }
     let Some((dir, name)) = copy.parent_of(rel)? else {
-        copy.report_missing(run, item, &shown());
-        return Ok(fetch(run, copy, items, number, false));
+        return Ok(fetch(run, copy, items, number, None));
     };
+    let services = &run.effects.state.services;
+    let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
+    let compare = if is_reverted { Compare::Content } else { copy.compare };
     match copy.look(rel, &dir, name)? {
         None => {
-            let shown = shown();
             run.effects
                 .report
-                .verbose(format_args!("{} wasn't at destination (copying)", shown.display()));
-            copy.auto_define(run, &shown);
-            if copy.dry {
-                copy.report_missing(run, item, &shown);
-            }
-            Ok(fetch(run, copy, items, number, false))
+                .verbose(format_args!("{} wasn't at destination (copying)", shown().display()));
+            Ok(fetch(run, copy, items, number, None))
         }
         // A dangling link at the destination itself may be replaced by a file.
         Some(meta)
@@ -90,21 +89,13 @@ pub(super) fn decide(
             copy.report_type_mismatch(run, item, &shown());
             Ok(None)
         }
-        Some(meta) if !meta.is_file() || copy.options.differs(&item.entry, (&dir, name), &meta, &copy.digests)? => {
-            let shown = shown();
-            copy.auto_define(run, &shown);
-            if copy.dry {
-                let (source, host) = (copy.source_path(item), &copy.host);
-                copy.report_needed(
-                    run,
-                    &format!(
-                        "Need this: update of image {} from master {} on {host}",
-                        shown.display(),
-                        source.display()
-                    ),
-                );
-            }
-            Ok(fetch(run, copy, items, number, true))
+        Some(meta)
+            if !meta.is_file()
+                || copy
+                    .options
+                    .differs(compare, &item.entry, (&dir, name), &meta, &copy.digests)? =>
+        {
+            Ok(fetch(run, copy, items, number, Some(meta)))
         }
         Some(meta) => {
             let desired = copy.desired_perms(&item.entry);
@@ -128,21 +119,86 @@ fn is_dead_link(dir: &Dir, name: &BStr, meta: &Meta) -> bool {
     meta.is_link() && matches!(dir.look_through(name), Ok(None))
 }
 
-/// In a dry run content is fetched only for its diff, for its digest in an event, for an edit that follows, or as the new policy.
-fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], item: usize, is_update: bool) -> Option<Fetch> {
-    if run.effects.dry && copy.options.class_dirs && !copy.options.warn {
-        let class = changed_class(&copy.target_path(items[item].rel.as_bstr()));
-        run.define(class.as_bstr());
+/// Whether a service has rejected this very file before. Its promise reports that.
+fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, path: &Path) -> bool {
+    let services = &mut run.effects.state.services;
+    let Some(digest) = item.entry.digest.filter(|_| services.has_rejections()) else {
+        return false;
+    };
+    let desired = copy.desired_perms(&item.entry);
+    let perms = Perms {
+        mode: desired.mode_for(item.entry.mode, false),
+        uid: desired
+            .owners
+            .first()
+            .copied()
+            .unwrap_or_else(|| nix::unistd::geteuid().as_raw()),
+        gid: desired
+            .groups
+            .first()
+            .copied()
+            .unwrap_or_else(|| nix::unistd::getegid().as_raw()),
+    };
+    if !services.hold(copy.job.id, path, perms, &digest) {
+        return false;
     }
-    let mut is_read = run.query.options.diff || run.effects.report.wants_digests() || copy.previews_policy(run);
-    if run.effects.dry && !copy.options.warn {
-        let path = copy.target_path(items[item].rel.as_bstr());
-        is_read |= run.query.is_edited(&path);
-        run.effects.plan(&path, None);
+    run.effects.report.verbose(format_args!(
+        "{} is not copied: a service has rejected this content",
+        path.display()
+    ));
+    run.effects.left(copy.job);
+    run.effects.stays_due(copy.job);
+    true
+}
+
+/// In a dry run content is fetched only for its diff, for its digest in an event, for an edit that follows, to be validated, or
+/// as the new policy.
+fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], number: usize, old: Option<Meta>) -> Option<Fetch> {
+    let (item, is_update) = (&items[number], old.is_some());
+    let path = copy.target_path(item.rel.as_bstr());
+    if is_held(run, copy, item, &path) {
+        return None;
     }
-    (!copy.dry || is_read).then_some(Fetch {
-        item,
+    if !is_update {
+        copy.note_created(item);
+    }
+    copy.auto_define(run, &path);
+    if copy.dry && !copy.validates_preview(run) {
+        report_needed(run, copy, item, is_update);
+    }
+    let is_read = |run: &Run<'_>| {
+        run.query.options.diff
+            || run.effects.report.wants_digests()
+            || copy.previews_policy(run)
+            || copy.validates_preview(run)
+            || (run.effects.dry && !copy.options.warn && run.query.is_edited(&path))
+    };
+    (!copy.dry || is_read(run)).then_some(Fetch {
+        item: number,
         link_to: None,
         is_update,
     })
+}
+
+/// Reports a file that a dry run would copy, or that a rule only warns about.
+pub(super) fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, is_update: bool) {
+    let path = copy.target_path(item.rel.as_bstr());
+    if is_update {
+        let (source, host) = (copy.source_path(item), &copy.host);
+        let text = format!(
+            "Need this: update of image {} from master {} on {host}",
+            path.display(),
+            source.display()
+        );
+        copy.report_needed(run, &text);
+    } else {
+        copy.report_missing(run, item, &path);
+    }
+    if run.effects.dry && !copy.options.warn {
+        if copy.options.class_dirs {
+            run.define(changed_class(&path).as_bstr());
+        }
+        run.effects.plan(&path, None);
+        run.effects.state.undo().would_change(&path);
+    }
 }

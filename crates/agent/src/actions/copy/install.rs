@@ -6,10 +6,11 @@ use std::io::{self, Read};
 use bstr::ByteSlice;
 
 use super::context::{CopyContext, Item};
-use super::decide::Fetch;
+use super::decide::{Fetch, report_needed};
 use super::install_batch::{InstallBatch, InstallReport};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
+use super::validate;
 use crate::event::Digest;
 use crate::perms::acl;
 use crate::undo::ExpectedFile;
@@ -153,6 +154,13 @@ fn stage(
 ) -> io::Result<()> {
     let place = copy.place_of(item.rel.as_bstr())?;
     let shown = copy.target_path(item.rel.as_bstr());
+    if copy.validates_preview(run) {
+        let Some(mut content) = validate::preview(run, copy, &shown, reader)? else {
+            return Ok(());
+        };
+        report_needed(run, copy, item, is_update);
+        return preview(run, copy, item, place.as_ref(), &shown, &mut content);
+    }
     if copy.dry {
         return preview(run, copy, item, place.as_ref(), &shown, reader);
     }
@@ -170,7 +178,8 @@ fn stage(
     let is_large = copy.is_verified && item.entry.size >= LARGE;
     let in_background =
         is_verified && wanted.fresh && wanted.attribute.is_none() && item.entry.size <= BACKGROUND_LIMIT;
-    let received = if in_background && !run.query.options.diff && !batch.is_policy() {
+    let received = if in_background && copy.options.validate.is_none() && !run.query.options.diff && !batch.is_policy()
+    {
         let mut content = Vec::with_capacity(item.entry.size as usize + 1);
         reader.read_to_end(&mut content)?;
         Received::InMemory(content)
@@ -209,13 +218,32 @@ fn stage(
         Some(old) => run.effects.show(&shown, diff::mode(old.mode(), mode)),
         None => run.effects.show(&shown, [format!("new file mode {mode:o}")]),
     }
-    if old.is_some_and(|old| old.is_dir()) {
-        copy.set_aside(run, &place, true)?;
+    let is_dir = old.is_some_and(|old| old.is_dir());
+    let temp = match received {
+        Received::InMemory(content) => batch.write(&place, content, wanted.clone())?,
+        Received::Written(staged) => staged.stage(
+            name,
+            &Wanted {
+                fresh: wanted.fresh || is_dir,
+                ..wanted.clone()
+            },
+        )?,
+    };
+    if is_large {
+        fsx::drop_parts(dir, name, Some(temp.as_bstr()));
+    }
+    if copy.options.validate.is_some() && !validate::staged(run, copy, &place, temp.as_bstr()) {
+        return Ok(());
+    }
+    if is_dir {
+        copy.set_aside(run, &place, true)
+            .inspect_err(|_| drop(dir.unlink(temp.as_bstr())))?;
     }
     let backup = copy
         .options
         .backup(&shown, &run.effects.backups_made)
-        .filter(|_| !is_update || old.is_some_and(|old| !old.is_dir()));
+        .filter(|_| !is_update || old.is_some_and(|old| !old.is_dir()))
+        .filter(|backup| backup.repository.is_some() || !run.effects.state.undo().is_watched(&shown));
     let source = copy.source_path(item);
     let from = format!("{}:{}", copy.host, source.display());
     let mut messages = Vec::new();
@@ -245,18 +273,11 @@ fn stage(
             .options
             .class_dirs
             .then(|| super::class_dirs::changed_class(&shown)),
-        restores: matches!(copy.options.compare, Compare::Content | Compare::Any),
+        restores: matches!(copy.compare, Compare::Content | Compare::Any),
         digests,
         digest: new_digest,
         expected: new_digest.map(|digest| ExpectedFile::of(&wanted, &digest)),
     };
-    let temp = match received {
-        Received::InMemory(content) => batch.write(&place, content, wanted)?,
-        Received::Written(staged) => staged.stage(name, &wanted)?,
-    };
-    if is_large {
-        fsx::drop_parts(dir, name, Some(temp.as_bstr()));
-    }
     batch.add(temp, item.entry.size, place.clone(), backup, report);
     Ok(())
 }

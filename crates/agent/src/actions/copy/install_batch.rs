@@ -12,7 +12,7 @@ use bstr::{BString, ByteSlice};
 use super::background_writer::{BackgroundWriter, WriteJob};
 use crate::event::Digest;
 use crate::policy_journal::{PolicyJournal, Rename};
-use crate::undo::{ExpectedFile, Undo};
+use crate::undo::{ExpectedFile, PendingChange, Undo};
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::threads::{Tick, for_each};
 use dsau_policy::Phase;
@@ -48,8 +48,8 @@ struct BatchFile {
     temp: BString,
     backup: Option<Backup>,
     report: InstallReport,
-    /// The object that had the name when the undo log was written. The outer option is `None` if it was not looked up.
-    replaced: Option<Option<Meta>>,
+    /// Its entry in the undo log.
+    logged: Option<PendingChange>,
     saved: Option<Saved>,
 }
 
@@ -115,7 +115,7 @@ impl InstallBatch {
             temp,
             backup,
             report,
-            replaced: None,
+            logged: None,
             saved: None,
         });
     }
@@ -161,9 +161,7 @@ impl InstallBatch {
         for file in &mut self.files {
             if let Some(expected) = file.report.expected.take() {
                 let place = &file.place;
-                file.replaced = undo
-                    .record_expected(&place.dir, place.name(), &place.path, expected)
-                    .seen();
+                file.logged = Some(undo.record_expected(&place.dir, place.name(), &place.path, expected));
             }
         }
         undo.flush();
@@ -223,7 +221,7 @@ impl InstallBatch {
             let group = groups.get(number).copied().unwrap_or_default().iter();
             Ok(group
                 .map(|(dir, temp, name, ready)| match ready {
-                    true => dir.rename(temp, dir, name).map(|()| dir.meta(name).ok()),
+                    true => fsx::rename_or_overwrite(dir, temp, name).map(|()| dir.meta(name).ok()),
                     false => Ok(None),
                 })
                 .collect::<Vec<_>>())
@@ -285,11 +283,12 @@ impl InstallBatch {
 }
 
 impl BatchFile {
-    /// Keeps the file that is replaced, where the rule says so.
+    /// Keeps the file that is replaced, where the rule says so. After an error it must not be replaced.
     fn back_up(&mut self) -> io::Result<()> {
+        self.logged.as_ref().map_or(Ok(()), PendingChange::check)?;
         if let Some(backup) = &self.backup
             // It may be gone by now.
-            && self.replaced.map_or_else(|| self.place.look(), Ok)?.is_some()
+            && self.logged.as_ref().and_then(PendingChange::seen).map_or_else(|| self.place.look(), Ok)?.is_some()
         {
             let saved = fsx::save_unsynced(&self.place.dir, self.place.name(), backup)?;
             let moved = saved.moved.clone();

@@ -6,6 +6,7 @@
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | one copy from its manifest to its purge |
 //! | `class_dirs`, `taken_paths` | `classdirs=true`: a directory for each class, and which of them gave a path |
+//! | `ledger` | `classdirs=true`: removing what a later revision lacks |
 //! | `templates` | golden files with values of the host |
 //! | `context` | what the steps of a copy share |
 //! | `owners` | users and groups of the source, by name |
@@ -15,6 +16,7 @@
 //! | `special` | links, pipes and devices |
 //! | `install` | fetching files |
 //! | `install_batch`, `background_writer` | putting files in place, many at a time |
+//! | `validate` | `validate=` |
 //! | `preview` | diffs and digests of what changes |
 //! | `purge` | removing what the source does not have |
 
@@ -25,6 +27,7 @@ mod decide;
 mod destination;
 mod install;
 mod install_batch;
+mod ledger;
 mod options;
 mod owners;
 mod plan;
@@ -34,6 +37,7 @@ mod special;
 mod taken_paths;
 mod templates;
 mod tree;
+mod validate;
 
 use std::path::Path;
 use std::time::Duration;
@@ -190,6 +194,19 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
 
 /// Copies, and begins again when the server ends an open connection.
 fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut dyn Source, from: &Path, to: &Path) {
+    if let Some(revision) = source.revision() {
+        let (options, undo) = (run.query.options, run.effects.state.undo());
+        let trial = &mut run.effects.state.trial;
+        // The caller of a method is in charge of the trial.
+        if run.effects.dry || options.method.is_some() {
+            trial.see(revision);
+        } else if let Err(error) = trial.enter(&run.query.paths.state(), revision, &undo, &options.program) {
+            run.effects
+                .report
+                .error(format_args!("Cannot copy from revision {}: {error}", revision.number));
+            return run.copy_failed(job);
+        }
+    }
     let mut delays = RETRIES.iter();
     let mut disconnected = false;
     loop {

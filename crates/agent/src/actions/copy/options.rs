@@ -9,6 +9,9 @@ use crate::perms::DesiredPerms;
 use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job};
 use dsau_transfer::fsx::{Backup, BackupsMade, Digests, Dir, Entry, Kind, Meta, Select};
 
+/// Backups, locks and swap files of vim and Emacs, which `classdirs=true` leaves out.
+const EDITOR_FILES: [&str; 4] = ["*~", "#*#", ".#*", ".*.sw[l-p]"];
+
 /// When a file that is there counts as changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compare {
@@ -80,6 +83,8 @@ pub struct CopyOptions {
     pub single: Vec<BString>,
     /// `action=warn`: report changes, make none.
     pub warn: bool,
+    /// `validate=`: a command line with `%s`.
+    pub validate: Option<BString>,
 }
 
 /// What the attribute says, or `DefaultCopyType`.
@@ -130,6 +135,18 @@ impl CopyOptions {
             pattern.pop();
             ignored.push(pattern.clone());
         }
+        if class_dirs {
+            exclude.extend(EDITOR_FILES.map(BString::from));
+        }
+        let validate = run.query.value(rule, "validate");
+        if let Some(command) = validate
+            .as_ref()
+            .filter(|command| !command.starts_with(b"/") || !command.contains_str("%s"))
+        {
+            return Err(BadAttr(format!(
+                "validate= must begin with an absolute path and contain %s: {command}"
+            )));
+        }
         let ignore = run.query.ignored(&ignored);
         let backup = word("backup");
         Ok(CopyOptions {
@@ -167,6 +184,7 @@ impl CopyOptions {
             copy_links: run.query.list("CopyLinks"),
             single: run.query.list("SingleCopy"),
             warn: word("action") == b"warn",
+            validate,
         })
     }
 
@@ -197,6 +215,7 @@ impl CopyOptions {
             copy_links: Vec::new(),
             single: Vec::new(),
             warn: false,
+            validate: None,
         })
     }
 
@@ -231,6 +250,7 @@ impl CopyOptions {
     /// Whether a plain file is out of date.
     pub fn differs(
         &self,
+        compare: Compare,
         entry: &Entry,
         (dir, name): (&Dir, &BStr),
         meta: &Meta,
@@ -256,7 +276,7 @@ impl CopyOptions {
             }
         };
         Ok(self.force
-            || match self.compare {
+            || match compare {
                 Compare::Ctime => ctime,
                 Compare::Mtime => mtime,
                 Compare::Content => content()?,

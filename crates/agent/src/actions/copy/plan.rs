@@ -39,6 +39,9 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
                 let first = (item.entry.nlink > 1).then(|| *first_names.entry(key).or_insert(number));
                 match first {
                     Some(first) if first != number => {
+                        if copy.options.class_dirs && copy.target_path(item.rel.as_bstr()).symlink_metadata().is_err() {
+                            copy.note_created(item);
+                        }
                         wanted.push(Fetch::hard_link(number, first));
                         Ok(())
                     }
@@ -94,6 +97,8 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Resu
             }
             if other.is_some() {
                 copy.set_aside(run, &place, false)?;
+            } else {
+                copy.note_created(item);
             }
             let mode = desired.mode_for(item.entry.mode, true);
             run.effects

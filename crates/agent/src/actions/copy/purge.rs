@@ -24,6 +24,16 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], u
     let Destination::Tree(open, _) = &copy.destination else {
         return;
     };
+    let is_empty = items.iter().all(|item| item.entry.kind == Kind::Dir);
+    if is_empty && !run.query.is_on_by_default("PurgeEmptySource") && has_files(open.top(), 0) {
+        let (from, to) = (copy.roots[0].display(), copy.destination.path().display());
+        let cause = format!("not purged: its source {from} has no files");
+        run.effects
+            .report
+            .error(format_args!("{to} is {cause} (PurgeEmptySource is off)"));
+        run.effects.failed(to, cause, &[] as &[&str]);
+        return run.copy_failed(copy.job);
+    }
     let mut known = HashSet::new();
     let mut dirs = HashSet::new();
     for item in items {
@@ -45,6 +55,15 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], u
         Ok(top) => level(run, copy, &source, &top, BStr::new(""), levels),
         Err(error) => run.effects.report.error(format_args!("Cannot purge: {error}")),
     }
+}
+
+/// Whether a tree has anything but directories. One that cannot be read may.
+fn has_files(dir: &Dir, depth: usize) -> bool {
+    let is_occupied = |name: &BString| {
+        dir.dir(name.as_bstr())
+            .map_or(true, |inner| has_files(&inner, depth + 1))
+    };
+    depth >= MAX_DEPTH || dir.names().map_or(true, |names| names.iter().any(is_occupied))
 }
 
 /// Paths of the source.
@@ -133,6 +152,9 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
                 run.effects.mark(copy.job, Outcome::Repaired);
             }
             if copy.dry {
+                if !copy.options.warn {
+                    run.effects.state.undo().would_change(&path);
+                }
                 Ok(())
             } else {
                 remove(run, (dir, name.as_bstr(), &path), 0)

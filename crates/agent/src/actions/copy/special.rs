@@ -15,9 +15,14 @@ use dsau_transfer::fsx::{self, Node};
 
 /// A symbolic link of the source.
 pub(super) fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Result<()> {
+    make_link(run, copy, item, target(copy, item).as_bstr())
+}
+
+/// The target that the copy of a link gets.
+pub(super) fn target(copy: &CopyContext<'_>, item: &Item) -> BString {
     let source = copy.source_path(item);
     let target = &item.entry.target;
-    let wanted: BString = match copy.options.link_type {
+    match copy.options.link_type {
         LinkType::Absolute => {
             let whole = normalize(&source.parent().unwrap_or(Path::new("/")).join(target.as_path()));
             whole.as_os_str().as_bytes().into()
@@ -26,8 +31,7 @@ pub(super) fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io
         // cfengine 2 writes a bare name with `./` before it.
         _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_slice()].concat().into(),
         _ => target.clone(),
-    };
-    make_link(run, copy, item, wanted.as_bstr())
+    }
 }
 
 /// Makes a symbolic link where the item goes.
@@ -53,7 +57,13 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
     let old_target = old_target.map(|old| format!("old link {old}"));
     run.effects
         .show(&shown, old_target.into_iter().chain([format!("new link {target}")]));
+    if old.is_none() {
+        copy.note_created(item);
+    }
     if copy.dry {
+        if !copy.options.warn {
+            run.effects.state.undo().would_change(&shown);
+        }
         copy.report_needed(run, &format!("Need to link {} -> {target}", shown.display()));
         return Ok(());
     }

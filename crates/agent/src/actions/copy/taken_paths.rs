@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use super::context::Item;
 use dsau_transfer::fsx::Kind;
@@ -12,6 +12,10 @@ use dsau_transfer::fsx::Kind;
 pub(super) struct TakenPaths(HashMap<BString, bool>);
 
 impl TakenPaths {
+    pub fn has(&self, rel: &BStr) -> bool {
+        self.0.contains_key(rel)
+    }
+
     /// Whether an object is to be copied. If so, its path is taken from then on.
     pub fn take(&mut self, item: &Item) -> bool {
         let (rel, is_dir) = (&item.rel, item.entry.kind == Kind::Dir);

@@ -12,10 +12,12 @@ use bstr::{BString, ByteSlice};
 use crate::BytesPath;
 use dsau_base::template::{self, Language, Values};
 use dsau_policy::Context;
-use dsau_transfer::fsx::{BasisFiles, ContentReader, Deliver, Entry, Kind, OwnerNames, Select, Source, SourceError};
+use dsau_transfer::fsx::{
+    BasisFiles, ContentReader, Deliver, Entry, Kind, OwnerNames, Revision, Select, Source, SourceError,
+};
 
 /// The end of the name of a template.
-const SUFFIX: &[u8] = b".cftemplate";
+pub(super) const SUFFIX: &[u8] = b".cftemplate";
 
 /// A source whose templates are rendered.
 pub(super) struct Rendered<'s> {
@@ -144,6 +146,10 @@ impl Source for Rendered<'_> {
         // Parents come before their children, and names of one directory are sorted.
         entries.sort_by(|a, b| a.path.split_str("/").cmp(b.path.split_str("/")));
         Ok(entries)
+    }
+
+    fn revision(&self) -> Option<&Revision> {
+        self.source.revision()
     }
 
     fn vouches(&self) -> bool {

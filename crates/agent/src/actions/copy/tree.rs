@@ -7,6 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use super::context::{CopyContext, Item, join};
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
+use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
 use super::plan::plan;
 use super::taken_paths::TakenPaths;
@@ -15,7 +16,7 @@ use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run};
-use dsau_transfer::fsx::{Dir, Kind, Place, Source, SourceError, any_matches};
+use dsau_transfer::fsx::{Dir, Kind, Place, Select, Source, SourceError, any_matches};
 
 /// Links that lead to links are followed this far.
 const MAX_LINKS: usize = 16;
@@ -41,18 +42,28 @@ pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Pa
     }
 }
 
-/// Copies an object or a tree, without what is `taken` already.
+/// What the class directories of one rule share.
+pub(super) struct Layers {
+    pub taken: TakenPaths,
+    /// None without staging.
+    pub ledger: Option<Ledger>,
+    pub has_errors: bool,
+}
+
+/// Copies an object or a tree, without what other `layers` have provided.
 pub(super) fn copy(
     run: &mut Run<'_>,
     job: &Job,
     options: &CopyOptions,
     source: &mut dyn Source,
     (from, to): (&Path, &Path),
-    taken: Option<&mut TakenPaths>,
+    mut layers: Option<&mut Layers>,
 ) -> Result<(), SourceError> {
     let to: PathBuf = to.components().collect();
     let (mut early, mut prefetched) = (None, PrefetchedMetadata::default());
-    let mut entries = source.manifest_while(from, &options.select, &mut |entries| {
+    let mut select = options.select.clone();
+    select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
+    let mut entries = source.manifest_while(from, &select, &mut |entries| {
         early = EarlyTop::open(&to);
         prefetched = early.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default();
     })?;
@@ -84,7 +95,7 @@ pub(super) fn copy(
             root: 0,
         })
         .collect();
-    follow_links(run, source, &mut copy, &mut items)?;
+    follow_links(run, source, &select, &mut copy, &mut items)?;
     if nix::unistd::geteuid().is_root() && !(options.owners_given && options.groups_given) {
         owners::translate(source, &mut items)?;
     }
@@ -99,8 +110,9 @@ pub(super) fn copy(
             return Ok(());
         }
     }
-    if let Some(taken) = taken {
-        items.retain(|item| taken.take(item));
+    if let Some(layers) = &mut layers {
+        layers.has_errors |= !unread.is_empty();
+        items.retain(|item| layers.taken.take(item));
     }
     let Some(top) = items.first() else {
         return Err(SourceError::Missing);
@@ -120,6 +132,9 @@ pub(super) fn copy(
         copy.report_missing(run, top, &copy.target_path("".into()));
     }
     let wanted = plan(run, &copy, &items);
+    if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
+        ledger.record(&copy, &items, &wanted)?;
+    }
     install::install(run, &copy, source, &items, &wanted)?;
     if is_tree && options.purge {
         purge::purge(run, &copy, &items, &unread);
@@ -228,6 +243,7 @@ fn is_dead_end(copy: &CopyContext<'_>, item: &Item) -> bool {
 fn follow_links(
     run: &mut Run<'_>,
     source: &mut dyn Source,
+    select: &Select,
     copy: &mut CopyContext<'_>,
     items: &mut Vec<Item>,
 ) -> Result<(), SourceError> {
@@ -252,7 +268,7 @@ fn follow_links(
         let mut found = None;
         for _ in 0..MAX_LINKS {
             path = normalize(&path.parent().unwrap_or(Path::new("/")).join(target.as_path()));
-            let mut select = options.select.clone();
+            let mut select = select.clone();
             select.include.clear();
             match source.manifest(&path, &select) {
                 Ok(entries) if entries.first().is_some_and(|entry| entry.kind == Kind::Link) => {

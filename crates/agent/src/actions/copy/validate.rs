@@ -1,0 +1,98 @@
+//! `validate=`: a command checks each new file under its temporary name, before it replaces the old one.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::context::CopyContext;
+use crate::check::{self, Exit, Failed};
+use crate::{BytesPath, Run};
+use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Whether the staged file may be installed. If not, that is reported and the file is removed.
+pub(super) fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, temp: &BStr) -> bool {
+    let file = place.path.with_file_name(temp.as_path());
+    let Err(failed) = check(copy, &file, &place.path) else {
+        return true;
+    };
+    let _ = place.dir.unlink(temp);
+    report(run, copy, &place.path, &failed);
+    false
+}
+
+/// In a dry run: checks the content in the directory for temporary files, and returns it if it is valid.
+pub(super) fn preview(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    shown: &Path,
+    content: &mut dyn Read,
+) -> io::Result<Option<File>> {
+    let path = std::env::temp_dir();
+    let dir = Dir::open(&path)?;
+    let mut staged = StagedFile::new(&dir)?;
+    staged.fill(content)?;
+    let temp = staged.stage(
+        "".into(),
+        &Wanted {
+            fresh: true,
+            ..Wanted::default()
+        },
+    )?;
+    let result = check(copy, &path.join(temp.as_path()), shown);
+    let file = dir.read(temp.as_bstr());
+    dir.unlink(temp.as_bstr())?;
+    match result {
+        // The real run may install the validator first.
+        Err(failed)
+            if !(failed.exit == Exit::Status(check::NOT_FOUND)
+                && run.effects.may_follow(shown.display(), "validate")) =>
+        {
+            report(run, copy, shown, &failed);
+            Ok(None)
+        }
+        _ => file.map(Some),
+    }
+}
+
+/// The output names the destination instead of the temporary file, so that it is the same on all hosts.
+fn check(copy: &CopyContext<'_>, file: &Path, shown: &Path) -> Result<(), Failed> {
+    let Some(command) = &copy.options.validate else {
+        return Ok(());
+    };
+    let line = command.replace("%s", shell_word(file.as_os_str().as_bytes()));
+    check::shell(line, TIMEOUT).map(drop).map_err(|mut failed| {
+        for line in &mut failed.output {
+            *line = line.replace(&*file.to_string_lossy(), &shown.to_string_lossy());
+        }
+        failed
+    })
+}
+
+fn shell_word(text: &[u8]) -> BString {
+    if text
+        .iter()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"/._-+".contains(byte))
+    {
+        return text.into();
+    }
+    [b"'", text.replace("'", "'\\''").as_slice(), b"'"].concat().into()
+}
+
+fn report(run: &mut Run<'_>, copy: &CopyContext<'_>, path: &Path, failed: &Failed) {
+    let path = path.display();
+    run.effects
+        .report
+        .error(format_args!("{path} is not installed: validation failed {failed}"));
+    run.effects.failed(
+        path,
+        format_args!("validation failed ({})", failed.exit),
+        &failed.output,
+    );
+    run.copy_failed(copy.job);
+}

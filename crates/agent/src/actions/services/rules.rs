@@ -1,0 +1,107 @@
+//! Reads the rules of `services:`.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bstr::{BString, ByteSlice};
+
+use crate::services::{Spec, key_of_name};
+use crate::{BadAttr, BytesPath, Job, Query};
+use dsau_policy::Section;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub fn only_warns(query: &Query<'_>, job: &Job) -> bool {
+    query
+        .value(job, "action")
+        .is_some_and(|word| word.eq_ignore_ascii_case(b"warn"))
+}
+
+/// Values that come from variables are only checked here.
+pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
+    let name = job.object.to_str().ok().filter(|name| key_of_name(name).is_some());
+    let name = name.ok_or_else(|| BadAttr(format!("invalid service name '{}'", job.object)))?;
+    let invalid = |attribute: &str, value: &BString| BadAttr(format!("invalid value {attribute}={value}"));
+    // Whether the attribute has the second of two words.
+    let choice = |attribute, words: [&str; 2]| {
+        let Some(value) = query.value(job, attribute) else {
+            return Ok(false);
+        };
+        let at = words
+            .iter()
+            .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
+        at.map(|at| at == 1).ok_or_else(|| invalid(attribute, &value))
+    };
+    let seconds = |attribute| {
+        let parse = |value: BString| {
+            let seconds = value.to_str().ok().and_then(|text| text.parse::<u32>().ok());
+            seconds
+                .map(|seconds| Duration::from_secs(seconds.into()))
+                .ok_or_else(|| invalid(attribute, &value))
+        };
+        query.value(job, attribute).map(parse).transpose()
+    };
+    let commands = |attribute| -> Result<Vec<String>, BadAttr> {
+        let line = |value: BString| match value.to_str() {
+            Ok(line) if line.starts_with('/') => Ok(line.to_string()),
+            _ => Err(invalid(attribute, &value)),
+        };
+        query.values(job, attribute).into_iter().map(line).collect()
+    };
+    let mut watch = Vec::new();
+    for attr in job.rule.attrs.all("watch") {
+        for path in query.iterate(attr.value.as_bstr()) {
+            if !path.starts_with(b"/") || !path.is_utf8() {
+                return Err(invalid("watch", &path));
+            }
+            watch.push(path.as_path().to_path_buf());
+        }
+    }
+    let running = !choice("state", ["running", "stopped"])?;
+    Ok(Spec {
+        name: name.to_string(),
+        running,
+        enabled: query.flag(job, "enabled", running),
+        watch,
+        validate: commands("validate")?,
+        health: commands("health")?,
+        restart: choice("onchange", ["reload", "restart"])?,
+        timeout: seconds("timeout")?.unwrap_or(TIMEOUT),
+        health_timeout: seconds("healthtimeout")?.unwrap_or(HEALTH_TIMEOUT),
+        settle: seconds("settle")?,
+        optional: query.flag(job, "optional", false),
+    })
+}
+
+/// The promises of all rules, whether their classes hold or not.
+pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
+    let mut jobs = Vec::new();
+    for (number, rule) in query.all_rules().iter().enumerate() {
+        if rule.section == Section::Services {
+            let names = query.iterate(rule.promiser.as_bstr()).into_iter().enumerate();
+            jobs.extend(names.map(|(at, object)| Job {
+                rule: Rc::clone(rule),
+                id: (number, at),
+                object,
+                other: BString::default(),
+            }));
+        }
+    }
+    jobs
+}
+
+/// The services that this run may have to reload, by their keys. A class may still be defined after the files have changed.
+pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
+    let mut specs = BTreeMap::<String, Spec>::new();
+    let jobs = all_jobs(query).into_iter();
+    let jobs = jobs.filter(|job| query.could_hold(&job.rule.class) && !only_warns(query, job));
+    for spec in jobs.filter_map(|job| spec(query, &job).ok()) {
+        match specs.get_mut(spec.key()) {
+            Some(earlier) => earlier.merge(spec),
+            None => drop(specs.insert(spec.key().to_string(), spec)),
+        }
+    }
+    specs
+}

@@ -1,0 +1,261 @@
+//! The promise of one service: it loads its changed files, or they are reverted.
+//!
+//! At every moment the disk says what is still to be done: either the journal has the changes, or the record has an owed
+//! reload. The journal is cleared only after the service is healthy, or after the record is written.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use crate::event::ChangeKind;
+use crate::services::{self, Attempt, Change, Failure, Spec, Step, Watch};
+use crate::{Level, Outcome, Run};
+
+/// Changed paths that a message names.
+const NAMED_PATHS: usize = 3;
+
+/// `None`: the promise is skipped. `watched` is the spec that [`Watch::hold_rejected`] gets in the next run.
+pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch) -> Option<Outcome> {
+    let mut promise = Promise {
+        run,
+        spec,
+        watched,
+        watch,
+    };
+    let result = if promise.run.effects.dry {
+        promise.preview()
+    } else {
+        promise.carry_out()
+    };
+    result.unwrap_or_else(|error| {
+        let (name, dir) = (&spec.name, watch.journal.dir().display());
+        let cause = format!("cannot update its state in {dir}: {error}");
+        run.effects.report.error(format_args!("Service {name}: {cause}"));
+        run.effects.failed(name, cause, &[] as &[&str]);
+        Some(Outcome::Failed)
+    })
+}
+
+/// `action=warn`
+pub fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
+    let status = match services::manager_of(spec, run.query.paths).status() {
+        Ok(status) if status.installed || !spec.running => status,
+        Ok(_) => return fail(run, spec, &Failure::NotInstalled),
+        Err(failed) => return fail(run, spec, &Failure::Status(failed)),
+    };
+    let steps = services::plan(spec, status, None);
+    for step in &steps {
+        let text = format_args!("Need to {} service {}", step.verb(), spec.name);
+        run.effects.report.say(Level::Silent, text);
+    }
+    steps.is_empty().then_some(Outcome::Kept)
+}
+
+fn fail(run: &mut Run<'_>, spec: &Spec, failure: &Failure) -> Option<Outcome> {
+    let name = &spec.name;
+    if spec.optional && *failure == Failure::NotInstalled {
+        run.effects
+            .report
+            .verbose(format_args!("Service {name} is not installed"));
+        return None;
+    }
+    run.effects.report.error(format_args!("Service {name}: {failure}"));
+    run.effects.failed(name, failure.cause(), failure.output());
+    Some(Outcome::Failed)
+}
+
+fn list(paths: &BTreeSet<PathBuf>) -> String {
+    let named: Vec<_> = paths
+        .iter()
+        .take(NAMED_PATHS)
+        .map(|path| path.to_string_lossy())
+        .collect();
+    match paths.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+struct Promise<'p, 'r> {
+    run: &'p mut Run<'r>,
+    spec: &'p Spec,
+    watched: &'p Spec,
+    watch: &'p mut Watch,
+}
+
+impl Promise<'_, '_> {
+    fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<Change> {
+        let has_unit = self.spec.has_unit_file(self.run.query.paths, paths);
+        (!paths.is_empty()).then_some(if has_unit { Change::Unit } else { Change::Files })
+    }
+
+    /// What earlier runs have left to do. The service may have loaded any version of the files in their journal.
+    fn owed(&self) -> io::Result<Option<Change>> {
+        let earlier = self.watch.journal.earlier_paths()?;
+        Ok(self.watch.record.owed.max(self.change_of(&earlier)))
+    }
+
+    fn preview(&mut self) -> io::Result<Option<Outcome>> {
+        let changed = self.watch.journal.take_touched();
+        if self.watch.has_held() {
+            return Ok(self.still_rejected());
+        }
+        let change = self.change_of(&changed).max(self.owed()?);
+        let mut status = match services::manager_of(self.spec, self.run.query.paths).status() {
+            Ok(status) => status,
+            Err(failed) => return Ok(fail(self.run, self.spec, &Failure::Status(failed))),
+        };
+        if !status.installed && self.spec.running {
+            if change == Some(Change::Unit) {
+                status.enabled = Some(false);
+            } else if !self.spec.optional
+                && self
+                    .run
+                    .effects
+                    .may_follow(&self.spec.name, "start once it is installed")
+            {
+                return Ok(Some(Outcome::Repaired));
+            } else {
+                return Ok(fail(self.run, self.spec, &Failure::NotInstalled));
+            }
+        }
+        Ok(Some(self.report_steps(&services::plan(self.spec, status, change))))
+    }
+
+    fn carry_out(&mut self) -> io::Result<Option<Outcome>> {
+        if self.watch.is_pending() {
+            self.watch.lock()?;
+        }
+        let changed = self.watch.journal.changed()?;
+        let owed = self.owed()?;
+        if self.watch.attempt(&changed, &self.run.effects.state.services.unchecked) == Attempt::Same {
+            let outcome = self.still_rejected();
+            self.recover(owed)?;
+            return Ok(outcome);
+        }
+        let change = self.change_of(&changed).max(owed);
+        let failure = match self.activate(change) {
+            Err(failure) if failure.blames_files() => failure,
+            // The files wait for the service.
+            Err(Failure::NotInstalled) if !self.spec.optional && change != Some(Change::Unit) => {
+                self.watch.journal.take_touched();
+                return Ok(fail(self.run, self.spec, &Failure::NotInstalled));
+            }
+            result => {
+                self.watch.journal.clear()?;
+                self.watch.update(|record| *record = Default::default())?;
+                return Ok(result.map_or_else(|failure| fail(self.run, self.spec, &failure), Some));
+            }
+        };
+        let outcome = fail(self.run, self.spec, &failure);
+        if changed.is_empty() {
+            self.watch
+                .update(|record| (record.owed, record.rejection) = (owed, None))?;
+            self.watch.journal.clear()?;
+            self.report_owed();
+            return Ok(outcome);
+        }
+        // After a failed validation the service still runs with its old files.
+        let is_untouched = matches!(failure, Failure::Validate(_)) && change != Some(Change::Unit);
+        let rejection = self.watch.rejection(failure, &changed);
+        // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
+        let _ = self.watch.update(|record| record.rejection = Some(rejection));
+        self.recover(if is_untouched { owed } else { change })?;
+        Ok(outcome)
+    }
+
+    /// Reverts the journal, and has the service run with the old files.
+    fn recover(&mut self, owed: Option<Change>) -> io::Result<()> {
+        let name = &self.spec.name;
+        let reverted = self.watch.journal.revert(&self.run.effects.undo())?;
+        let effects = &mut self.run.effects;
+        if !reverted.restored.is_empty() {
+            effects
+                .report
+                .error(format_args!("Service {name}: reverted {}", list(&reverted.restored)));
+        }
+        for path in &reverted.restored {
+            effects.changed(path.display(), ChangeKind::Reverted, "");
+        }
+        for (path, error) in &reverted.failed {
+            effects.report.error(format_args!(
+                "Service {name}: cannot revert {}: {error}",
+                path.display()
+            ));
+            effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
+        }
+        let recorded = self.watch.update(|record| record.owed = owed);
+        let result = self.activate(owed);
+        if let Err(failure) = &result {
+            let text = format_args!("Service {name} also fails with its previous files: {failure}");
+            self.run.effects.report.error(text);
+        }
+        self.watch.journal.take_touched();
+        recorded?;
+        if reverted.failed.is_empty() {
+            self.watch.journal.clear()?;
+            if !reverted.restored.is_empty() {
+                self.watch.note_baseline(self.watched)?;
+            }
+        }
+        if !result.is_err_and(|failure| failure.blames_files()) {
+            self.watch.update(|record| record.owed = None)?;
+        }
+        self.report_owed();
+        Ok(())
+    }
+
+    fn still_rejected(&mut self) -> Option<Outcome> {
+        let failure = self.watch.record.rejection.as_ref()?.failure.clone();
+        let outcome = fail(self.run, self.spec, &failure);
+        self.run.effects.report.error(format_args!(
+            "Service {}: this change was reverted by an earlier run; it is retried when the files or the rule change, \
+             with the next push, or after 'cfagent --dismiss'",
+            self.spec.name
+        ));
+        outcome
+    }
+
+    fn report_owed(&mut self) {
+        if self.watch.record.owed.is_some() {
+            self.run.effects.owes(&self.spec.name, "reload is pending");
+        }
+    }
+
+    fn activate(&mut self, change: Option<Change>) -> Result<Outcome, Failure> {
+        let (spec, effects) = (self.spec, &mut self.run.effects);
+        let mut begin = |status| {
+            if let Err(error) = effects.state.trial.note_status(spec, status) {
+                effects.report.error(error);
+            }
+        };
+        let mut done = Vec::new();
+        let result = services::activate(spec, self.run.query.paths, change, &mut begin, &mut done);
+        let outcome = self.report_steps(&done);
+        result.map(|()| outcome)
+    }
+
+    fn report_steps(&mut self, steps: &[Step]) -> Outcome {
+        let (name, effects) = (&self.spec.name, &mut self.run.effects);
+        for step in steps {
+            let (kind, done) = match step {
+                Step::Start => (ChangeKind::Started, "Started"),
+                Step::Stop => (ChangeKind::Stopped, "Stopped"),
+                Step::Reload => (ChangeKind::Reloaded, "Reloaded"),
+                Step::Restart => (ChangeKind::Restarted, "Restarted"),
+                Step::Enable => (ChangeKind::Enabled, "Enabled"),
+                Step::Disable => (ChangeKind::Disabled, "Disabled"),
+            };
+            effects.say_change(
+                format_args!("{done} service {name}"),
+                format_args!("{} service {name}", step.verb()),
+            );
+            effects.changed(name, kind, "");
+        }
+        if steps.is_empty() {
+            Outcome::Kept
+        } else {
+            Outcome::Repaired
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! One agent at a time. A scheduled run gives way; a push or its preview waits.
+
+use std::time::{Duration, Instant};
+
+use bstr::ByteSlice;
+
+use super::{AgentRun, EarlyExit};
+use crate::report::{Level, Report};
+use dsau_base::sys::at::process_exists;
+use dsau_policy::Context;
+use dsau_transfer::state::{AgentLock, LockHolder};
+
+/// The default of `ExpireAfter`, in minutes: an agent that runs longer counts as stuck.
+const EXPIRE_AFTER: i64 = 120;
+
+/// How long a push waits for another agent.
+const PUSH_WAIT: Duration = Duration::from_secs(300);
+
+impl AgentRun<'_> {
+    /// Takes the lock of the agent. One that holds it for longer than `ExpireAfter` is terminated.
+    pub(super) fn only_one(&mut self, context: &Context) -> Result<(), EarlyExit> {
+        let parts = self.parts.as_mut().ok_or(EarlyExit(5))?;
+        let options = parts.options;
+        // The caller of a method holds the lock.
+        let Some(store) = parts
+            .state
+            .store()
+            .cloned()
+            .filter(|_| self.single.is_none() && options.method.is_none())
+        else {
+            return Ok(());
+        };
+        let minutes = context.get("ExpireAfter");
+        let expire = minutes
+            .and_then(|text| text.to_str().ok()?.trim().parse().ok())
+            .unwrap_or(EXPIRE_AFTER);
+        let (mut deadline, mut may_terminate) = (None, true);
+        loop {
+            let now = jiff::Timestamp::now().as_second();
+            let holder = if options.uses_locks() {
+                AgentLock::take(store.dir(), now).map(|taken| taken.map(|lock| self.single = Some(lock)).err())
+            } else if options.pushed && !options.no_locks {
+                // A preview would show what the other run is about to change.
+                AgentLock::holder(store.dir())
+            } else {
+                Ok(None)
+            };
+            let LockHolder { pid, since } = match holder {
+                Ok(Some(holder)) => holder,
+                Ok(None) => return Ok(()),
+                Err(error) => {
+                    parts
+                        .report
+                        .error(format_args!("Cannot lock {}: {error}", store.dir().display()));
+                    return Ok(());
+                }
+            };
+            let ran = (now - since) / 60;
+            if ran >= expire && pid > 1 && std::mem::take(&mut may_terminate) {
+                if !options.uses_locks() {
+                    return Ok(());
+                }
+                parts.report.error(format_args!(
+                    "The cfagent with process number {pid} has run for {ran} minutes (ExpireAfter {expire}): ending it"
+                ));
+                end_process(pid);
+            } else if options.pushed
+                && Instant::now() < *deadline.get_or_insert_with(|| announce_wait(&mut parts.report, pid, now - since))
+            {
+                std::thread::sleep(Duration::from_millis(100));
+            } else {
+                self.busy = true;
+                parts.report.error(format_args!(
+                    "Another cfagent (process number {pid}) has been at work here for {ran} minutes; nothing was done"
+                ));
+                return Err(EarlyExit(1));
+            }
+        }
+    }
+}
+
+/// Returns the end of the wait.
+fn announce_wait(report: &mut Report<'_>, pid: i32, seconds: i64) -> Instant {
+    let text = format_args!("Waiting for another cfagent (process {pid}, started {seconds} s ago)");
+    report.say(Level::Silent, text);
+    Instant::now() + PUSH_WAIT
+}
+
+/// Sends SIGINT, SIGTERM and SIGKILL, each after two seconds.
+fn end_process(pid: i32) {
+    use nix::sys::signal::{Signal, kill};
+    for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGKILL] {
+        if kill(nix::unistd::Pid::from_raw(pid), signal).is_err() {
+            return;
+        }
+        for _ in 0..20 {
+            std::thread::sleep(Duration::from_millis(100));
+            if !process_exists(pid) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The interface of systemd and of start scripts.
+
+use crate::check::Failed;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    pub installed: bool,
+    pub running: bool,
+    /// `None`: the service can be neither enabled nor disabled, as a static unit.
+    pub enabled: Option<bool>,
+    pub can_reload: bool,
+    /// A unit file differs from what systemd has loaded.
+    pub is_stale: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Step {
+    Start,
+    Stop,
+    Reload,
+    Restart,
+    Enable,
+    Disable,
+}
+
+impl Step {
+    /// The command of systemctl(1).
+    pub fn verb(self) -> &'static str {
+        match self {
+            Step::Start => "start",
+            Step::Stop => "stop",
+            Step::Reload => "reload",
+            Step::Restart => "restart",
+            Step::Enable => "enable",
+            Step::Disable => "disable",
+        }
+    }
+
+    /// Whether the service reads its configuration in this step.
+    pub fn loads(self) -> bool {
+        matches!(self, Step::Start | Step::Reload | Step::Restart)
+    }
+}
+
+/// The manager of one service.
+pub trait Manager {
+    fn status(&mut self) -> Result<Status, Failed>;
+
+    /// Needs an earlier [`Manager::status`].
+    fn perform(&mut self, step: Step) -> Result<(), Failed>;
+
+    /// Reads changed unit files.
+    fn reload_units(&mut self) -> Result<(), Failed> {
+        Ok(())
+    }
+
+    /// What the service has logged since the manager was created.
+    fn log(&self) -> Vec<String> {
+        Vec::new()
+    }
+}

@@ -1,0 +1,21 @@
+//! Services: what `services:` asks of the service manager, and what a host remembers about each service between runs. The
+//! promise itself is in `actions/services`.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `spec` | what the rules ask of one service: [`Spec`] |
+//! | `manager`, `systemd`, `script` | the state of a service, and the steps that change it |
+//! | `activate` | validate, start or reload, health check: [`activate()`] |
+//! | `watch` | the journal of watched files, the owed reload, rejected content: [`Watches`] |
+
+mod activate;
+mod manager;
+mod script;
+mod spec;
+mod systemd;
+mod watch;
+
+pub use activate::{Change, Failure, activate, manager_of, plan};
+pub use manager::{Status, Step};
+pub use spec::{Spec, key_of_name};
+pub use watch::{Attempt, Watch, Watches, dismiss_rejections};

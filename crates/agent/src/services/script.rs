@@ -1,0 +1,103 @@
+//! A service without systemd: its start script, with the actions and exit statuses of the LSB.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::manager::{Manager, Status, Step};
+use super::spec::Spec;
+use crate::check::{self, Exit, Failed};
+use dsau_base::sys::Paths;
+
+pub struct Script {
+    /// The name and the path of the script; none if it is not installed.
+    script: Option<(String, PathBuf)>,
+    paths: Paths,
+    timeout: Duration,
+}
+
+impl Script {
+    pub fn new(spec: &Spec, paths: &Paths) -> Script {
+        let dir = paths.at("/etc/init.d");
+        let mut scripts = spec.names().into_iter().map(|name| (name.to_string(), dir.join(name)));
+        Script {
+            script: scripts.find(|(_, path)| path.is_file()),
+            paths: paths.clone(),
+            timeout: spec.timeout,
+        }
+    }
+
+    fn call(&self, program: &Path, arguments: &[&str]) -> Result<(), Failed> {
+        let mut words = vec![program.as_os_str().as_bytes()];
+        words.extend(arguments.iter().map(|argument| argument.as_bytes()));
+        check::program(&words, self.timeout).map(drop)
+    }
+
+    fn tool(&self, name: &str) -> Option<PathBuf> {
+        let paths = ["/usr/sbin", "/sbin"].map(|dir| self.paths.at(dir).join(name));
+        paths.into_iter().find(|path| path.is_file())
+    }
+
+    /// Whether a multi-user runlevel starts it; none without a tool that changes this.
+    fn is_enabled(&self, name: &str) -> Option<bool> {
+        self.tool("update-rc.d").or_else(|| self.tool("chkconfig"))?;
+        let dirs = ["S", "2", "3", "4", "5"].map(|level| self.paths.at(&format!("/etc/rc{level}.d")));
+        let mut links = dirs.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        Some(
+            links.any(|link| matches!(link.file_name().as_bytes(), [b'S', _, _, rest @ ..] if rest == name.as_bytes())),
+        )
+    }
+
+    fn set_enabled(&self, name: &str, step: Step) -> Result<(), Failed> {
+        if let Some(tool) = self.tool("update-rc.d") {
+            // Creates the links of a script that has none.
+            self.call(&tool, &[name, "defaults"])?;
+            return self.call(&tool, &[name, step.verb()]);
+        }
+        let switch = if step == Step::Enable { "on" } else { "off" };
+        self.tool("chkconfig")
+            .map_or(Ok(()), |tool| self.call(&tool, &[name, switch]))
+    }
+}
+
+impl Manager for Script {
+    fn status(&mut self) -> Result<Status, Failed> {
+        let Some((name, script)) = &self.script else {
+            return Ok(Status::default());
+        };
+        let running = match self.call(script, &["status"]) {
+            Ok(()) => true,
+            Err(Failed {
+                exit: Exit::Status(1..=4),
+                ..
+            }) => false,
+            Err(failed) => return Err(failed),
+        };
+        Ok(Status {
+            installed: true,
+            running,
+            enabled: self.is_enabled(name),
+            can_reload: true,
+            is_stale: false,
+        })
+    }
+
+    fn perform(&mut self, step: Step) -> Result<(), Failed> {
+        let Some((name, script)) = &self.script else {
+            return Ok(());
+        };
+        if matches!(step, Step::Enable | Step::Disable) {
+            return self.set_enabled(name, step);
+        }
+        match self.call(script, &[step.verb()]) {
+            Err(failed) if step == Step::Reload && is_unimplemented(&failed) => self.call(script, &["restart"]),
+            result => result,
+        }
+    }
+}
+
+/// `reload` is optional. Many scripts print their usage and exit with 1 or 2 instead of 3.
+fn is_unimplemented(failed: &Failed) -> bool {
+    let is_usage = |line: &String| line.to_ascii_lowercase().contains("usage:");
+    failed.exit == Exit::Status(3) || failed.output.iter().any(is_usage)
+}

@@ -1,0 +1,123 @@
+//! What the rules of `services:` ask of one service.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::undo::Scope;
+use dsau_base::sys::Paths;
+
+/// Services that distributions name differently.
+const ALIASES: &[[&str; 2]] = &[
+    ["sshd", "ssh"],
+    ["cron", "crond"],
+    ["httpd", "apache2"],
+    ["chronyd", "chrony"],
+];
+
+/// The types of unit that a name may end in, besides `.service`.
+const UNIT_TYPES: &[&str] = &["socket", "timer", "path", "mount", "automount", "swap", "target"];
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Spec {
+    /// As the rule has it.
+    pub name: String,
+    pub running: bool,
+    /// Whether it starts at boot.
+    pub enabled: bool,
+    pub watch: Vec<PathBuf>,
+    pub validate: Vec<String>,
+    pub health: Vec<String>,
+    /// `onchange=restart`
+    pub restart: bool,
+    /// The limit of the validator and of each call of the service manager.
+    pub timeout: Duration,
+    pub health_timeout: Duration,
+    /// The wait between a start or reload and the checks.
+    pub settle: Option<Duration>,
+    /// A service that is not installed is skipped.
+    pub optional: bool,
+}
+
+/// The name under which the state of a service is kept; the same for all its names. `None` for an invalid name.
+pub fn key_of_name(name: &str) -> Option<&str> {
+    let is_valid = name.len() <= 200
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.@\\".contains(c));
+    let stem = name.strip_suffix(".service").unwrap_or(name);
+    let aliases = ALIASES.iter().find(|names| names.contains(&stem));
+    is_valid.then(|| aliases.map_or(stem, |names| names[0]))
+}
+
+impl Spec {
+    pub fn key(&self) -> &str {
+        key_of_name(&self.name).unwrap_or("invalid")
+    }
+
+    /// The names to try, without `.service`; that of the rule first.
+    pub(super) fn names(&self) -> Vec<&str> {
+        let stem = self.name.strip_suffix(".service").unwrap_or(&self.name);
+        let aliases = ALIASES.iter().filter(|names| names.contains(&stem)).flatten().copied();
+        std::iter::once(stem)
+            .chain(aliases.filter(|name| *name != stem))
+            .collect()
+    }
+
+    /// The units that it may be: for each name the service and its socket.
+    pub(super) fn units(&self) -> Vec<String> {
+        if self
+            .name
+            .rsplit_once('.')
+            .is_some_and(|(_, kind)| UNIT_TYPES.contains(&kind))
+        {
+            return vec![self.name.clone()];
+        }
+        let both = |name| [format!("{name}.service"), format!("{name}.socket")];
+        self.names().into_iter().flat_map(both).collect()
+    }
+
+    /// Its unit files and their drop-in directories, which are always watched.
+    fn unit_files(&self, paths: &Paths) -> Vec<PathBuf> {
+        let mut units = self.units();
+        let template = |unit: &String| Some(format!("{}@.{}", unit.split_once('@')?.0, unit.rsplit_once('.')?.1));
+        units.extend(self.units().iter().filter_map(template));
+        let mut files = Vec::new();
+        for dir in ["/etc", "/usr/local/lib", "/usr/lib", "/lib"] {
+            let dir = paths.at(&format!("{dir}/systemd/system"));
+            files.extend(
+                units
+                    .iter()
+                    .flat_map(|unit| [dir.join(unit), dir.join(format!("{unit}.d"))]),
+            );
+        }
+        files
+    }
+
+    pub fn has_unit_file(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
+        !changed.is_empty() && {
+            let units = Scope::below(self.unit_files(paths));
+            changed.iter().any(|path| units.contains(path))
+        }
+    }
+
+    pub fn scope(&self, paths: &Paths) -> Scope {
+        Scope::below(self.watch.iter().cloned().chain(self.unit_files(paths)))
+    }
+
+    /// Adds a later rule for the same service. Its state wins; paths and checks add up.
+    pub fn merge(&mut self, later: Spec) {
+        (self.running, self.enabled) = (later.running, later.enabled);
+        self.watch.extend(later.watch);
+        for (own, more) in [(&mut self.validate, later.validate), (&mut self.health, later.health)] {
+            own.retain(|command| !more.contains(command));
+            own.extend(more);
+        }
+        self.restart |= later.restart;
+        self.optional &= later.optional;
+        self.timeout = self.timeout.max(later.timeout);
+        self.health_timeout = self.health_timeout.max(later.health_timeout);
+        self.settle = self.settle.max(later.settle);
+    }
+}

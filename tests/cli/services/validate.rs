@@ -1,0 +1,61 @@
+//! `validate=` on copy, and `PurgeEmptySource`.
+
+use super::*;
+
+#[test]
+fn invalid_file_is_never_installed() {
+    let rule = r#"copy: any:: "W/golden" dest="W/it's here" recurse=inf type=checksum define=changed
+        validate="/bin/grep -Hv typo %s || ! /bin/grep -H typo %s"
+        shellcommands: changed:: "/bin/echo followed""#;
+    let client = client(rule);
+    client.file("it's here/a.conf", "old\n", 0o644);
+    client.file("golden/a.conf", "typo\n", 0o644);
+    let error = "W/it's here/a.conf is not installed: validation failed (exit status 1): W/it's here/a.conf:typo";
+    for mode in ["-n", "-K"] {
+        let ran = client.run(&[mode, "--exit-status"]);
+        assert_eq!((ran.status, ran.out.as_str()), (1, error));
+    }
+    assert_eq!(fs::read_dir(client.w().join("it's here")).unwrap().count(), 1);
+    client.file("golden/b.conf", "good\n", 0o644);
+    assert_ran(&run(&client), 1, "followed");
+    assert_eq!(
+        [client.read("it's here/a.conf"), client.read("it's here/b.conf")],
+        ["old\n", "good\n"]
+    );
+}
+
+#[test]
+fn validator_must_name_the_file() {
+    let ran = run(&client(
+        "copy: any:: W/golden dest=W/etc validate=\"/usr/sbin/sshd -t\"",
+    ));
+    assert!(
+        ran.status == 1 && ran.err.contains("validate= must contain %s"),
+        "{}",
+        ran.err
+    );
+}
+
+#[test]
+fn empty_source_purges_unless_forbidden() {
+    let client = client(&format!("control: PurgeEmptySource = ( off )\n{COPY} purge=true"));
+    fs::remove_file(client.w().join("golden/a.conf")).unwrap();
+    assert_ran(
+        &run(&client),
+        1,
+        "W/etc is not purged: its source W/golden has no files",
+    );
+    assert_eq!(client.read("etc/a.conf"), "old\n");
+    policy(&client, &format!("{COPY} purge=true"));
+    assert_ran(&run(&client), 0, "Purging W/etc/a.conf");
+}
+
+#[test]
+fn class_directories_leave_out_editors_files() {
+    let client = client("copy: any:: W/tree dest=W/etc classdirs=true");
+    for name in ["motd", "motd~", ".motd.swp", "#motd#", ".#motd"] {
+        client.file(&format!("tree/all/{name}"), "x", 0o644);
+    }
+    assert_ran(&run(&client), 0, "motd");
+    assert_eq!(fs::read_dir(client.w().join("etc")).unwrap().count(), 2);
+}
