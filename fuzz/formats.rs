@@ -7,7 +7,7 @@ use dsau::cluster::applied::Applied;
 use dsau::cluster::engine;
 use dsau::cluster::files::{self, Problem};
 use dsau::cluster::node::protocol::{Reply, Request};
-use dsau::fleet::{HostState, HostView, LastChange, PromiseNote, RunReport, page};
+use dsau::fleet::{HostState, HostView, LastChange, Overview, PromiseNote, RunReport, page};
 use dsau::text::{self, TextFormat};
 
 fn refused(errors: &[Problem]) {
@@ -111,22 +111,36 @@ pub fn report(input: &[u8]) {
     let bytes = report.encode();
     let again = RunReport::decode(&bytes).unwrap();
     assert_eq!(again.failed, report.failed);
-    let seen = page("m", &[view(&report, &|text| text.to_string())], 0);
-    let harmless = page("m", &[view(&report, &|text| text.chars().map(|_| 'x').collect())], 0);
+    let seen = page_of(view(&report, &|text| text.to_string()));
+    let harmless = page_of(view(&report, &|text| text.replace(['<', '>', '"'], "x")));
     for sign in ["<", ">", "\""] {
         assert_eq!(seen.matches(sign).count(), harmless.matches(sign).count(), "{seen}");
     }
 }
 
+fn page_of(host: HostView) -> String {
+    let overview = Overview {
+        hosts: vec![host],
+        ..Overview::default()
+    };
+    page(&overview, |names| names.join(",")).unwrap()
+}
+
 fn view(report: &RunReport, told: &dyn Fn(&str) -> String) -> HostView {
     let notes = |notes: &[PromiseNote]| -> Vec<PromiseNote> {
-        let note = |note: &PromiseNote| PromiseNote::new(told(&note.rule), told(&note.promise), told(&note.text));
-        notes.iter().map(note).collect()
+        // Numbered, because the page lists equal causes once.
+        let note = |(at, note): (usize, &PromiseNote)| {
+            PromiseNote::default().about(
+                format!("{at} {}", told(&note.promise)),
+                told(&note.text) + ".",
+                Vec::new(),
+            )
+        };
+        notes.iter().enumerate().map(note).collect()
     };
     HostView {
         name: told(&report.host),
         address: "10.0.0.1".into(),
-        role: "",
         state: HostState::ALL[report.status as usize % HostState::ALL.len()],
         why: told(&report.policy),
         failures: notes(&report.failures),
@@ -139,5 +153,6 @@ fn view(report: &RunReport, told: &dyn Fn(&str) -> String) -> HostView {
             at: 0,
             changes: notes(&report.changes),
         }),
+        ..HostView::default()
     }
 }

@@ -42,32 +42,39 @@ pub fn compose(
         .any(|line| line.windows(7).any(|word| word.eq_ignore_ascii_case(b"entropy")));
     let address = address.map_or_else(|| "unknown".to_string(), |a| a.to_string());
     let sign = if strange { "**!! " } else { "" };
-    let from = settings.from.clone().unwrap_or_else(|| format!("cfengine@{host}"));
-    let date = jiff::fmt::rfc2822::to_string(&jiff::Zoned::now()).map_err(io::Error::other)?;
     // The name has the host and the second.
     let id = record.file.file_name().unwrap_or_default().to_string_lossy();
+    let lines = lines.iter().map(|line| line.as_slice());
+    let mut mail = message(settings, (to, host), (&format!("{sign}({host}/{address})"), &id), lines)?;
+    if more {
+        let file = record.file.display();
+        writeln!(mail.text, "[Mail truncated by cfengine. File is at {file} on {host}]")?;
+    }
+    Ok(Some(mail))
+}
+
+/// A message from this host. `id` is the part of the message ID before the host's name.
+pub fn message<'l>(
+    settings: &Settings,
+    (to, host): (&str, &str),
+    (subject, id): (&str, &str),
+    lines: impl Iterator<Item = &'l [u8]>,
+) -> io::Result<Mail> {
+    let from = settings.from.clone().unwrap_or_else(|| format!("cfengine@{host}"));
+    let date = jiff::fmt::rfc2822::to_string(&jiff::Zoned::now()).map_err(io::Error::other)?;
     let mut text = Vec::new();
     write!(
         text,
-        "From: {from}\nTo: {to}\nSubject: {sign}({host}/{address})\nDate: {date}\nMessage-ID: <{id}@{host}>\n\
+        "From: {from}\nTo: {to}\nSubject: {subject}\nDate: {date}\nMessage-ID: <{id}@{host}>\n\
          Auto-Submitted: auto-generated\n\
          MIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: 8bit\n\n"
     )?;
-    for line in &lines {
-        for piece in line.chunks(smtp::MAX_LINE) {
-            text.write_all(piece)?;
-            text.push(b'\n');
-        }
+    for piece in lines.flat_map(|line| line.chunks(smtp::MAX_LINE).chain(line.is_empty().then_some(line))) {
+        text.write_all(piece)?;
+        text.push(b'\n');
     }
-    if more {
-        let file = record.file.display();
-        writeln!(text, "[Mail truncated by cfengine. File is at {file} on {host}]")?;
-    }
-    Ok(Some(Mail {
-        from,
-        to: to.clone(),
-        text,
-    }))
+    let to = to.to_string();
+    Ok(Mail { from, to, text })
 }
 
 /// Sends a message to the server, or with sendmail(8). The latter is also used for a server on this host, if it exists.

@@ -19,7 +19,7 @@ mod settings;
 mod smtp;
 mod unsent;
 
-pub use mail::{Mail, compose, send};
+pub use mail::{Mail, compose, message, send};
 pub use outputs::{Outputs, RunOutput};
 pub use run::{AgentRun, agent};
 pub use run_lock::{RunLock, RunLockError};

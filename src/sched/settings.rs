@@ -27,6 +27,10 @@ pub struct Settings {
     pub server: Option<SmtpServer>,
     /// Lines of a message; `None`: all.
     pub max_lines: Option<usize>,
+    /// `FleetAlertMail`: the recipients of a master's alerts.
+    pub alert_to: Option<String>,
+    /// `FleetAlertCommand`: a shell command that gets each alert.
+    pub alert_command: Option<String>,
     /// The time classes at which the daemon runs the agent.
     pub schedule: Vec<ClassExpr>,
     /// The loaded policy files.
@@ -42,6 +46,8 @@ impl Default for Settings {
             from: None,
             server: None,
             max_lines: Some(MAX_LINES),
+            alert_to: None,
+            alert_command: None,
             schedule: ClassExpr::parse(SCHEDULE).into_iter().collect(),
             files: Vec::new(),
             faults: Vec::new(),
@@ -78,20 +84,27 @@ impl Settings {
             let value = words(name).join(", ");
             let fit = address(&value);
             if fit.is_none() && !value.is_empty() {
-                settings.faults.push(format!("{name} is no mail address: {value:?}"));
+                settings.faults.push(format!("{name}: invalid mail address {value:?}"));
             }
             fit
         };
         let to = mailbox("EmailTo").or_else(|| mailbox("sysadm"));
         let from = mailbox("EmailFrom");
-        (settings.to, settings.from) = (to, from);
+        let alert_to = mailbox("FleetAlertMail");
+        (settings.to, settings.from, settings.alert_to) = (to, from, alert_to);
+        let command = context
+            .get("FleetAlertCommand")
+            .map(|line| context.expand(line.as_bstr()));
+        settings.alert_command = command
+            .map(|line| line.to_string())
+            .filter(|line| !line.trim().is_empty());
         if let Some(value) = context.get("smtpserver").map(|value| context.expand(value.as_bstr())) {
             match value.to_str().ok().and_then(SmtpServer::parse) {
                 Some(server) => settings.server = Some(server),
                 None if value.trim().is_empty() => {}
                 None => settings
                     .faults
-                    .push(format!("smtpserver is no host name: {:?}", value.to_str_lossy())),
+                    .push(format!("smtpserver: invalid host name {:?}", value.to_str_lossy())),
             }
         }
         match words("EmailMaxLines").last().map(|value| (value, value.parse())) {
@@ -100,7 +113,7 @@ impl Settings {
             Some((_, Ok(lines))) => settings.max_lines = Some(lines),
             Some((value, Err(_))) => settings
                 .faults
-                .push(format!("EmailMaxLines is neither a number nor 'inf': {value:?}")),
+                .push(format!("EmailMaxLines must be a number or 'inf', not {value:?}")),
         }
         let mut schedule = Vec::new();
         for words in words("schedule") {

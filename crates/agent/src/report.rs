@@ -1,6 +1,7 @@
 //! The messages of a run. All of them go through [`Report`], which knows the levels of `-I`, `-v` and `-S`.
 
 use std::fmt::Display;
+use std::path::Path;
 
 use bstr::BString;
 
@@ -9,6 +10,7 @@ use super::outcome::Tally;
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
 use dsau_policy::PolicyError;
+use dsau_transfer::fsx::{Entry, Revision, Select};
 
 pub use super::level::{Level, Levels, RuleSwitches};
 
@@ -42,7 +44,26 @@ pub trait Sink {
     fn event(&mut self, _event: &Event) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
     fn finding(&mut self, _finding: &Finding) {}
+    /// With `--diff`: the same change once more, to be shown.
+    fn shown_change(&mut self, _finding: &Finding) {}
+    /// Gets what servers list, while a copy has the run borrowed.
+    fn listing_observer(&self) -> Option<ListingObserver> {
+        None
+    }
 }
+
+/// The manifest that a server gave to a copy.
+pub struct Listing<'a> {
+    pub root: &'a Path,
+    pub select: &'a Select,
+    /// None if the root does not exist.
+    pub entries: &'a [Entry],
+    /// For the top of `classdirs=true`: the classes that select its directories.
+    pub classes: Option<&'a [BString]>,
+    pub revision: Option<&'a Revision>,
+}
+
+pub type ListingObserver = Box<dyn Fn(&Listing<'_>)>;
 
 pub struct Report<'a> {
     sink: &'a mut dyn Sink,
@@ -277,8 +298,15 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn finding(&mut self, finding: &Finding) {
+    pub(super) fn finding(&mut self, finding: &Finding, is_shown: bool) {
         self.sink.finding(finding);
+        if is_shown {
+            self.sink.shown_change(finding);
+        }
+    }
+
+    pub(super) fn listing_observer(&self) -> Option<ListingObserver> {
+        self.sink.listing_observer()
     }
 
     /// Reports an error in the policy, or a warning about it, as an event.

@@ -14,6 +14,7 @@ use crate::sched::{self, AgentRun, Outputs, RunLock, SchedError, Settings, Unsen
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_master::Master;
 use dsau_policy::PolicyError;
 use dsau_policy::facts::HostFacts;
 
@@ -169,6 +170,12 @@ impl Scheduler {
         if let Some(server) = &settings.server {
             let _ = out.line(format!("smtpserver = ( {server} )"));
         }
+        if let Some(to) = &settings.alert_to {
+            let _ = out.line(format!("FleetAlertMail = ( {to} )"));
+        }
+        if let Some(command) = &settings.alert_command {
+            let _ = out.line(format!("FleetAlertCommand = ( {command:?} )"));
+        }
         for fault in &settings.faults {
             stderr_line(&format!("cfexecd: {fault}"));
         }
@@ -220,6 +227,11 @@ impl Scheduler {
             Settings::default()
         });
         settings.faults.iter().for_each(|fault| warn!("{fault}"));
+        if let Ok(master) = Master::find(&self.paths)
+            && let Err(fail) = super::cfshow::send_alert(&master, &settings)
+        {
+            warn!("{fail}");
+        }
         let unread = |e| Fail::new(Exit::Failed, format!("cannot read {}", record.file.display())).because(e);
         if settings.to.is_none() {
             self.tell_syslog(&record).map_err(unread)?;

@@ -14,6 +14,7 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use fleet::FleetOptions;
+pub(super) use fleet::send_alert;
 use views::{LAST, Query, VIEWS, View};
 
 pub static TOOL: Tool = Tool {

@@ -77,6 +77,6 @@ impl Effects<'_> {
             object: object.to_string(),
             what: what(),
         };
-        self.report.finding(&finding);
+        self.report.finding(&finding, self.shows_diffs);
     }
 }

@@ -3,6 +3,7 @@
 mod conflicts;
 mod effects;
 mod findings;
+mod listings;
 mod planned;
 mod query;
 pub mod settings;
@@ -73,6 +74,7 @@ impl<'a> Run<'a> {
             sections: HashMap::new(),
             edited: OnceCell::new(),
             tentative: HashSet::new(),
+            has_class_dirs: false,
         };
         for (number, rule) in query.rules.iter().enumerate() {
             query.sections.entry(rule.section).or_default().push(number);
@@ -147,9 +149,21 @@ impl<'a> Run<'a> {
             let why = "this program has no way to reach others";
             return Err(SourceError::Unreachable(why.into()));
         };
-        let result = sources
-            .open(server, options)
-            .map(|mut source| work(self, source.as_mut()));
+        let result = sources.open(server, options).map(|mut source| {
+            let source = source.as_mut();
+            let Some(observer) = self.effects.report.listing_observer() else {
+                return work(self, source);
+            };
+            let classes = self.query.has_class_dirs.then(|| self.query.classes());
+            work(
+                self,
+                &mut listings::Observed {
+                    source,
+                    observer,
+                    classes,
+                },
+            )
+        });
         for note in sources.take_notes() {
             self.effects.report.error(note);
         }

@@ -42,6 +42,8 @@ pub struct Query<'a> {
     pub(super) has_modules: bool,
     /// In a dry run: classes that depend on the result of a command.
     pub(super) tentative: HashSet<BString>,
+    /// The current promise has `classdirs=true`.
+    pub(super) has_class_dirs: bool,
 }
 
 /// Classes and variables.

@@ -1,21 +1,31 @@
-//! The newest report of each client, on its master: one file for each key in the folder `fleet` of the state directory.
+//! The reports of the clients, on their master: one file for each host, with its newest report and its recent runs.
 //!
-//! A report is filed under the key that the client has proved, so that nobody can report for another host. Files are
-//! replaced atomically but not synced: a lost report is replaced by the next run.
+//! A report is filed under the key that the client has proved and the name that the master knows it by, so that nobody can
+//! report for another host, and members of a cluster, which share a key, stay apart. Files are replaced atomically but not
+//! synced: a lost report is replaced by the next run.
+//!
+//! There are two archives. cfservd writes to the state directory of its machine. The records of the master, which move with
+//! a highly available one, get the reports of pushes from cfrun and copies of the others from [`Archive::publish`].
 
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
+use super::history::{self, PastRun};
+use super::names::{same_name, short};
 use super::{PromiseNote, RunReport};
+use dsau_transfer::fsx::is_temporary;
 use dsau_transfer::state::{RunningAverage, Store};
 
 const FOLDER: &str = "fleet";
-/// Hosts with a report. A new one beyond that replaces the one that has been silent for the longest time.
-const MAX_HOSTS: usize = 20_000;
+/// Files in each of the 256 directories below [`FOLDER`], which keep the cost of a report independent of the number of hosts.
+/// A new host beyond that replaces the one that has been silent for the longest time.
+const MAX_FILES: usize = 200;
 
-/// The reports that a master has.
+/// The reports in one directory.
 #[derive(Clone, Debug)]
 pub struct Archive(PathBuf);
 
@@ -23,12 +33,14 @@ pub struct Archive(PathBuf);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredReport {
-    /// The address that the client came from.
+    /// The address that the client came from; empty for the report of a push.
     pub address: String,
     /// Its name, as the master knows it; may be empty.
     pub name: String,
     /// The arrival of the report, in seconds since the epoch, by the clock of the master.
     pub received: i64,
+    /// Milliseconds to add to `received`.
+    pub received_millis: u16,
     /// Seconds between reports.
     pub interval: RunningAverage,
     /// The first report of the failures that last until now; 0 if there are none.
@@ -37,6 +49,47 @@ pub struct StoredReport {
     pub last_change: Option<LastChange>,
     /// The newest report.
     pub report: RunReport,
+    /// The oldest first.
+    pub runs: Vec<PastRun>,
+    /// In a published copy: the member of the cluster that received the report.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub receiver: String,
+}
+
+impl StoredReport {
+    /// The arrival in milliseconds since the epoch.
+    pub fn arrival(&self) -> i64 {
+        self.received
+            .saturating_mul(1000)
+            .saturating_add(self.received_millis.into())
+    }
+
+    fn add(&mut self, report: RunReport, now: i64) {
+        if self.received > 0 && now > self.received {
+            self.interval.add((now - self.received) as f64);
+        }
+        self.failing_since = match (report.has_failed(), self.failing_since) {
+            (false, _) => 0,
+            (true, 0) => now,
+            (true, since) => since,
+        };
+        if !report.changes.is_empty() {
+            self.last_change = Some(LastChange {
+                at: now,
+                changes: report.changes.clone(),
+            });
+        }
+        self.runs.push(PastRun::of(&report, now));
+        history::limit(&mut self.runs);
+        let clock = jiff::Timestamp::now();
+        self.received = now;
+        self.received_millis = match clock.as_second() - now {
+            0 => u16::try_from(clock.subsec_millisecond()).unwrap_or_default(),
+            1 => 999,
+            _ => 0,
+        };
+        self.report = report;
+    }
 }
 
 /// The last changes of a host.
@@ -49,94 +102,158 @@ pub struct LastChange {
     pub changes: Vec<PromiseNote>,
 }
 
+fn file_of(parts: &[&[u8]]) -> String {
+    let digest = blake3::hash(&parts.concat()).to_hex();
+    format!("{FOLDER}/{}/{}", &digest[..2], &digest[2..32])
+}
+
+/// The file of version 0.2.
+fn old_file_of(key: &[u8]) -> String {
+    format!("{FOLDER}/{}", &blake3::hash(key).to_hex()[..32])
+}
+
 impl Archive {
-    /// The archive in this state directory.
-    pub fn below(state: &Path) -> Self {
-        Archive(state.to_path_buf())
+    /// The archive in this directory: the state directory, or the records of the master.
+    pub fn below(dir: &Path) -> Self {
+        Archive(dir.to_path_buf())
     }
 
-    /// Files the report of the host with this key. `key` is its SubjectPublicKeyInfo; an empty `name` keeps the known one.
+    /// Files the report of the host with this key, a SubjectPublicKeyInfo. `name` is empty if the address has none.
     pub fn file(&self, key: &[u8], address: &str, name: &str, report: RunReport, now: i64) -> io::Result<()> {
         let store = Store::open(&self.0)?;
-        let file = format!("{FOLDER}/{}", &blake3::hash(key).to_hex()[..32]);
-        let known = read(&store, &file);
-        if known.is_none() {
-            self.make_room()?;
-        }
-        let mut stored = known.unwrap_or_default();
-        if stored.received > 0 && now > stored.received {
-            stored.interval.add((now - stored.received) as f64);
-        }
-        stored.failing_since = match (report.has_failed(), stored.failing_since) {
-            (false, _) => 0,
-            (true, 0) => now,
-            (true, since) => since,
+        let host = if name.is_empty() { address } else { short(name) };
+        let file = file_of(&[key, b" ", host.to_ascii_lowercase().as_bytes()]);
+        let mut stored = match read(&store, &file) {
+            Some(known) => known,
+            None => {
+                self.make_room(&file)?;
+                take_old(&store, key, address, name)?
+            }
         };
-        if !report.changes.is_empty() {
-            stored.last_change = Some(LastChange {
-                at: now,
-                changes: report.changes.clone(),
-            });
-        }
         if !name.is_empty() {
             name.clone_into(&mut stored.name);
         }
         address.clone_into(&mut stored.address);
-        stored.received = now;
-        stored.report = report;
-        store.cache(&file, &serde_json::to_vec(&stored).map_err(io::Error::other)?)
+        stored.add(report, now);
+        write(&store, &file, &stored)
     }
 
-    /// All reports. Damaged files are left out.
+    /// Files the report that a host of `cfrun.hosts` gave in answer to a push. Those of dry and partial runs say nothing about
+    /// its state, and are ignored.
+    pub fn file_pushed(&self, name: &str, report: RunReport) -> io::Result<()> {
+        if report.dry || report.partial {
+            return Ok(());
+        }
+        let store = Store::open(&self.0)?;
+        let file = file_of(&[b"push ", name.to_ascii_lowercase().as_bytes()]);
+        let mut stored = read(&store, &file).unwrap_or_default();
+        name.clone_into(&mut stored.name);
+        stored.add(report, jiff::Timestamp::now().as_second());
+        write(&store, &file, &stored)
+    }
+
+    /// Copies the reports that have changed to the records of the master, where the next owner of its package finds them.
+    /// `node` is the name of this machine.
+    pub fn publish(&self, records: &Path, node: &str) -> io::Result<()> {
+        let (own, shared) = (Store::reading(&self.0), Store::open(records)?);
+        for file in self.files()? {
+            let copy = format!("{file}.{}", short(node));
+            let Some(written) = modified(&self.0.join(&file)) else {
+                continue;
+            };
+            if modified(&records.join(&copy)).is_some_and(|copied| copied == written) {
+                continue;
+            }
+            if let Some(mut stored) = read(&own, &file) {
+                node.clone_into(&mut stored.receiver);
+                write(&shared, &copy, &stored)?;
+                fs::File::open(records.join(&copy))?.set_modified(written)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// All reports; a host may have several. Damaged files are left out.
     pub fn all(&self) -> io::Result<Vec<StoredReport>> {
         let store = Store::reading(&self.0);
         Ok(self.files()?.iter().filter_map(|file| read(&store, file)).collect())
     }
 
+    /// Removes the reports of the host with this name or address; gives how many.
+    pub fn retire(&self, host: &str) -> io::Result<usize> {
+        self.remove(|stored| same_name(&stored.name, host) || (!host.is_empty() && stored.address == host))
+    }
+
     /// Removes reports that arrived before `oldest`; gives how many.
     pub fn forget(&self, oldest: i64) -> io::Result<usize> {
+        self.remove(|stored| stored.received < oldest)
+    }
+
+    fn remove(&self, is_obsolete: impl Fn(&StoredReport) -> bool) -> io::Result<usize> {
         let store = Store::reading(&self.0);
         let mut count = 0;
         for file in self.files()? {
-            if read(&store, &file).is_none_or(|stored| stored.received < oldest) {
-                std::fs::remove_file(self.0.join(&file))?;
+            if read(&store, &file).is_some_and(|stored| is_obsolete(&stored)) {
+                fs::remove_file(self.0.join(&file))?;
                 count += 1;
             }
         }
         Ok(count)
     }
 
-    /// The files of the reports, below the state directory.
+    /// The files of the reports, below the directory.
     fn files(&self) -> io::Result<Vec<String>> {
-        match std::fs::read_dir(self.0.join(FOLDER)) {
-            Ok(entries) => {
-                let names = entries
-                    .flatten()
-                    .filter_map(|entry| entry.file_name().into_string().ok());
-                Ok(names.map(|name| format!("{FOLDER}/{name}")).collect())
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
+        self.files_in(FOLDER)
     }
 
-    /// Keeps the number of files within its limit.
-    fn make_room(&self) -> io::Result<()> {
-        let files = self.files()?;
-        if files.len() < MAX_HOSTS {
-            return Ok(());
+    fn files_in(&self, folder: &str) -> io::Result<Vec<String>> {
+        let entries = match fs::read_dir(self.0.join(folder)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut files = Vec::new();
+        for entry in entries.flatten() {
+            let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            if entry.file_type()?.is_dir() {
+                files.extend(self.files_in(&path)?);
+            } else if !is_temporary(entry.file_name().as_encoded_bytes().into()) {
+                files.push(path);
+            }
         }
-        let written = |file: &&String| self.0.join(file).metadata().and_then(|meta| meta.modified()).ok();
-        match files.iter().min_by_key(written) {
-            Some(oldest) => std::fs::remove_file(self.0.join(oldest)),
-            None => Ok(()),
+        Ok(files)
+    }
+
+    /// Keeps the number of files beside a new one within its limit.
+    fn make_room(&self, new: &str) -> io::Result<()> {
+        let files = self.files_in(new.rsplit_once('/').map_or(FOLDER, |(folder, _)| folder))?;
+        match files.iter().min_by_key(|file| modified(&self.0.join(file))) {
+            Some(oldest) if files.len() >= MAX_FILES => fs::remove_file(self.0.join(oldest)),
+            _ => Ok(()),
         }
     }
+}
+
+/// Removes the record that version 0.2 kept for this host, and returns it or an empty one.
+fn take_old(store: &Store, key: &[u8], address: &str, name: &str) -> io::Result<StoredReport> {
+    let file = old_file_of(key);
+    match read(store, &file).filter(|old| old.address == address || same_name(&old.name, name)) {
+        Some(stored) => store.remove(&file).map(|()| stored),
+        None => Ok(StoredReport::default()),
+    }
+}
+
+fn modified(path: &Path) -> Option<SystemTime> {
+    path.metadata().and_then(|meta| meta.modified()).ok()
 }
 
 fn read(store: &Store, file: &str) -> Option<StoredReport> {
     let (body, _) = store.cached(file)?;
     serde_json::from_slice(&body).ok()
+}
+
+fn write(store: &Store, file: &str, stored: &StoredReport) -> io::Result<()> {
+    Store::open(&store.dir().join(FOLDER))?;
+    store.cache(file, &serde_json::to_vec(stored).map_err(io::Error::other)?)
 }
 
 #[cfg(test)]
@@ -146,35 +263,80 @@ mod tests {
     fn report(failed: u64, changes: usize) -> RunReport {
         RunReport {
             failed,
-            changes: vec![PromiseNote::default(); changes],
+            changes: vec![PromiseNote::new("r", "p", "t".repeat(400)); changes],
             ..RunReport::default()
         }
     }
 
     #[test]
-    fn newest_report_of_each_key_is_kept() {
+    fn hosts_with_one_key_keep_their_own_reports() {
         let dir = tempfile::tempdir().unwrap();
         let archive = Archive::below(&dir.path().join("state"));
         assert!(archive.all().unwrap().is_empty());
-        archive.file(b"one", "10.0.0.1", "c1", report(0, 2), 100).unwrap();
-        archive.file(b"two", "10.0.0.1", "c2", report(0, 0), 100).unwrap();
-        archive.file(b"one", "10.0.0.9", "", report(1, 0), 160).unwrap();
-        archive.file(b"one", "10.0.0.9", "", report(1, 0), 220).unwrap();
+        archive.file(b"key", "10.0.0.1", "n1", report(0, 2), 100).unwrap();
+        archive.file(b"key", "10.0.0.2", "n2", report(0, 0), 100).unwrap();
+        archive.file(b"key", "10.0.0.9", "n1.x", report(1, 0), 160).unwrap();
+        archive.file(b"key", "10.0.0.9", "n1", report(1, 0), 220).unwrap();
         let all = archive.all().unwrap();
         assert_eq!(all.len(), 2);
-        let one = all.iter().find(|stored| stored.name == "c1").unwrap();
-        assert_eq!(
-            (one.address.as_str(), one.received, one.failing_since),
-            ("10.0.0.9", 220, 160)
-        );
-        // What the last change was is known longer than the run that made it.
+        let one = all.iter().find(|stored| stored.name == "n1").unwrap();
+        assert_eq!((&*one.address, one.received, one.failing_since), ("10.0.0.9", 220, 160));
         assert_eq!(
             one.last_change.as_ref().map(|last| (last.at, last.changes.len())),
             Some((100, 2))
         );
-        assert_eq!((one.interval.count, one.interval.average), (2, 60.0));
-        assert_eq!(archive.forget(200).unwrap(), 1);
-        assert_eq!(archive.all().unwrap().len(), 1);
+        assert_eq!((one.interval.count, one.interval.average, one.runs.len()), (2, 60.0, 3));
+        assert_eq!(archive.retire("N2.example.com").unwrap(), 1);
+        assert_eq!(archive.forget(300).unwrap(), 1);
+    }
+
+    #[test]
+    fn record_of_an_older_master_is_continued() {
+        let dir = tempfile::tempdir().unwrap();
+        let old = br#"{"address":"10.0.0.1","name":"c1","received":50,"failing_since":40,"report":{"failed":1}}"#;
+        let store = Store::open(dir.path()).unwrap();
+        store.cache(&old_file_of(b"key"), old).unwrap();
+        let archive = Archive::below(dir.path());
+        assert_eq!(archive.all().unwrap()[0].report.failed, 1);
+        archive.file(b"key", "10.0.0.1", "", report(1, 0), 100).unwrap();
+        let all = archive.all().unwrap();
+        assert_eq!((all.len(), &*all[0].name, all[0].failing_since), (1, "c1", 40));
+    }
+
+    #[test]
+    fn storage_of_a_host_is_bounded() {
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Archive::below(dir.path());
+        archive.file(b"key", "10.0.0.1", "c1", report(1, 0), 1).unwrap();
+        for now in 2..100 {
+            archive.file(b"key", "10.0.0.1", "c1", report(0, 0), now).unwrap();
+        }
+        // The failure outlives the quiet runs after it.
+        assert_eq!(archive.all().unwrap()[0].runs[0].at, 1);
+        for now in 100..170 {
+            archive.file(b"key", "10.0.0.1", "c1", report(1, 40), now).unwrap();
+        }
+        let file = dir.path().join(&archive.files().unwrap()[0]);
+        assert!(file.metadata().unwrap().len() < 80_000);
+        assert_eq!(archive.all().unwrap()[0].runs.len(), 50);
+    }
+
+    #[test]
+    fn published_copies_follow_their_reports() {
+        let dir = tempfile::tempdir().unwrap();
+        let (archive, records) = (Archive::below(&dir.path().join("state")), dir.path().join("records"));
+        for (failed, now) in [(0, 100), (1, 200)] {
+            archive.file(b"key", "10.0.0.1", "c1", report(failed, 0), now).unwrap();
+            let file = fs::File::open(archive.0.join(&archive.files().unwrap()[0])).unwrap();
+            file.set_modified(jiff::Timestamp::from_second(now).unwrap().into())
+                .unwrap();
+            archive.publish(&records, "n1.x").unwrap();
+            let all = Archive::below(&records).all().unwrap();
+            assert_eq!(
+                (all.len(), all[0].report.failed, &*all[0].receiver),
+                (1, failed, "n1.x")
+            );
+        }
     }
 
     #[test]
@@ -183,7 +345,7 @@ mod tests {
         let archive = Archive::below(dir.path());
         archive.file(b"one", "10.0.0.1", "c1", report(0, 0), 100).unwrap();
         for file in archive.files().unwrap() {
-            std::fs::write(dir.path().join(file), "junk").unwrap();
+            fs::write(dir.path().join(file), "junk").unwrap();
         }
         assert!(archive.all().unwrap().is_empty());
         archive.file(b"one", "10.0.0.1", "c1", report(0, 0), 100).unwrap();

@@ -1,100 +1,236 @@
-//! The files of a master, as far as they tell whether a client has the newest ones.
+//! The live tree of a master without staging, as far as it tells whether a client has its present content.
 
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::cell::{OnceCell, RefCell};
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
+use bstr::ByteSlice;
+
+use super::RunReport;
 use super::report::file_digest;
+use super::source::{self, Selection, SourceDigest};
+use dsau_transfer::fsx::{Entry, Kind, Local, Select, Source};
 
-/// Objects of the tree that are looked at.
-const MAX_OBJECTS: usize = 500_000;
 /// The largest policy file.
 const MAX_POLICY: u64 = 16 << 20;
 
-/// What clients should have.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// What clients should have. Each part is read once, when the first report names it.
+#[derive(Debug)]
 pub struct MasterTree {
-    /// Policy files below `inputs`, with their digests.
-    pub files: BTreeMap<String, String>,
-    /// The other file that changed last, and when, in seconds since the epoch.
-    pub newest: Option<(i64, String)>,
+    root: PathBuf,
+    inputs: PathBuf,
+    policy: OnceCell<HashMap<String, String>>,
+    listings: RefCell<HashMap<Selection, Option<Rc<Listing>>>>,
+    whole: OnceCell<Listing>,
+}
+
+#[derive(Debug)]
+struct Listing {
+    entries: Vec<Entry>,
+    digest: (u64, String),
+    /// The latest change of an object, in milliseconds since the epoch, and its path below the tree.
+    newest: (i64, String),
 }
 
 impl MasterTree {
-    /// Reads the policy in `inputs`, and looks through the rest of the tree.
-    pub fn read(tree: &Path, inputs: &Path) -> MasterTree {
-        let mut master = MasterTree::default();
-        let mut left = MAX_OBJECTS;
-        walk(inputs, &mut left, &mut |path, meta| {
-            if meta.len() <= MAX_POLICY
-                && let (Ok(name), Ok(content)) = (path.strip_prefix(inputs), std::fs::read(path))
-            {
-                let name = name.to_string_lossy().into_owned();
-                master.files.insert(name, file_digest(&content));
-            }
-        });
-        walk(tree, &mut left, &mut |path, meta| {
-            if !path.starts_with(inputs) && master.newest.as_ref().is_none_or(|(at, _)| *at < meta.ctime()) {
-                let name = path.strip_prefix(tree).unwrap_or(path);
-                master.newest = Some((meta.ctime(), name.to_string_lossy().into_owned()));
-            }
-        });
-        master
+    /// The tree, with the policy in `inputs`.
+    pub fn at(tree: &Path, inputs: &Path) -> MasterTree {
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
+        MasterTree {
+            root: real(tree),
+            inputs: real(inputs),
+            policy: OnceCell::new(),
+            listings: RefCell::default(),
+            whole: OnceCell::new(),
+        }
     }
 
-    /// A file that a client with these policy files, whose run started then, does not have.
-    pub fn newer_than(&self, files: &BTreeMap<String, String>, started: i64) -> Option<&str> {
-        let differs = |(name, digest): &(&String, &String)| self.files.get(*name).is_some_and(|own| own != *digest);
-        let policy = files.iter().find(differs).map(|(name, _)| name.as_str());
-        let golden = self.newest.as_ref().filter(|(at, _)| *at > started);
-        policy
-            .and_then(|name| self.files.get_key_value(name))
-            .map(|(name, _)| name.as_str())
-            .or(golden.map(|(_, name)| name.as_str()))
+    /// A path whose present content the run of this report did not get. `started` is the start of the run, in milliseconds
+    /// since the epoch by the master's clock.
+    pub fn changed_since(&self, report: &RunReport, started: i64) -> Option<String> {
+        let policy = self.policy();
+        let differs = |(name, digest): &(&String, &String)| policy.get(*name).is_some_and(|own| own != *digest);
+        if let Some((name, _)) = report.files.iter().find(differs) {
+            return Some(name.clone());
+        }
+        let Some(sources) = &report.sources else {
+            // Without digests, any change since the start of the run may be missing.
+            let whole = self.whole.get_or_init(|| self.golden_files());
+            return (whole.newest.0 >= started).then(|| whole.newest.1.clone());
+        };
+        let differing = sources
+            .iter()
+            .filter_map(|source| self.differs(source, report, started));
+        differing.max().map(|(_, path)| path)
+    }
+
+    fn differs(&self, source: &SourceDigest, report: &RunReport, started: i64) -> Option<(i64, String)> {
+        let listing = self.listing(&source.selection)?;
+        let (objects, digest) = if source.class_dirs {
+            source::digest(&listing.entries, Some(&report.classes))
+        } else {
+            listing.digest.clone()
+        };
+        // `deny` hides objects from a client. Its digest then never equals that of the whole selection, and only the times tell.
+        let is_hidden = source.objects < objects && listing.newest.0 < started;
+        (digest != source.digest && !is_hidden).then(|| listing.newest.clone())
+    }
+
+    /// None for a root outside of the tree: a report must not make the master read other files.
+    fn listing(&self, selection: &Selection) -> Option<Rc<Listing>> {
+        let list = || {
+            let root = Path::new(&selection.root);
+            let real = root.ancestors().find_map(|above| above.canonicalize().ok())?;
+            if !real.starts_with(&self.root) {
+                return None;
+            }
+            let entries = Local::new(false)
+                .manifest(root, &selection.select())
+                .unwrap_or_default();
+            Some(Rc::new(self.summarize(&real, entries)))
+        };
+        let mut listings = self.listings.borrow_mut();
+        if let Some(known) = listings.get(selection) {
+            return known.clone();
+        }
+        listings.entry(selection.clone()).or_insert(list()).clone()
+    }
+
+    fn summarize(&self, root: &Path, entries: Vec<Entry>) -> Listing {
+        let root = root.strip_prefix(&self.root).unwrap_or(root);
+        let counted = || source::counted(&entries, None);
+        let at = counted().map(|entry| entry.ctime).max().unwrap_or_default();
+        // Saving a file changes its directory a moment later; the file says more.
+        let is_recent_file = |entry: &&Entry| entry.kind != Kind::Dir && at - entry.ctime < 1_000_000_000;
+        let named = counted().filter(is_recent_file).max_by_key(|entry| entry.ctime);
+        let named = named.or_else(|| counted().max_by_key(|entry| entry.ctime));
+        let below = named.map(|entry| entry.path.to_path_lossy()).unwrap_or_default();
+        let path: PathBuf = root.join(below).components().collect();
+        Listing {
+            digest: source::digest(&entries, None),
+            newest: (
+                i64::try_from(at / 1_000_000).unwrap_or(i64::MAX),
+                path.to_string_lossy().into_owned(),
+            ),
+            entries,
+        }
+    }
+
+    /// The files of the tree outside of the policy.
+    fn golden_files(&self) -> Listing {
+        let mut entries: Vec<Entry> = source::counted(&all_below(&self.root), None).cloned().collect();
+        entries.retain(|entry| {
+            entry.kind != Kind::Dir && !self.root.join(entry.path.to_path_lossy()).starts_with(&self.inputs)
+        });
+        self.summarize(&self.root, entries)
+    }
+
+    /// The digests of the files below `inputs`.
+    fn policy(&self) -> &HashMap<String, String> {
+        self.policy.get_or_init(|| {
+            let digest = |entry: &Entry| {
+                let is_policy = entry.kind == Kind::File && entry.size <= MAX_POLICY;
+                let content = is_policy.then(|| std::fs::read(self.inputs.join(entry.path.to_path_lossy())))?;
+                Some((entry.path.to_string(), file_digest(&content.ok()?)))
+            };
+            source::counted(&all_below(&self.inputs), None)
+                .filter_map(digest)
+                .collect()
+        })
     }
 }
 
-/// Calls `each` for all files. Backups of editors and repositories of git, which no client gets, are left out.
-fn walk(dir: &Path, left: &mut usize, each: &mut dyn FnMut(&Path, &std::fs::Metadata)) {
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let name = name.as_encoded_bytes();
-        if name.ends_with(b"~") || name == b".git" || *left == 0 {
-            continue;
-        }
-        *left -= 1;
-        let path = entry.path();
-        match entry.metadata() {
-            Ok(meta) if meta.is_dir() => walk(&path, left, each),
-            Ok(meta) => each(&path, &meta),
-            Err(_) => {}
-        }
-    }
+fn all_below(root: &Path) -> Vec<Entry> {
+    let select = Select {
+        recurse: u32::MAX,
+        ignore: vec![".git".into()],
+        ..Select::default()
+    };
+    Local::new(false).manifest(root, &select).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
-    #[test]
-    fn newer_files_are_named() {
+    fn tree() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
-        let (tree, inputs) = (dir.path(), dir.path().join("inputs"));
-        std::fs::create_dir_all(tree.join("files/all")).unwrap();
-        std::fs::create_dir_all(&inputs).unwrap();
-        std::fs::write(inputs.join("cf.main"), "new").unwrap();
-        std::fs::write(inputs.join("cf.main~"), "old").unwrap();
-        std::fs::write(tree.join("files/all/motd"), "hello").unwrap();
-        let master = MasterTree::read(tree, &inputs);
-        let files = |content: &str| BTreeMap::from([("cf.main".to_string(), file_digest(content.as_bytes()))]);
-        assert_eq!(master.files, files("new"));
-        assert_eq!(master.newer_than(&files("new"), i64::MAX), None);
-        assert_eq!(master.newer_than(&files("old"), i64::MAX), Some("cf.main"));
-        assert_eq!(master.newer_than(&files("new"), 0), Some("files/all/motd"));
-        // A file that the client alone has is not the master's business.
-        assert_eq!(
-            master.newer_than(&BTreeMap::from([("own".into(), "x".into())]), i64::MAX),
-            None
-        );
+        for (path, content) in [
+            ("inputs/cf.main", "new"),
+            ("files/all/motd", "one"),
+            ("files/db/x", "one"),
+        ] {
+            fs::create_dir_all(dir.path().join(path).parent().unwrap()).unwrap();
+            fs::write(dir.path().join(path), content).unwrap();
+        }
+        dir
+    }
+
+    fn changed(dir: &Path, report: &RunReport, started: i64) -> Option<String> {
+        MasterTree::at(dir, &dir.join("inputs")).changed_since(report, started)
+    }
+
+    fn listed(root: &Path, recurse: u32, classes: Option<&[String]>) -> SourceDigest {
+        let select = Select {
+            recurse,
+            digest: true,
+            ..Select::default()
+        };
+        SourceDigest::of(
+            root,
+            &select,
+            &Local::new(false).manifest(root, &select).unwrap(),
+            classes,
+        )
+    }
+
+    #[test]
+    fn only_content_that_the_host_copies_counts() {
+        let dir = tree();
+        let (dir, files, classes) = (dir.path(), dir.path().join("files"), vec!["web".to_string()]);
+        let report = RunReport {
+            sources: Some(vec![
+                listed(&files, 1, Some(&classes)),
+                listed(&files.join("all"), 9, None),
+            ]),
+            classes,
+            ..RunReport::default()
+        };
+        fs::write(files.join("db/x"), "two").unwrap();
+        fs::write(files.join("all/motd~"), "draft").unwrap();
+        fs::create_dir(files.join("mail")).unwrap();
+        assert_eq!(changed(dir, &report, 0), None);
+        fs::write(files.join("all/motd"), "two").unwrap();
+        assert_eq!(changed(dir, &report, i64::MAX).as_deref(), Some("files/all/motd"));
+        fs::write(files.join("all/motd"), "one").unwrap();
+        assert_eq!(changed(dir, &report, 0), None);
+        fs::create_dir(files.join("web")).unwrap();
+        assert!(changed(dir, &report, 0).is_some());
+    }
+
+    #[test]
+    fn paths_outside_of_the_tree_are_not_read() {
+        let (dir, other) = (tree(), tree());
+        let report = RunReport {
+            sources: Some(vec![listed(other.path(), 9, None)]),
+            ..RunReport::default()
+        };
+        fs::write(other.path().join("new"), "").unwrap();
+        assert_eq!(changed(dir.path(), &report, 0), None);
+    }
+
+    #[test]
+    fn older_client_is_judged_by_policy_and_times() {
+        let dir = tree();
+        let with = |content: &str| RunReport {
+            files: [("cf.main".to_string(), file_digest(content.as_bytes()))].into(),
+            ..RunReport::default()
+        };
+        assert_eq!(changed(dir.path(), &with("new"), i64::MAX), None);
+        assert_eq!(changed(dir.path(), &with("old"), i64::MAX).as_deref(), Some("cf.main"));
+        assert!(changed(dir.path(), &with("new"), 0).is_some_and(|path| path.starts_with("files/")));
     }
 }

@@ -8,7 +8,7 @@ use super::{HostState, HostView};
 pub fn openmetrics(hosts: &[HostView]) -> String {
     let mut out = String::new();
     let mut family = |name: &str, help: &str, samples: &mut dyn Iterator<Item = (String, i64)>| {
-        let _ = writeln!(out, "# TYPE {name} gauge\n# HELP {name} {help}");
+        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} gauge");
         for (labels, value) in samples {
             let _ = writeln!(out, "{name}{{{labels}}} {value}");
         }
@@ -22,15 +22,18 @@ pub fn openmetrics(hosts: &[HostView]) -> String {
         let sample = |host: &HostView| Some((format!("host=\"{}\"", escaped(&host.name)), value(host)?));
         family(name, help, &mut hosts.iter().filter_map(sample));
     };
-    each(
-        "dsau_host_in_sync",
-        "1 if the host has the newest files and keeps every promise.",
-        |host| Some(i64::from(host.state == HostState::InSync)),
-    );
+    each("dsau_host_in_sync", "1 if the host is in sync.", |host| {
+        Some(i64::from(host.state == HostState::InSync))
+    });
     each(
         "dsau_host_failed_promises",
         "Promises that the last run could not keep.",
         |host| i64::try_from(host.failed).ok(),
+    );
+    each(
+        "dsau_host_revision",
+        "The revision of the last run, with staging.",
+        |host| i64::try_from(host.revision?).ok(),
     );
     each("dsau_host_seen_timestamp_seconds", "The last sign of life.", |host| {
         (host.seen > 0).then_some(host.seen)

@@ -1,24 +1,39 @@
-//! What the machines of a site run and how it went. Each client sends a report of its last run to its master, which keeps
-//! the newest one of each key. `cfrun` prints reports, `cfshow --fleet` shows all of them.
+//! What the machines of a site run and how it went. Each client sends a report of each run to its master. `cfrun` prints
+//! reports, `cfshow --fleet` compares them with what the hosts should have.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `report` | the report of one run, [`RunReport`], and its limits |
-//! | `archive` | the reports that a master keeps: [`Archive`] |
-//! | `master_tree` | the files that clients should have: [`MasterTree`] |
+//! | `report`, `note` | the report of one run, [`RunReport`], its changes and failures, and its limits |
+//! | `source` | the digest of what a client copies: [`SourceDigest`] |
+//! | `archive`, `history` | the reports that a master keeps, [`Archive`], and the recent runs of a host |
+//! | `master_tree` | what clients should have without staging: [`MasterTree`] |
+//! | `state` | the definition of "in sync" |
 //! | `overview` | all hosts with their state: [`Sources::overview`] |
-//! | `page`, `metrics` | the overview as HTML and as OpenMetrics text |
+//! | `page`, `metrics`, `alerts` | the overview as HTML and as OpenMetrics text; messages about its changes |
+//! | `names` | host names with and without domain |
 
+mod alerts;
 mod archive;
+mod history;
 mod master_tree;
 mod metrics;
+mod names;
+mod note;
 mod overview;
 mod page;
 mod report;
+mod source;
+mod state;
 
+pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
+pub use history::{PastRun, RunOutcome};
 pub use master_tree::MasterTree;
 pub use metrics::openmetrics;
-pub use overview::{ExpectedHost, HostState, HostView, Sources};
-pub use page::page;
-pub use report::{MAX_REPORT, PromiseNote, RunReport};
+pub use names::same_name;
+pub use note::PromiseNote;
+pub use overview::{ExpectedHost, HostView, Overview, Problem, Sources, problems};
+pub use page::{PageError, page};
+pub use report::{MAX_REPORT, ReportedRevision, RunReport};
+pub use source::SourceDigest;
+pub use state::HostState;

@@ -1,366 +1,313 @@
-//! All hosts of a site with their state, from the list of hosts, their reports and the files of the master.
+//! All hosts of a site with their state, from the list of hosts, their reports, the calls of cfrun and the master's content.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
-use super::{LastChange, MasterTree, PromiseNote, StoredReport};
+use serde::{Deserialize, Serialize};
+
+use super::history::{self, PastRun, RunOutcome};
+use super::names::{same_name, short};
+use super::state::{Evidence, Wanted, ended};
+use super::{HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, StoredReport};
+use crate::attempts::{Attempt, Attempts};
+use crate::pushes::Push;
 use dsau_transfer::state::Contact;
-
-/// Seconds without contact after which a host is silent, unless its usual interval is longer.
-const SILENT_AFTER: i64 = 2 * 3600;
 
 /// A host that the master should know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpectedHost {
     /// As `cfrun.hosts` has it.
     pub name: String,
-    /// Its addresses; none if the name does not resolve.
+    /// Its addresses, as far as they are known.
     pub addresses: Vec<String>,
-    /// What it is besides a client: `master`, `member`. Empty for most.
+    /// What it is besides a client: `master`, `cluster member`. Empty for most.
     pub role: &'static str,
+    /// With staging: the revision that it should have.
+    pub target: Option<ReportedRevision>,
 }
 
-/// The state of a host, the most urgent first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum HostState {
-    /// Its last run could not keep all promises.
-    Failing,
-    /// It has not reported for a long time, or is refused.
-    Silent,
-    /// It runs older files than the master has.
-    Behind,
-    /// It was in touch, but sends no reports: its dsau is older.
-    Unknown,
-    /// It has what the master has, and every promise is kept.
-    InSync,
-}
-
-impl HostState {
-    /// All states, the most urgent first.
-    pub const ALL: [HostState; 5] = [
-        HostState::Failing,
-        HostState::Silent,
-        HostState::Behind,
-        HostState::Unknown,
-        HostState::InSync,
-    ];
-
-    /// For people and programs.
-    pub fn name(self) -> &'static str {
-        match self {
-            HostState::Failing => "failing",
-            HostState::Silent => "silent",
-            HostState::Behind => "behind",
-            HostState::Unknown => "unknown",
-            HostState::InSync => "in sync",
-        }
-    }
-}
-
-/// A host in the overview.
-#[derive(Clone, Debug, PartialEq)]
+/// A host in the overview. Times are in seconds since the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostView {
     pub name: String,
     /// Its address, if known.
     pub address: String,
     /// See [`ExpectedHost::role`].
-    pub role: &'static str,
+    pub role: String,
     pub state: HostState,
     /// Why it is not in sync, in one clause; failures are in `failures`.
     pub why: String,
-    /// The promises that it could not keep.
+    /// The promises that it could not keep, and the work that it owes.
     pub failures: Vec<PromiseNote>,
-    /// Failures beyond those described.
+    /// Their number, with those that are not described.
     pub failed: u64,
     /// When they began; 0 without any.
     pub failing_since: i64,
-    /// The last contact, in seconds since the epoch; 0: never.
+    /// The last contact; 0: never.
     pub seen: i64,
     /// The id of its policy.
     pub policy: String,
     /// Its version of dsau.
     pub version: String,
+    /// With staging: the revision of its last run, and the one that it should have.
+    pub revision: Option<u64>,
+    pub target: Option<u64>,
     pub last_change: Option<LastChange>,
+    /// The oldest first.
+    pub runs: Vec<PastRun>,
+}
+
+/// Everything that `cfshow --fleet` shows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Overview {
+    /// The name of the master.
+    pub master: String,
+    /// Seconds since the epoch.
+    pub now: i64,
+    pub hosts: Vec<HostView>,
+    /// The latest pushes, the newest first.
+    pub pushes: Vec<Push>,
+    /// What the master cannot know, one sentence each.
+    pub notes: Vec<String>,
+}
+
+/// Hosts that are not in sync for one reason.
+#[derive(Clone, Debug)]
+pub struct Problem<'a> {
+    pub state: HostState,
+    pub cause: String,
+    pub hosts: Vec<&'a HostView>,
+}
+
+impl Problem<'_> {
+    pub fn names(&self) -> Vec<&str> {
+        self.hosts.iter().map(|host| host.name.as_str()).collect()
+    }
+}
+
+/// Each cause once: the most urgent state first, and within a state the cause of most hosts. `describe` words a failure.
+pub fn problems<'a>(
+    hosts: impl IntoIterator<Item = &'a HostView>,
+    describe: impl Fn(&PromiseNote) -> String,
+) -> Vec<Problem<'a>> {
+    let mut causes: BTreeMap<(HostState, String), Vec<&HostView>> = BTreeMap::new();
+    for host in hosts {
+        let failures = host.failures.iter().filter(|_| host.state == HostState::Failing);
+        let why = Some(host.why.clone()).filter(|why| !why.is_empty());
+        for cause in why.into_iter().chain(failures.map(&describe)) {
+            let known = causes.entry((host.state, cause)).or_default();
+            if !known.last().is_some_and(|last| std::ptr::eq(*last, host)) {
+                known.push(host);
+            }
+        }
+    }
+    let problem = |((state, cause), hosts)| Problem { state, cause, hosts };
+    let mut problems: Vec<Problem<'_>> = causes.into_iter().map(problem).collect();
+    problems.sort_by_key(|problem| (problem.state, std::cmp::Reverse(problem.hosts.len())));
+    problems
 }
 
 /// What the overview is made of.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub struct Sources {
-    /// The hosts of `cfrun.hosts`, the master, members of the cluster.
+    /// The master, the members of its cluster, and the hosts of `cfrun.hosts`.
     pub expected: Vec<ExpectedHost>,
-    /// See [`super::Archive::all`].
+    /// The last change of `cfrun.hosts`, in milliseconds since the epoch.
+    pub list_changed: i64,
+    /// From both archives.
     pub reports: Vec<StoredReport>,
     /// Clients that were in touch, by address.
     pub contacts: BTreeMap<String, Contact>,
-    /// The files that clients should have.
-    pub master: MasterTree,
-    /// Seconds since the epoch.
+    pub attempts: Attempts,
+    /// What clients should have without staging.
+    pub tree: MasterTree,
+    /// With staging: the revision of hosts that are not expected.
+    pub default_target: Option<ReportedRevision>,
+    /// The master is a package of a cluster that has run on another node.
+    pub has_moved: bool,
+    /// Milliseconds since the epoch.
     pub now: i64,
 }
 
-fn short(name: &str) -> &str {
-    name.split('.').next().unwrap_or(name)
+/// Finds reports and attempts by host.
+struct Index<'a> {
+    by_name: HashMap<String, Vec<usize>>,
+    by_address: HashMap<&'a str, Vec<usize>>,
+    attempts: HashMap<String, Vec<(&'a str, &'a Attempt)>>,
 }
 
-fn same_name(one: &str, other: &str) -> bool {
-    let is_short = !one.contains('.') || !other.contains('.');
-    one.eq_ignore_ascii_case(other) || (is_short && short(one).eq_ignore_ascii_case(short(other)))
+fn key(name: &str) -> String {
+    short(name).to_ascii_lowercase()
 }
-
-/// Where a site was set up by hand, a push may not reach the master.
-const RUN_ON_MASTER: &str = "run 'cfagent' on it";
 
 impl Sources {
-    /// The state of every expected host, in the order of the list; then hosts that sent reports without being expected.
+    /// The state of every expected host, in the order of the list; then hosts that send reports without being expected.
     pub fn overview(&self) -> Vec<HostView> {
-        let mut newest: Vec<&StoredReport> = self.reports.iter().collect();
-        newest.sort_by_key(|stored| std::cmp::Reverse(stored.received));
-        let mut by_address: HashMap<&str, usize> = HashMap::new();
-        let mut by_name: HashMap<String, usize> = HashMap::new();
-        for (at, stored) in newest.iter().enumerate() {
-            by_address.entry(&stored.address).or_insert(at);
-            by_name.entry(short(&stored.name).to_ascii_lowercase()).or_insert(at);
-        }
-        let mut taken = vec![false; newest.len()];
+        let index = self.index();
+        let mut taken = vec![false; self.reports.len()];
         let mut all = Vec::with_capacity(self.expected.len());
         for host in &self.expected {
-            let named = by_name.get(&short(&host.name).to_ascii_lowercase());
-            let named = named.filter(|at| same_name(&newest[**at].name, &host.name));
-            let found = named.or_else(|| {
-                host.addresses
-                    .iter()
-                    .find_map(|address| by_address.get(address.as_str()))
-            });
-            let stored = found.map(|at| {
-                taken[*at] = true;
-                newest[*at]
-            });
-            all.push(self.view(host, stored));
+            let found = self.reports_of(host, &index);
+            found.iter().for_each(|at| taken[*at] = true);
+            all.push(self.view(host, &found, &index));
         }
-        let known = |stored: &StoredReport| {
-            let expected = |host: &ExpectedHost| {
-                host.addresses.contains(&stored.address)
-                    || (!stored.name.is_empty() && same_name(&host.name, &stored.name))
-            };
-            self.expected.iter().any(expected)
-        };
-        // A host that got a new key has left two reports.
-        let mut listed = HashSet::new();
-        for (stored, taken) in newest.into_iter().zip(taken) {
+        for (at, stored) in self.reports.iter().enumerate() {
+            if taken[at] {
+                continue;
+            }
             let name = if stored.name.is_empty() {
                 &stored.address
             } else {
                 &stored.name
             };
-            if !taken && !known(stored) && listed.insert(name.to_ascii_lowercase()) {
-                let host = ExpectedHost {
-                    name: name.clone(),
-                    addresses: vec![stored.address.clone()],
-                    role: "not in cfrun.hosts",
-                };
-                all.push(self.view(&host, Some(stored)));
+            let host = ExpectedHost {
+                name: name.clone(),
+                addresses: vec![stored.address.clone()],
+                role: "not in cfrun.hosts",
+                target: self.default_target.clone(),
+            };
+            let mut found = self.reports_of(&host, &index);
+            found.retain(|at| !std::mem::replace(&mut taken[*at], true));
+            let view = self.view(&host, &found, &index);
+            let is_current = |at: &usize| self.reports[*at].arrival() > self.list_changed;
+            // Hosts that only ever pull were never listed, and stay as long as they report.
+            let pulls = index.attempt(name).is_none() && view.state != HostState::Silent;
+            if pulls || found.iter().any(is_current) {
+                all.push(view);
             }
         }
         all
     }
 
-    fn view(&self, host: &ExpectedHost, stored: Option<&StoredReport>) -> HostView {
-        let contact = host.addresses.iter().find_map(|address| self.contacts.get(address));
+    fn index(&self) -> Index<'_> {
+        let mut index = Index {
+            by_name: HashMap::new(),
+            by_address: HashMap::new(),
+            attempts: HashMap::new(),
+        };
+        for (at, stored) in self.reports.iter().enumerate() {
+            index.by_name.entry(key(&stored.name)).or_default().push(at);
+            if !stored.address.is_empty() {
+                index.by_address.entry(&stored.address).or_default().push(at);
+            }
+        }
+        for (host, attempt) in &self.attempts {
+            let name = host.split(' ').next().unwrap_or(host);
+            index.attempts.entry(key(name)).or_default().push((name, attempt));
+        }
+        index
+    }
+
+    /// The reports with the host's name, and those from its addresses that do not have the name of another expected host.
+    fn reports_of(&self, host: &ExpectedHost, index: &Index<'_>) -> Vec<usize> {
+        let named = index.by_name.get(&key(&host.name)).into_iter().flatten().copied();
+        let mut found: Vec<usize> = named
+            .filter(|at| same_name(&self.reports[*at].name, &host.name))
+            .collect();
+        for address in &host.addresses {
+            for at in index.by_address.get(address.as_str()).into_iter().flatten() {
+                let name = &self.reports[*at].name;
+                let is_other = || !name.is_empty() && self.expected.iter().any(|other| same_name(&other.name, name));
+                if !found.contains(at) && !is_other() {
+                    found.push(*at);
+                }
+            }
+        }
+        found
+    }
+
+    fn view(&self, host: &ExpectedHost, found: &[usize], index: &Index<'_>) -> HostView {
+        let mut records: Vec<&StoredReport> = found.iter().map(|at| &self.reports[*at]).collect();
+        records.sort_by_key(|stored| stored.arrival());
+        // A pushed run is reported twice. The first copy is that of cfservd, which knows the revision of an older client.
+        let run_of = |stored: &StoredReport| (stored.report.began, stored.report.millis);
+        let newest = records.last().map(|stored| run_of(stored));
+        let stored = records.iter().copied().find(|stored| Some(run_of(stored)) == newest);
+        let known = records.iter().rev().map(|stored| &stored.address);
+        let mut addresses = known.filter(|address| !address.is_empty()).chain(&host.addresses);
+        let address = addresses.clone().next().cloned().unwrap_or_default();
+        let contact = addresses.find_map(|address| self.contacts.get(address));
+        let intervals = records.iter().filter(|stored| !stored.address.is_empty());
+        let interval = intervals
+            .map(|stored| &stored.interval)
+            .max_by_key(|interval| interval.count);
+        let evidence = Evidence {
+            stored,
+            interval: interval.map_or(0.0, |interval| interval.average),
+            contact,
+            attempt: index.attempt(&host.name),
+            wanted: host.target.as_ref().map_or(Wanted::Tree(&self.tree), Wanted::Revision),
+            has_moved: self.has_moved,
+            now: self.now,
+        };
+        let (state, why) = evidence.state();
         let mut view = HostView {
             name: host.name.clone(),
-            address: host.addresses.first().cloned().unwrap_or_default(),
-            role: host.role,
-            state: HostState::Silent,
-            why: match host.role {
-                "master" => format!("no run yet; {RUN_ON_MASTER}"),
-                _ => "no sign of life yet".into(),
-            },
-            failures: Vec::new(),
-            failed: 0,
-            failing_since: 0,
+            address,
+            role: host.role.into(),
+            state,
+            why,
             seen: contact.map_or(0, |contact| contact.at),
-            policy: contact
-                .and_then(|contact| contact.policy.as_ref())
-                .map_or(String::new(), |p| p.id.clone()),
-            version: String::new(),
-            last_change: None,
+            target: host.target.as_ref().map(|target| target.number),
+            runs: merged_runs(&records),
+            ..HostView::default()
         };
+        let changes = records.iter().filter_map(|stored| stored.last_change.as_ref());
+        view.last_change = changes.max_by_key(|last| last.at).cloned();
         let Some(stored) = stored else {
-            if view.seen > 0 {
-                let is_silent = self.now - view.seen > SILENT_AFTER;
-                view.state = if is_silent {
-                    HostState::Silent
-                } else {
-                    HostState::Unknown
-                };
-                view.why = if is_silent {
-                    ""
-                } else {
-                    "its dsau is older and sends no reports"
-                }
-                .into();
-            }
+            let policy = contact.and_then(|contact| contact.policy.as_ref());
+            view.policy = policy.map(|policy| policy.id.clone()).unwrap_or_default();
             return view;
         };
         let report = &stored.report;
-        view.address.clone_from(&stored.address);
         view.seen = view.seen.max(stored.received);
         view.policy.clone_from(&report.policy);
         view.version.clone_from(&report.version);
-        view.last_change.clone_from(&stored.last_change);
-        let usual = 3.0 * stored.interval.average;
-        let is_silent = (self.now - view.seen) as f64 > usual.max(SILENT_AFTER as f64);
+        view.revision = report.revision.as_ref().map(|revision| revision.number);
         if report.has_failed() {
-            view.failures.clone_from(&report.failures);
-            view.failed = report.failed.max(report.failures.len() as u64);
-            view.failing_since = stored.failing_since;
+            view.failures = report.failures.iter().chain(&report.owed).cloned().collect();
+            view.failed = report.failed.max(view.failures.len() as u64);
+            let failed = |run: &&PastRun| run.outcome == RunOutcome::Failed;
+            let first = view.runs.iter().rev().take_while(failed).last();
+            let last_good = view.runs.iter().rfind(|run| !failed(run)).map_or(0, |run| run.at);
+            let recorded = Some(stored.failing_since).filter(|since| *since > last_good);
+            let candidates = first.map(|run| run.at).into_iter().chain(recorded);
+            view.failing_since = candidates.min().unwrap_or(stored.received);
         }
-        let started = stored
-            .received
-            .saturating_sub(i64::try_from(report.millis / 1000).unwrap_or(0));
-        (view.state, view.why) = if is_silent {
-            (HostState::Silent, String::new())
-        } else if let Some(reason) = self.refused_since(stored) {
-            (HostState::Silent, format!("refused by this master: {reason}"))
-        } else if report.has_failed() {
-            let why = if view.failures.is_empty() && report.status != 0 {
-                format!("cfagent ended with status {}", report.status)
-            } else {
-                String::new()
-            };
-            (HostState::Failing, why)
-        } else if let Some(file) = self.master.newer_than(&report.files, started) {
-            let hint = if host.role == "master" {
-                format!("; {RUN_ON_MASTER}")
-            } else {
-                String::new()
-            };
-            (HostState::Behind, format!("{file} has changed on the master{hint}"))
-        } else {
-            (HostState::InSync, String::new())
-        };
         view
     }
+}
 
-    /// Why the master has refused a host since its last report.
-    fn refused_since(&self, stored: &StoredReport) -> Option<&str> {
-        let contact = self.contacts.get(&stored.address)?;
-        let (at, reason) = contact.refused.as_ref()?;
-        (*at >= stored.received.max(contact.at)).then_some(reason)
+impl Index<'_> {
+    fn attempt(&self, name: &str) -> Option<&Attempt> {
+        let known = self.attempts.get(&key(name))?.iter();
+        let own = known.filter(|(known, _)| same_name(known, name));
+        own.map(|(_, attempt)| *attempt).max_by_key(|attempt| ended(attempt))
     }
+}
+
+/// The runs in all records of a host, each once.
+fn merged_runs(records: &[&StoredReport]) -> Vec<PastRun> {
+    let mut runs: Vec<PastRun> = Vec::new();
+    for stored in records {
+        // A record of version 0.2 has only its newest report.
+        let newest = stored
+            .runs
+            .is_empty()
+            .then(|| PastRun::of(&stored.report, stored.received));
+        for run in stored.runs.iter().chain(&newest) {
+            match runs
+                .iter_mut()
+                .find(|known| (known.began, known.millis) == (run.began, run.millis))
+            {
+                Some(known) => known.revision = known.revision.or(run.revision),
+                None => runs.push(run.clone()),
+            }
+        }
+    }
+    runs.sort_by_key(|run| run.at);
+    history::limit(&mut runs);
+    runs
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fleet::RunReport;
-    use dsau_transfer::state::RunningAverage;
-
-    fn stored(name: &str, address: &str, received: i64, report: RunReport) -> StoredReport {
-        StoredReport {
-            name: name.into(),
-            address: address.into(),
-            received,
-            report,
-            ..StoredReport::default()
-        }
-    }
-
-    fn expected(name: &str, address: &str) -> ExpectedHost {
-        ExpectedHost {
-            name: name.into(),
-            addresses: vec![address.into()],
-            role: "",
-        }
-    }
-
-    #[test]
-    fn refused_host_is_silent_until_it_is_let_in() {
-        let mut sources = Sources {
-            expected: vec![expected("c.x", "10.0.0.1")],
-            reports: vec![stored("c.x", "10.0.0.1", 100, RunReport::default())],
-            now: 200,
-            ..Sources::default()
-        };
-        for (at, refused, state) in [(100, 150, HostState::Silent), (160, 150, HostState::InSync)] {
-            let contact = Contact {
-                at,
-                refused: Some((refused, "wrong key".into())),
-                ..Contact::default()
-            };
-            sources.contacts.insert("10.0.0.1".into(), contact);
-            let view = sources.overview().remove(0);
-            assert_eq!((view.state, view.why.contains("wrong key")), (state, refused > at));
-        }
-    }
-
-    #[test]
-    fn state_tells_what_needs_attention() {
-        let now = 1_000_000;
-        let failed = RunReport {
-            failed: 1,
-            ..RunReport::default()
-        };
-        let old = RunReport {
-            files: BTreeMap::from([("cf.main".to_string(), "old".to_string())]),
-            ..RunReport::default()
-        };
-        let mut daily = stored("daily.x", "10.0.0.5", now - 80_000, RunReport::default());
-        daily.interval = RunningAverage {
-            count: 9,
-            average: 86_400.0,
-            variance: 0.0,
-        };
-        let master = MasterTree {
-            files: BTreeMap::from([("cf.main".to_string(), "new".to_string())]),
-            ..MasterTree::default()
-        };
-        let sources = Sources {
-            expected: vec![
-                expected("good", "10.0.0.1"),
-                expected("bad.x", "10.0.0.2"),
-                expected("old.x", "10.0.0.3"),
-                expected("gone.x", "10.0.0.4"),
-                expected("daily.x", "10.0.0.5"),
-                expected("never.x", "10.0.0.6"),
-                expected("former.x", "10.0.0.7"),
-            ],
-            reports: vec![
-                stored("good.x", "10.0.0.1", now - 60, RunReport::default()),
-                // Known by its address only.
-                stored("", "10.0.0.2", now - 60, failed),
-                stored("old.x", "10.0.0.3", now - 60, old),
-                stored("gone.x", "10.0.0.4", now - 80_000, RunReport::default()),
-                daily,
-                stored("new.x", "10.0.0.99", now, RunReport::default()),
-            ],
-            contacts: BTreeMap::from([(
-                "10.0.0.7".to_string(),
-                Contact {
-                    at: now - 9,
-                    ..Contact::default()
-                },
-            )]),
-            master,
-            now,
-        };
-        let states: Vec<(String, &str)> = sources
-            .overview()
-            .into_iter()
-            .map(|view| (view.name, view.state.name()))
-            .collect();
-        let states: Vec<(&str, &str)> = states.iter().map(|(name, state)| (name.as_str(), *state)).collect();
-        assert_eq!(
-            states,
-            [
-                ("good", "in sync"),
-                ("bad.x", "failing"),
-                ("old.x", "behind"),
-                ("gone.x", "silent"),
-                ("daily.x", "in sync"),
-                ("never.x", "silent"),
-                ("former.x", "unknown"),
-                ("new.x", "in sync"),
-            ]
-        );
-    }
-}
+mod tests;

@@ -1,10 +1,10 @@
 "use strict";
-const body = document.querySelector("tbody");
-const rows = [...body.rows].map(row => ({ row, text: row.textContent.toLowerCase() }));
+const list = document.getElementById("hosts");
+const rows = [...list.children].map(row => ({ row, text: row.textContent.toLowerCase() }));
 const search = document.getElementById("search");
 const count = document.getElementById("count");
 const filters = [...document.querySelectorAll("[data-filter]")];
-const headers = [...document.querySelectorAll("thead th")];
+const headers = [...document.querySelectorAll("[data-sort]")];
 let state = "";
 
 function show() {
@@ -15,18 +15,17 @@ function show() {
     row.hidden = !fits;
     shown += fits;
   }
-  count.textContent = shown === rows.length ? `${shown} hosts` : `${shown} of ${rows.length} hosts`;
+  count.textContent = shown === rows.length ? "" : `${shown} of ${rows.length} hosts`;
 }
 
 function sort(header) {
-  const column = headers.indexOf(header);
-  const descending = header.getAttribute("aria-sort") === "ascending";
-  for (const other of headers) other.removeAttribute("aria-sort");
-  header.setAttribute("aria-sort", descending ? "descending" : "ascending");
-  const key = ({ row }) => row.cells[column].dataset.sort;
+  const descending = header.dataset.direction === "up";
+  for (const other of headers) delete other.dataset.direction;
+  header.dataset.direction = descending ? "down" : "up";
+  const key = ({ row }) => row.dataset[header.dataset.sort];
   const order = new Intl.Collator(undefined, { numeric: true }).compare;
   rows.sort((a, b) => order(key(a), key(b)) * (descending ? -1 : 1));
-  body.append(...rows.map(({ row }) => row));
+  list.append(...rows.map(({ row }) => row));
 }
 
 function age(seconds) {
@@ -39,12 +38,17 @@ function age(seconds) {
 function tick() {
   const now = Date.now() / 1000;
   for (const time of document.querySelectorAll("time")) {
-    const at = Date.parse(time.dateTime) / 1000;
-    time.textContent = age(now - at);
-    time.title = new Date(at * 1000).toLocaleString();
+    time.title ||= time.textContent;
+    time.textContent = age(now - Date.parse(time.dateTime) / 1000);
   }
-  const written = Date.parse(document.getElementById("written").dateTime) / 1000;
+  const written = Date.parse(document.querySelector("#written time").dateTime) / 1000;
   document.getElementById("old").hidden = now - written < 7200;
+}
+
+// Loads the page again, unless that would undo what the reader has chosen.
+function refresh() {
+  const isInUse = state || search.value || document.querySelector("details[open], [data-direction]");
+  if (!isInUse && navigator.onLine) location.reload();
 }
 
 search.addEventListener("input", show);
@@ -55,8 +59,9 @@ for (const filter of filters) {
     show();
   });
 }
-for (const header of headers) header.firstElementChild.addEventListener("click", () => sort(header));
-document.querySelector(".tools").hidden = false;
+for (const header of headers) header.addEventListener("click", () => sort(header));
+search.hidden = false;
 show();
 tick();
 setInterval(tick, 30000);
+setInterval(refresh, 300000);

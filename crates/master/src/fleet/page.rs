@@ -1,220 +1,215 @@
-//! The overview as one HTML page that needs nothing else. Texts of hosts and policies are escaped, and its Content-Security-Policy
-//! allows only the script and the style that are named by their digests.
+//! The overview as one HTML file that needs no other, rendered from `page.html`. Anybody may read it, so it has only the public
+//! summaries of changes and failures. The template escapes every value.
 
-use std::fmt::Write;
+use handlebars::Handlebars;
+use serde_json::{Value, json};
 
-use super::{HostState, HostView, PromiseNote};
-use dsau_base::digest;
+use super::names::{Fold, short};
+use super::{HostState, HostView, Overview, PastRun, PromiseNote, RunOutcome, problems};
+use crate::pushes::Push;
 
+const TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
-/// Failures that are shown without a click.
-const MAX_SHOWN: usize = 3;
 
-/// The page. `site` names the master, `now` is in seconds since the epoch.
-pub fn page(site: &str, hosts: &[HostView], now: i64) -> String {
-    let site = escaped(site);
-    let hash = |text: &str| digest::base64(&digest::sha256(text.as_bytes()), true);
-    let mut out = String::with_capacity(16_384 + hosts.len() * 800);
-    let _ = write!(
-        out,
-        "<!DOCTYPE html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'sha256-{}'; \
-         script-src 'sha256-{}'; base-uri 'none'; form-action 'none'\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>Hosts of {site}</title>\n\
-         <style>{STYLE}</style>\n</head>\n<body>\n<h1>Hosts of {site}</h1>\n<p>Written {}. <span id=\"count\" \
-         aria-live=\"polite\">{} hosts</span></p>\n\
-         <p class=\"old\" id=\"old\" hidden>This page is old: nothing has written it for more than two hours.</p>\n",
-        hash(STYLE),
-        hash(SCRIPT),
-        time(now, " id=\"written\""),
-        hosts.len()
-    );
-    out.push_str(
-        "<div class=\"tools\" hidden>\n<label for=\"search\">Search <input id=\"search\" type=\"search\"></label>\n",
-    );
-    for state in HostState::ALL {
-        let count = hosts.iter().filter(|host| host.state == state).count();
-        if count > 0 {
-            let (class, name) = (class(state), state.name());
-            let _ = writeln!(
-                out,
-                "<button type=\"button\" data-filter=\"{class}\" aria-pressed=\"false\">{count} {name}</button>"
-            );
-        }
-    }
-    out.push_str("</div>\n<table role=\"table\">\n<thead><tr role=\"row\">");
-    for title in ["Host", "State", "Last seen", "Last change", "What is wrong"] {
-        let _ = write!(
-            out,
-            "<th scope=\"col\" role=\"columnheader\"><button type=\"button\">{title}</button></th>"
-        );
-    }
-    out.push_str("</tr></thead>\n<tbody>\n");
-    let mut sorted: Vec<&HostView> = hosts.iter().collect();
-    sorted.sort_by(|a, b| {
-        let names = || dsau_base::hosts::natural(a.name.as_bytes(), b.name.as_bytes());
-        a.state.cmp(&b.state).then_with(names)
-    });
-    sorted.into_iter().for_each(|host| row(&mut out, host));
-    let _ = write!(out, "</tbody>\n</table>\n<script>{SCRIPT}</script>\n</body>\n</html>\n");
-    out
-}
+/// Problems that are visible at first.
+const OPEN_PROBLEMS: usize = 4;
+/// Runs in the strip of a host.
+const STRIP: usize = 20;
+/// Runs with changes or failures in the details of a host.
+const DETAILED_RUNS: usize = 5;
 
-fn row(out: &mut String, host: &HostView) {
-    let (class, state) = (class(host.state), host.state.name());
-    let order = HostState::ALL
-        .iter()
-        .position(|known| *known == host.state)
-        .unwrap_or_default();
-    let name = escaped(&host.name);
-    let about: Vec<String> = [host.role, &host.address]
-        .iter()
-        .filter(|text| !text.is_empty() && **text != host.name)
-        .map(|text| escaped(text))
-        .collect();
-    let _ = write!(
-        out,
-        "<tr role=\"row\" data-state=\"{class}\"><th scope=\"row\" role=\"rowheader\" data-sort=\"{name}\">{name}"
-    );
-    if !about.is_empty() {
-        let _ = write!(out, " <small>{}</small>", about.join(", "));
-    }
-    let _ = write!(
-        out,
-        "</th><td role=\"cell\" data-sort=\"{order}\"><span class=\"state {class}\">{state}</span></td>"
-    );
-    let seen = if host.seen > 0 {
-        time(host.seen, "")
-    } else {
-        "never".into()
+/// The template is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct PageError(#[from] handlebars::RenderError);
+
+/// The whole page.
+pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
+    let mut hosts: Vec<&HostView> = overview.hosts.iter().collect();
+    hosts.sort_by_key(|host| host.state);
+    let count = |state: &HostState| {
+        let count = hosts.iter().filter(|host| host.state == *state).count();
+        (count > 0).then(|| json!({"state": self::state(*state), "count": count}))
     };
-    let _ = write!(
-        out,
-        "<td role=\"cell\" data-label=\"Last seen\" data-sort=\"{}\">{seen}</td>",
-        host.seen
-    );
-    match &host.last_change {
-        None => out.push_str("<td role=\"cell\" data-sort=\"0\"></td>"),
-        Some(last) => {
-            let _ = write!(
-                out,
-                "<td role=\"cell\" data-label=\"Last change\" data-sort=\"{}\">{}",
-                last.at,
-                time(last.at, "")
-            );
-            notes(out, &last.changes, last.changes.len() as u64);
-            out.push_str("</td>");
-        }
-    }
-    let _ = write!(out, "<td role=\"cell\" data-sort=\"{}\">", host.failed);
-    out.push_str(&escaped(&host.why));
-    notes(out, &host.failures, host.failed);
-    if host.failing_since > 0 {
-        let _ = write!(out, "<div class=\"dim\">began {}</div>", time(host.failing_since, ""));
-    }
-    out.push_str("</td></tr>\n");
+    let problems = problems(hosts.iter().copied(), failure);
+    let problems: Vec<Value> = problems
+        .iter()
+        .map(|problem| {
+            let (names, count) = (fold(&problem.names()), problem.hosts.len());
+            json!({"state": state(problem.state), "cause": problem.cause, "hosts": names, "count": count})
+        })
+        .collect();
+    let (open, more) = problems.split_at(problems.len().min(OPEN_PROBLEMS));
+    let domain = overview
+        .master
+        .strip_prefix(short(&overview.master))
+        .unwrap_or_default();
+    let values = json!({
+        "style": STYLE,
+        "script": SCRIPT,
+        "master": overview.master,
+        "written": time(overview.now),
+        "notes": overview.notes,
+        "total": hosts.len(),
+        "in_sync": hosts.iter().filter(|host| host.state == HostState::InSync).count(),
+        "counts": HostState::ALL.iter().filter_map(count).collect::<Vec<_>>(),
+        "problems": open,
+        "more_problems": more,
+        "hosts": hosts.iter().map(|view| host(view, domain)).collect::<Vec<_>>(),
+        "pushes": overview.pushes.iter().map(push).collect::<Vec<_>>(),
+    });
+    let mut engine = Handlebars::new();
+    engine.register_escape_fn(|text| handlebars::html_escape(&dsau_base::log::clean(text)));
+    Ok(engine.render_template(TEMPLATE, &values)?)
 }
 
-/// A list of promises; a long one opens with a click.
-fn notes(out: &mut String, notes: &[PromiseNote], all: u64) {
-    if notes.is_empty() {
-        return;
-    }
-    let long = notes.len() > MAX_SHOWN;
-    if long {
-        let _ = write!(
-            out,
-            "<details><summary>{} promises</summary>",
-            all.max(notes.len() as u64)
-        );
-    }
-    out.push_str("<ul>");
-    for note in notes {
-        let _ = write!(out, "<li>{}</li>", escaped(&note.to_string()));
-    }
-    out.push_str("</ul>");
-    if long {
-        out.push_str("</details>");
-    }
+fn failure(note: &PromiseNote) -> String {
+    note.public_summary("failed")
 }
 
-fn class(state: HostState) -> &'static str {
-    match state {
-        HostState::Failing => "failing",
-        HostState::Silent => "silent",
-        HostState::Behind => "behind",
-        HostState::Unknown => "unknown",
-        HostState::InSync => "insync",
+fn state(state: HostState) -> Value {
+    json!({"name": state.name(), "class": state.name().replace(' ', ""), "order": state as u8})
+}
+
+/// Null for 0, which means never.
+fn time(at: i64) -> Value {
+    match jiff::Timestamp::from_second(at) {
+        Ok(time) if at > 0 => json!({"iso": time.to_string(), "text": time.strftime("%F %R UTC").to_string()}),
+        _ => Value::Null,
     }
 }
 
-/// The script replaces the text by the age.
-fn time(at: i64, attributes: &str) -> String {
-    let at = jiff::Timestamp::from_second(at).unwrap_or_default();
-    format!(
-        "<time{attributes} datetime=\"{at}\">{}</time>",
-        at.strftime("%Y-%m-%d %H:%M UTC")
-    )
+/// `domain` is left out of the name.
+fn host(host: &HostView, domain: &str) -> Value {
+    let failures: Vec<String> = host.failures.iter().map(failure).collect();
+    let last_change = host.last_change.iter().flat_map(|last| last.changes.first());
+    let summary = match host.state {
+        HostState::InSync => last_change.map(|note| note.public_summary("changed")).next(),
+        _ if host.why.is_empty() => failures.first().cloned(),
+        _ => Some(host.why.clone()),
+    };
+    let recent = &host.runs[host.runs.len().saturating_sub(STRIP)..];
+    let tally = |outcome| recent.iter().filter(|run| run.outcome == outcome).count();
+    let eventful = host
+        .runs
+        .iter()
+        .rev()
+        .filter(|run| run.outcome != RunOutcome::Unchanged);
+    json!({
+        "name": host.name,
+        "short": host.name.strip_suffix(domain).unwrap_or(&host.name),
+        "role": host.role,
+        "address": host.address,
+        "state": state(host.state),
+        "why": host.why,
+        "summary": summary,
+        "failures": failures,
+        "failing_since": time(host.failing_since),
+        "seen": time(host.seen),
+        "seen_at": host.seen,
+        "revision": host.revision.map_or_else(|| host.policy.chars().take(7).collect(), |number| number.to_string()),
+        "policy": host.policy,
+        "version": host.version,
+        "strip": recent.iter().map(|run| run.outcome.name()).collect::<Vec<_>>(),
+        "changed": tally(RunOutcome::Changed),
+        "failed": tally(RunOutcome::Failed),
+        "runs": eventful.take(DETAILED_RUNS).map(run).collect::<Vec<_>>(),
+    })
 }
 
-/// Text for elements and attributes. Control characters become visible.
-fn escaped(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in dsau_base::log::clean(text).chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&#39;"),
-            c => out.push(c),
-        }
-    }
-    out
+fn run(run: &PastRun) -> Value {
+    let changes = run.changes.iter().map(|note| note.public_summary("changed"));
+    json!({
+        "at": time(run.at),
+        "revision": run.revision,
+        "failures": run.failures.iter().map(failure).collect::<Vec<_>>(),
+        "changes": changes.collect::<Vec<_>>(),
+        "left_out": run.left_out,
+    })
+}
+
+fn push(push: &Push) -> Value {
+    json!({
+        "number": push.number,
+        "at": time(push.at),
+        "user": push.user,
+        "restores": push.restores,
+        "path": push.changes.first().map(|(_, path)| path),
+        "more": (push.changes.len() + push.left_out).saturating_sub(1),
+        "outcome": push.outcome,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::LastChange;
 
-    fn host(name: &str, text: &str) -> HostView {
-        let note = PromiseNote::new(text, text, text);
-        HostView {
-            name: name.into(),
+    /// A page with this text in every place.
+    fn page_with(text: &str, note: &PromiseNote) -> String {
+        let run = PastRun {
+            outcome: RunOutcome::Failed,
+            changes: vec![note.clone()],
+            failures: vec![note.clone()],
+            ..PastRun::default()
+        };
+        let host = HostView {
+            name: text.into(),
             address: text.into(),
-            role: "",
+            role: text.into(),
             state: HostState::Failing,
             why: text.into(),
             failures: vec![note.clone()],
-            failed: 1,
-            failing_since: 5,
-            seen: 9,
             policy: text.into(),
             version: text.into(),
-            last_change: Some(LastChange {
-                at: 7,
-                changes: vec![note],
-            }),
-        }
+            runs: vec![run],
+            ..HostView::default()
+        };
+        let push = Push {
+            user: text.into(),
+            changes: vec![('M', text.into())],
+            outcome: text.into(),
+            ..Push::default()
+        };
+        let overview = Overview {
+            master: text.into(),
+            now: 10,
+            hosts: vec![host],
+            pushes: vec![push],
+            notes: vec![text.into()],
+        };
+        page(&overview, |names| names.join(",")).unwrap()
     }
 
     #[test]
     fn text_of_hosts_stays_text() {
-        let plain = page("m", &[host("x", "y")], 10);
-        let evil = "<b>x</b>\"'><script>alert(1)</script>&lt;\u{1b}[2J\u{202e}";
-        let page = page(evil, &[host(&format!("{evil}2"), evil)], 10);
-        for tag in ["<script", "<b>", "</", "onerror"] {
-            assert_eq!(page.matches(tag).count(), plain.matches(tag).count(), "{tag}");
+        let with = |text: &str| page_with(text, &PromiseNote::new(text, text, text).about(text, text, Vec::new()));
+        let (plain, page) = (
+            with("x"),
+            with("<b>x</b>\"'><script>alert(1)</script>&lt;\u{1b}[2J{{master}}"),
+        );
+        for sign in ["<", ">", "\"", "'"] {
+            assert_eq!(page.matches(sign).count(), plain.matches(sign).count(), "{sign}");
         }
         assert!(page.contains("&lt;b&gt;x&lt;/b&gt;"));
         assert!(!page.contains('\u{1b}'));
     }
 
     #[test]
+    fn arguments_and_output_stay_off_the_page() {
+        let note = PromiseNote::new("f:1", "shellcommands /bin/x secret", "/bin/x secret failed");
+        let structured = note
+            .clone()
+            .about("/bin/x", "exited with status 1", vec!["secret".into()]);
+        for note in [note, structured] {
+            let page = page_with("x", &note);
+            assert!(page.contains("/bin/x") && !page.contains("secret"), "{page}");
+        }
+    }
+
+    #[test]
     fn page_needs_nothing_else() {
-        let page = page("m", &[], 10);
+        let page = page(&Overview::default(), |_| String::new()).unwrap();
         for word in ["http:", "https:", "src=", "@import", "url("] {
             assert!(!page.contains(word), "{word}");
         }
@@ -257,7 +252,7 @@ mod tests {
             }
         }
         for state in HostState::ALL {
-            let rule = format!(".{} {{ background: ", class(state));
+            let rule = format!(".{} {{ background: ", state.name().replace(' ', ""));
             let ground = STYLE.split_once(&rule).unwrap().1.split(';').next().unwrap();
             assert!(contrast("#fff", ground) >= 4.5, "{}", state.name());
         }

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::note::{PromiseNote, shorten};
+use super::source::SourceDigest;
+
 /// The largest report, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// Promises that are described of each kind.
 const MAX_NOTES: usize = 40;
-/// Characters of one text.
-const MAX_CHARS: usize = 400;
+/// Changes that a report keeps before it gives up its sources to fit.
+const MIN_CHANGES: usize = 10;
 /// Policy files that are named with their digests.
 const MAX_FILES: usize = 100;
 
@@ -50,53 +53,27 @@ pub struct RunReport {
     pub changes: Vec<PromiseNote>,
     /// Failures and changes that are counted but not described.
     pub left_out: u64,
+    /// Work that is still due, such as a reload.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub owed: Vec<PromiseNote>,
+    /// The revision that the run was served; none without staging.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<ReportedRevision>,
+    /// What the host copies from servers. None from older versions, and where the list does not fit into a report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sources: Option<Vec<SourceDigest>>,
+    /// The classes that select directories for `classdirs=true`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub classes: Vec<String>,
 }
 
-/// One promise that failed or was repaired.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// A revision as a report names it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct PromiseNote {
-    /// The place of the rule: `cf.main:12`. Empty where no rule is meant.
-    pub rule: String,
-    /// `copy /etc/motd`
-    pub promise: String,
-    /// Why it failed, or what was changed.
-    pub text: String,
-}
-
-impl std::fmt::Display for PromiseNote {
-    /// `cf.main:12: copy /etc/motd: No such file or directory`
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let parts = [&self.rule, &self.promise, &self.text];
-        let parts: Vec<&str> = parts
-            .into_iter()
-            .map(String::as_str)
-            .filter(|part| !part.is_empty())
-            .collect();
-        f.write_str(&parts.join(": "))
-    }
-}
-
-fn shorten(text: &mut String) {
-    if let Some((at, _)) = text.char_indices().nth(MAX_CHARS) {
-        text.truncate(at);
-        text.push('…');
-    }
-}
-
-impl PromiseNote {
-    /// Texts are cut to their limit.
-    pub fn new(rule: impl Into<String>, promise: impl Into<String>, text: impl Into<String>) -> Self {
-        let mut note = PromiseNote {
-            rule: rule.into(),
-            promise: promise.into(),
-            text: text.into(),
-        };
-        [&mut note.rule, &mut note.promise, &mut note.text]
-            .into_iter()
-            .for_each(shorten);
-        note
-    }
+pub struct ReportedRevision {
+    pub number: u64,
+    /// The digest of its content, in hexadecimal.
+    pub id: String,
 }
 
 impl RunReport {
@@ -118,6 +95,15 @@ impl RunReport {
         }
     }
 
+    /// Adds work that is still due. Beyond the limit it is only counted.
+    pub fn add_owed(&mut self, note: PromiseNote) {
+        if self.owed.len() < MAX_NOTES {
+            self.owed.push(note)
+        } else {
+            self.left_out += 1
+        }
+    }
+
     /// Names a file of the policy.
     pub fn add_file(&mut self, name: String, content: &[u8]) {
         if self.files.len() < MAX_FILES {
@@ -130,9 +116,9 @@ impl RunReport {
         self.repaired > 0 || !self.changes.is_empty()
     }
 
-    /// Whether something went wrong.
+    /// Whether something went wrong, or is still owed.
     pub fn has_failed(&self) -> bool {
-        self.failed > 0 || self.status != 0 || !self.failures.is_empty()
+        self.failed > 0 || self.status != 0 || !self.failures.is_empty() || !self.owed.is_empty()
     }
 
     /// As JSON of at most [`MAX_REPORT`] bytes: descriptions are dropped until it fits.
@@ -143,14 +129,15 @@ impl RunReport {
             if bytes.len() <= MAX_REPORT {
                 return bytes;
             }
-            let dropped = if report.changes.len() >= report.failures.len() {
-                report.changes.pop()
-            } else {
-                report.failures.pop()
-            };
-            match dropped {
+            if report.changes.len() <= MIN_CHANGES && report.sources.take().is_some() {
+                report.classes.clear();
+                continue;
+            }
+            let lists = [&mut report.owed, &mut report.failures, &mut report.changes];
+            match lists.into_iter().max_by_key(|notes| notes.len()).and_then(Vec::pop) {
                 Some(_) => report.left_out += 1,
-                None => report.files.clear(),
+                None if report.files.is_empty() && report.classes.is_empty() => return bytes,
+                None => (report.files, report.classes) = Default::default(),
             }
         }
     }
@@ -162,13 +149,14 @@ impl RunReport {
             return None;
         }
         let mut report: RunReport = serde_json::from_slice(bytes).ok()?;
-        report.failures.truncate(MAX_NOTES);
-        report.changes.truncate(MAX_NOTES);
-        for note in report.failures.iter_mut().chain(&mut report.changes) {
-            [&mut note.rule, &mut note.promise, &mut note.text]
-                .into_iter()
-                .for_each(shorten);
+        for notes in [&mut report.failures, &mut report.changes, &mut report.owed] {
+            notes.truncate(MAX_NOTES);
+            notes.iter_mut().for_each(PromiseNote::shorten);
         }
+        report
+            .revision
+            .iter_mut()
+            .for_each(|revision| shorten(&mut revision.id));
         [&mut report.host, &mut report.version, &mut report.policy]
             .into_iter()
             .for_each(shorten);
@@ -210,12 +198,5 @@ mod tests {
         for junk in [&b"[]"[..], b"", b"{\"failed\":-1}", b"\xff"] {
             assert_eq!(RunReport::decode(junk), None);
         }
-    }
-
-    #[test]
-    fn note_names_rule_promise_and_reason() {
-        let note = PromiseNote::new("cf.main:3", "copy /a", "gone");
-        assert_eq!(note.to_string(), "cf.main:3: copy /a: gone");
-        assert_eq!(PromiseNote::new("", "", "gone").to_string(), "gone");
     }
 }

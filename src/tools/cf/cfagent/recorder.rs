@@ -1,36 +1,39 @@
 //! The report of a run: collected from its events, sent to the master, and printed for the cfservd that started the run.
 
+mod notes;
+
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Instant;
 
 use bstr::ByteSlice;
 
-use dsau_agent::PromiseOutcome;
+use dsau_agent::event::Finding;
 use dsau_agent::lastgood::{self, PolicySnapshot};
+use dsau_agent::report::Listing;
 use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
+use dsau_master::Master;
 use dsau_master::fleet::{Archive, PromiseNote, RunReport};
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{CurrentPolicy, Store};
+use notes::Notes;
 
 /// The file with the names of the servers that took the last report.
 const MASTERS: &str = "reported_to";
+/// The file with the last results of promises.
+const RESULTS: &str = "results";
 /// Bytes of the report in one line: less than the lines of a command that cfservd reads whole.
 const PIECE: usize = 2048;
-/// Messages of a promise that was repaired.
-const MESSAGES: usize = 3;
 
 #[derive(Clone)]
 pub(super) struct Recorder {
     paths: Paths,
-    report: RunReport,
+    notes: Notes,
     address: String,
     started: Instant,
-    /// Promises of the update phase that a dry run would repair.
-    policy_updates: u64,
     /// The last line that was printed. It says why a run ended that did nothing.
     last_line: String,
 }
@@ -38,17 +41,20 @@ pub(super) struct Recorder {
 impl Recorder {
     pub fn new(paths: &Paths, host: &HostFacts) -> Self {
         let address = host.interfaces.iter().map(|interface| interface.address);
+        let earlier = Store::reading(&paths.state()).cached(RESULTS);
+        let earlier = earlier.and_then(|(json, _)| serde_json::from_slice(&json).ok());
+        let mut notes = Notes::new(paths.inputs(), earlier.unwrap_or_default());
+        notes.report = RunReport {
+            host: host.full.clone(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            began: jiff::Timestamp::now().as_second(),
+            ..RunReport::default()
+        };
         Recorder {
             paths: paths.clone(),
-            report: RunReport {
-                host: host.full.clone(),
-                version: env!("CARGO_PKG_VERSION").into(),
-                began: jiff::Timestamp::now().as_second(),
-                ..RunReport::default()
-            },
+            notes,
             address: address.map(|address| address.to_string()).next().unwrap_or_default(),
             started: Instant::now(),
-            policy_updates: 0,
             last_line: String::new(),
         }
     }
@@ -59,69 +65,25 @@ impl Recorder {
 
     pub fn event(&mut self, event: &Event) {
         match event {
-            // The report names a new policy by its ID. In a dry run, fetching it does not count as a change.
-            Event::Promise(promise) if promise.phase == "update" && promise.outcome == PromiseOutcome::Repaired => {
-                self.policy_updates += u64::from(promise.dry);
-            }
-            Event::Promise(promise) if matches!(promise.outcome, PromiseOutcome::Failed | PromiseOutcome::Repaired) => {
-                let object = promise.promiser.promiser.as_deref().unwrap_or_default();
-                // For a copy, the destination says more than the source.
-                let object = promise
-                    .other
-                    .other
-                    .as_deref()
-                    .filter(|_| promise.action == "copy")
-                    .unwrap_or(object);
-                let what = format!("{} {object}", promise.action);
-                let rule = self.place(&promise.file, promise.line);
-                let why = promise.why.as_deref();
-                // One failed object does not keep others of a promise from being changed.
-                if promise.outcome == PromiseOutcome::Repaired
-                    || promise.objects.is_some_and(|objects| objects.repaired > 0)
-                {
-                    // One object is named already.
-                    let text = if promise.objects.is_some() || std::path::Path::new(object).is_dir() {
-                        let messages = promise.messages.iter().map(String::as_str);
-                        let messages: Vec<&str> = messages.filter(|message| Some(*message) != why).collect();
-                        several(messages.into_iter())
-                    } else {
-                        String::new()
-                    };
-                    self.report
-                        .add_change(PromiseNote::new(rule.clone(), what.clone(), text));
-                }
-                if promise.outcome == PromiseOutcome::Repaired {
-                    return;
-                }
-                let mut why = why.unwrap_or("no reason was given").to_string();
-                if let Some(more) = promise
-                    .objects
-                    .map(|objects| objects.failed)
-                    .filter(|failed| *failed > 1)
-                {
-                    why = format!("{why} (and {} more)", more - 1);
-                }
-                self.report.add_failure(PromiseNote::new(rule, what, why));
-            }
-            Event::Error(fault) => {
-                let rule = self.place(&fault.file, fault.line);
-                self.report.add_failure(PromiseNote::new(rule, "", &fault.message));
-            }
+            Event::Promise(promise) => self.notes.promise(promise),
+            Event::Error(fault) => self.notes.fault(fault),
             _ => {}
         }
     }
 
-    /// `cf.main:12` for a file of the inputs directory.
-    fn place(&self, file: &str, line: u32) -> String {
-        let name = std::path::Path::new(file).strip_prefix(self.paths.inputs());
-        let name = name.map_or(file.into(), |name| name.to_string_lossy());
-        format!("{name}:{line}")
+    pub fn finding(&mut self, finding: &Finding) {
+        self.notes.finding(finding);
+    }
+
+    pub fn listing(&mut self, listing: &Listing<'_>) {
+        self.notes.listing(listing);
     }
 
     /// Completes the report and passes it on. Nothing here can make the run fail.
     pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) {
         let counts = ending.counts;
-        let report = &mut self.report;
+        self.notes.finish();
+        let report = &mut self.notes.report;
         report.millis = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         report.status = ending.status;
         report.dry = options.dry_run;
@@ -132,7 +94,7 @@ impl Recorder {
             || !options.just.is_empty()
             || !options.avoid.is_empty();
         (report.kept, report.repaired, report.failed) = (counts.kept, counts.repaired, counts.failed);
-        report.repaired = report.repaired.saturating_sub(self.policy_updates);
+        report.repaired = report.repaired.saturating_sub(self.notes.policy_updates);
         let did_nothing = counts.kept + counts.repaired + counts.failed + counts.skipped == 0;
         if report.status != 0 && report.failures.is_empty() && did_nothing {
             // Another agent is running, or the policy ended the run: the next run reports the state of the machine.
@@ -147,12 +109,12 @@ impl Recorder {
         }
         let store = Store::reading(&self.paths.state());
         if let Ok(Some(policy)) = Store::peek::<CurrentPolicy>(&store.dir().join(CurrentPolicy::FILE)) {
-            self.report.policy = policy.id;
+            self.notes.report.policy = policy.id;
         }
         self.add_files(&store);
-        let encoded = self.report.encode();
+        let encoded = self.notes.report.encode();
         print_for_cfservd(&encoded);
-        if !(self.report.dry || self.report.partial) {
+        if !(self.notes.report.dry || self.notes.report.partial) {
             self.send(&encoded, servers);
         }
     }
@@ -168,7 +130,9 @@ impl Recorder {
             .collect();
         for file in files {
             if let (Ok(name), Ok(content)) = (file.strip_prefix(&inputs), std::fs::read(&file)) {
-                self.report.add_file(name.to_string_lossy().into_owned(), &content);
+                self.notes
+                    .report
+                    .add_file(name.to_string_lossy().into_owned(), &content);
             }
         }
     }
@@ -179,7 +143,12 @@ impl Recorder {
             Ok(store) => store,
             Err(_) => return,
         };
-        if self.paths.edited_inputs() != self.paths.inputs()
+        if self.notes.results != self.notes.earlier
+            && let Ok(json) = serde_json::to_vec(&self.notes.results)
+        {
+            let _ = store.cache(RESULTS, &json);
+        }
+        if Master::find(&self.paths).is_ok()
             && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local()
         {
             let now = jiff::Timestamp::now().as_second();
@@ -188,8 +157,8 @@ impl Recorder {
             let _ = archive.file(
                 &key.public().spki(),
                 &self.address,
-                &self.report.host,
-                self.report.clone(),
+                &self.notes.report.host,
+                self.notes.report.clone(),
                 now,
             );
         }
@@ -200,16 +169,6 @@ impl Recorder {
             let _ = store.cache(MASTERS, took.join("\n").as_bytes());
         }
     }
-}
-
-/// The first messages, joined.
-fn several<'a>(messages: impl ExactSizeIterator<Item = &'a str>) -> String {
-    let more = messages.len().saturating_sub(MESSAGES);
-    let mut text = messages.take(MESSAGES).collect::<Vec<_>>().join("; ");
-    if more > 0 {
-        text.push_str(&format!("; and {more} more"));
-    }
-    text
 }
 
 /// Prints the report in lines that begin with the word that cfservd chose.

@@ -4,12 +4,18 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use bstr::ByteSlice;
 use nix::syslog::Facility;
 use serde::Serialize;
 
 use super::recorder::Recorder;
+use dsau_agent::event::{Finding, What};
+use dsau_agent::report::ListingObserver;
 use dsau_agent::{Event, Sink};
 use dsau_base::diag::{Exit, Fail, harmless};
+
+/// Bytes of a diff in one event. Escaped, they still fit into the lines that cfservd reads whole.
+const DIFF_PIECE: usize = 8 * 1024;
 
 /// Values of `SyslogFacility`.
 static FACILITIES: &[(&str, Facility)] = &[
@@ -134,6 +140,38 @@ impl Sink for Terminal {
         if self.json {
             self.json(event);
         }
+    }
+    fn finding(&mut self, finding: &Finding) {
+        self.record(|recorder| recorder.finding(finding));
+    }
+    fn shown_change(&mut self, finding: &Finding) {
+        let (true, What::Change(change)) = (self.json, &finding.what) else {
+            return;
+        };
+        self.json(&serde_json::json!({
+            "event": "change",
+            "phase": if finding.in_update_phase { "update" } else { "main" },
+            "action": finding.action,
+            "object": finding.object,
+            "kind": change.kind.name(),
+            "text": change.to_string(),
+            "may_follow": change.may_follow,
+            "private": change.private,
+        }));
+        let text = bstr::join("\n", &change.diff);
+        let mut rest = &*text.to_str_lossy();
+        while !rest.is_empty() {
+            let end = (0..=DIFF_PIECE.min(rest.len())).rfind(|at| rest.is_char_boundary(*at));
+            let (piece, later) = rest.split_at(end.unwrap_or(rest.len()));
+            self.json(&serde_json::json!({ "event": "diff", "private": change.private, "text": piece }));
+            rest = later;
+        }
+    }
+    fn listing_observer(&self) -> Option<ListingObserver> {
+        let terminal = self.recorder.is_some().then(|| self.clone())?;
+        Some(Box::new(move |listing| {
+            terminal.record(|recorder| recorder.listing(listing))
+        }))
     }
 }
 

@@ -44,7 +44,7 @@ impl Outcome {
     pub fn add(&mut self, number: usize, host: &CfrunHost, result: &CallResult) -> bool {
         let report = result.report.as_ref();
         let (failed, has_changed) = match (report, &result.ran) {
-            (Some(report), _) => (report.failed, report.has_changed()),
+            (Some(report), _) => (report.failed + report.owed.len() as u64, report.has_changed()),
             (None, Some(ran)) => (ran.failed.into(), ran.repaired > 0),
             (None, None) => (0, false),
         };
@@ -53,9 +53,9 @@ impl Outcome {
             let policy = dsau_base::log::clean(&ran.policy.to_string());
             self.policies.entry(policy).or_default().push(number);
         }
-        let notes = report.map_or(&[][..], |report| &report.failures);
+        let notes = report.map_or(Vec::new(), |report| [&report.failures[..], &report.owed].concat());
         if failed > 0 || !notes.is_empty() {
-            add(&mut self.unkept, (failed, notes.to_vec()), number);
+            add(&mut self.unkept, (failed, notes), number);
         }
         if let Some((kind, text)) = &result.failure {
             *self.kinds.entry(*kind).or_default() += 1;

@@ -1,5 +1,8 @@
 //! The output of the agents: as text, where equal output is printed once with its hosts, in files, or as JSON lines.
 
+mod changes;
+mod preview;
+
 use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -12,7 +15,7 @@ use super::outcome::{names, report_of};
 use crate::tools::fan::output::options::with_mark;
 use dsau_base::diag::{Out, harmless};
 use dsau_base::hosts::CfrunHost;
-use dsau_master::fleet::RunReport;
+use preview::Preview;
 
 /// Output that waits for equal output of other hosts, in bytes. Beyond that it is printed.
 const MAX_HELD: usize = 64 << 20;
@@ -64,6 +67,8 @@ pub struct Printer<'a> {
     out: Out,
     held: Vec<Group>,
     size: usize,
+    preview: Preview,
+    show_private: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -74,23 +79,37 @@ impl<'a> Printer<'a> {
             out: Out::stdout(),
             held: Vec::new(),
             size: 0,
+            preview: Preview::default(),
+            show_private: false,
         }
+    }
+
+    /// Also prints the content of files that not everybody may read.
+    pub fn show_private(self, show_private: bool) -> Self {
+        Printer { show_private, ..self }
     }
 
     /// Takes the output of a host. Text is printed when no other host can have the same.
     pub fn add(&mut self, number: usize, result: &mut CallResult) -> io::Result<()> {
         let host = self.hosts[number];
+        result.lines = changes::join_events(std::mem::take(&mut result.lines));
+        if !self.show_private {
+            let is_private = |event: Value| event["event"] == "diff" && event["private"] == true;
+            result
+                .lines
+                .retain(|line| !changes::event_of(line).is_some_and(is_private));
+        }
         match &self.form {
-            Form::Text | Form::Preview => {
-                let mut lines = std::mem::take(&mut result.lines);
-                if self.form == Form::Preview {
-                    lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
-                    // Why a promise could not be kept is reported with the other failures.
-                    let changes = result.report.as_ref().is_none_or(RunReport::has_changed);
-                    if lines.is_empty() || !changes {
-                        return Ok(());
-                    }
+            Form::Preview => {
+                result.lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
+                // Why a promise could not be kept is reported with the other failures.
+                if result.report.as_ref().is_none_or(|report| report.has_changed()) {
+                    self.preview.add(number, &result.lines, self.show_private);
                 }
+                Ok(())
+            }
+            Form::Text => {
+                let lines = std::mem::take(&mut result.lines);
                 let text = bstr::join("\n", lines.iter().map(|line| with_mark(line, &host.name, HOST_MARK)));
                 match self.held.iter_mut().find(|group| group.text == text) {
                     Some(group) => group.numbers.push(number),
@@ -137,29 +156,11 @@ impl<'a> Printer<'a> {
             let first = group.numbers.first().copied().unwrap_or_default();
             let names = names(self.hosts, &group.numbers);
             let lines = group.lines_of(&names);
-            let text = match self.form {
-                Form::Preview => previewed(&names, &lines),
-                _ => framed(first, &names, &lines),
-            };
-            self.out.write_all(&text)?;
+            self.out.write_all(&framed(first, &names, &lines))?;
         }
+        self.out.write_all(&self.preview.text(self.hosts))?;
         self.out.flush()
     }
-}
-
-/// The output without the prefix of the agent, which names the host.
-fn previewed(names: &str, lines: &[BString]) -> Vec<u8> {
-    let mut out = format!("{names} would change:\n").into_bytes();
-    for line in lines {
-        let message = line
-            .strip_prefix(b"cfengine:")
-            .and_then(|rest| rest.split_once_str(": "));
-        let line = message.map_or(line.as_bytes(), |(_, text)| text);
-        out.extend_from_slice(b"  ");
-        out.extend(harmless(line));
-        out.push(b'\n');
-    }
-    out
 }
 
 fn block(lines: &[BString]) -> Vec<u8> {
@@ -206,7 +207,7 @@ fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         Some((FailureKind::Unreachable, _)) => "unreachable",
         Some((FailureKind::Unable, _)) => "unable",
         Some((FailureKind::Failed, _)) => "failed",
-        None if report.failed > 0 => "failed",
+        None if report.failed > 0 || !report.owed.is_empty() => "failed",
         None if report.not_concerned => "not concerned",
         None => "done",
     };
@@ -221,6 +222,7 @@ fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         "failed": report.failed,
         "dry": report.dry,
         "failures": report.failures,
+        "owed": report.owed,
         "changes": report.changes,
     }));
     all
@@ -241,7 +243,6 @@ mod tests {
         assert_eq!(group(&[0]).lines_of("c1.x"), ["cfengine:c1: ping %h"]);
         let both = group(&[0, 1]).lines_of("c[1-2]");
         assert_eq!(both, ["cfengine:c[1-2]: ping %h"]);
-        assert_eq!(previewed("c[1-2]", &both), b"c[1-2] would change:\n  ping %h\n");
     }
 
     #[test]

@@ -1,28 +1,24 @@
 //! `--fleet`: all hosts of this master with their state, as text, JSON, OpenMetrics text or an HTML page.
 
-use std::collections::BTreeMap;
-use std::collections::HashSet;
+mod alert;
+mod lines;
+mod site;
+mod viewer;
+
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
-use serde_json::json;
 
 use crate::tools::cf::cfrun::folded;
-use crate::tools::cf::policy_check;
-use dsau_base::diag::{Exit, Fail, Out, harmless};
-use dsau_base::hosts::CfrunHosts;
+use crate::tools::cf::role;
+use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_master::fleet::{
-    self, Archive, ExpectedHost, HostState, HostView, LastChange, MasterTree, PromiseNote, Sources,
-};
-use dsau_policy::facts::HostFacts;
+use dsau_master::fleet::{self, Archive, HostState, HostView, Overview, same_name};
+use dsau_master::{Master, NotMaster, attempts};
 use dsau_transfer::fsx::{Dir, Wanted, write_whole};
-use dsau_transfer::state::{Hosts, Store};
-use dsau_transfer::sync;
 
-/// Changes that the text lists.
-const MAX_CHANGES: usize = 5;
+pub use alert::send_alert;
 
 #[derive(clap::Args)]
 pub struct FleetOptions {
@@ -35,110 +31,126 @@ pub struct FleetOptions {
     /// With --fleet: write OpenMetrics text to this file; '-' is standard output
     #[arg(long, value_name = "FILE", requires = "fleet")]
     metrics: Option<PathBuf>,
+    /// With --fleet: exit with status 3 unless all hosts shown are in sync
+    #[arg(long, requires = "fleet")]
+    exit_status: bool,
+    /// With --fleet: send an alert if hosts have become failing or silent, or have recovered
+    #[arg(long, requires = "fleet", conflicts_with_all = ["page", "metrics", "exit_status", "host", "regex", "json"])]
+    alert: bool,
+    /// With --fleet: remove the reports and the history of a retired host
+    #[arg(long, value_name = "HOST", requires = "fleet", conflicts_with_all = ["page", "metrics", "alert", "host"])]
+    forget: Option<String>,
+    /// With --fleet: print the whole overview for the cfshow of a user without root
+    #[arg(long, requires = "fleet", conflicts_with_all = ["page", "metrics", "alert", "forget", "host"])]
+    export: bool,
+    /// With --fleet: show the recent runs, changes and failures of this host
+    #[arg(value_name = "HOST", requires = "fleet")]
+    host: Option<String>,
 }
+
+/// The exit status of `--exit-status`. 1 means that there is no overview.
+const NOT_IN_SYNC: u8 = 3;
 
 /// Answers `--fleet`.
 pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
-    if !policy_check::is_master(&paths) {
-        let fail = Fail::new(
-            Exit::Failed,
-            "this machine is not the master, and only a master gets reports",
-        );
-        return Err(match policy_check::master_name(&paths) {
-            Some(master) => fail.hint(format!("run this on {master}")),
-            None => fail,
-        });
+    if options.alert {
+        return alert::now(&paths);
     }
-    let host = HostFacts::detect();
-    let sources = sources(&paths, &host)?;
-    let mut hosts = sources.overview();
+    if let Some(host) = &options.forget {
+        return forget(&role::master(&paths)?, host);
+    }
+    let mut overview = overview(&paths, options.export)?;
+    if options.export {
+        let json = serde_json::to_string(&overview);
+        let json = json.map_err(|error| Fail::new(Exit::Internal, "cannot encode the overview").because(error))?;
+        return Out::stdout().line(json).map(|()| Exit::Done).map_err(cannot_write);
+    }
     if let Some(regex) = regex {
-        hosts.retain(|host| regex.is_match(&host.name));
+        overview.hosts.retain(|host| regex.is_match(&host.name));
     }
-    let page = options.page.as_ref();
-    let metrics = options.metrics.as_ref();
+    if let Some(name) = &options.host {
+        overview.hosts = vec![named(&overview.hosts, name)?.clone()];
+    }
+    let (page, metrics) = (options.page.as_deref(), options.metrics.as_deref());
     if let Some(file) = page {
-        write_file(file, &fleet::page(&host.full, &hosts, sources.now))?;
+        let page = fleet::page(&overview, folded);
+        let page = page.map_err(|error| Fail::new(Exit::Internal, "cannot render the page").because(error))?;
+        write_file(file, &page)?;
     }
+    let hosts = &overview.hosts;
     if let Some(file) = metrics.filter(|file| *file != Path::new("-")) {
-        write_file(file, &fleet::openmetrics(&hosts))?;
+        write_file(file, &fleet::openmetrics(hosts))?;
     }
-    let lines = match () {
-        () if metrics.is_some_and(|file| file == Path::new("-")) => {
-            fleet::openmetrics(&hosts).lines().map(String::from).collect()
+    let lines = if metrics == Some(Path::new("-")) {
+        fleet::openmetrics(hosts).lines().map(String::from).collect()
+    } else if as_json {
+        let with_runs = options.host.is_some();
+        hosts.iter().map(|host| lines::json(host, with_runs)).collect()
+    } else if page.is_some() || metrics.is_some() {
+        Vec::new()
+    } else {
+        let notes = overview.notes.iter();
+        notes.for_each(|note| stderr_line(&format!("cfshow: {note}")));
+        match (&options.host, hosts.as_slice()) {
+            (Some(_), [host]) => lines::history(host, overview.now),
+            _ => lines::summary(hosts, overview.now),
         }
-        () if as_json => hosts.iter().map(json).collect(),
-        () if page.is_some() || metrics.is_some() => Vec::new(),
-        () => text(&hosts, sources.now),
     };
     let mut out = Out::stdout();
     for line in lines {
-        out.line(harmless(line.as_bytes()))
-            .map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))?;
+        out.line(harmless(line.as_bytes())).map_err(cannot_write)?;
     }
-    Ok(Exit::Done)
+    let is_in_sync = hosts.iter().all(|host| host.state == HostState::InSync);
+    Ok(if options.exit_status && !is_in_sync {
+        Exit::Code(NOT_IN_SYNC)
+    } else {
+        Exit::Done
+    })
 }
 
-fn sources(paths: &Paths, host: &HostFacts) -> Result<Sources, Fail> {
-    let state = paths.state();
-    let cannot =
-        |error| Fail::new(Exit::Failed, format!("cannot read the reports in {}", state.display())).because(error);
-    let reports = Archive::below(&state).all().map_err(cannot)?;
-    let seen: Hosts = Store::peek(&state.join(Hosts::FILE))
-        .map_err(cannot)?
-        .unwrap_or_default();
-    let contacts = seen
-        .seen
-        .into_iter()
-        .filter_map(|(key, contact)| Some((key.strip_prefix('-')?.to_string(), contact)));
-    let known: HashSet<String> = reports.iter().map(|stored| stored.name.to_ascii_lowercase()).collect();
-    let mut expected = vec![ExpectedHost {
-        name: host.full.clone(),
-        addresses: host
-            .interfaces
-            .iter()
-            .map(|interface| interface.address.to_string())
-            .collect(),
-        role: "master",
-    }];
-    let mut add = |name: &str, role| {
-        let same = |known: &ExpectedHost| {
-            known.name.eq_ignore_ascii_case(name) || known.name.split('.').next().is_some_and(|short| short == name)
-        };
-        if expected.iter().any(same) {
-            return;
+fn cannot_write(error: std::io::Error) -> Fail {
+    Fail::new(Exit::Failed, "cannot write").because(error)
+}
+
+/// Read here, or for a user without root by way of sudo.
+fn overview(paths: &Paths, is_export: bool) -> Result<Overview, Fail> {
+    let is_denied = |master: &Master| !viewer::can_read(master);
+    match Master::find(paths) {
+        Err(NotMaster::NoAccess) if !is_export => viewer::overview(paths),
+        Ok(master) if !is_export && is_denied(&master) => viewer::overview(paths),
+        Ok(master) => site::overview(&master),
+        Err(role) => Err(role::refusal(paths, role)),
+    }
+}
+
+fn named<'a>(hosts: &'a [HostView], name: &str) -> Result<&'a HostView, Fail> {
+    if let Some(host) = hosts.iter().find(|host| host.name.eq_ignore_ascii_case(name)) {
+        return Ok(host);
+    }
+    let is_meant = |host: &&HostView| same_name(&host.name, name) || (!name.is_empty() && host.address == name);
+    match hosts.iter().filter(is_meant).collect::<Vec<_>>().as_slice() {
+        [host] => Ok(host),
+        [] => Err(Fail::new(Exit::Failed, format!("unknown host '{name}'")).hint("'cfshow --fleet' lists all hosts")),
+        several => {
+            let names: Vec<&str> = several.iter().map(|host| host.name.as_str()).collect();
+            Err(Fail::usage(format!("host name '{name}' is ambiguous"))
+                .hint(format!("use one of {}", names.join(", "))))
         }
-        // A host whose reports have its name needs no look-up.
-        let addresses = if known.contains(&name.to_ascii_lowercase()) {
-            Vec::new()
-        } else {
-            sync::resolve(name, 0).unwrap_or_default()
-        };
-        expected.push(ExpectedHost {
-            name: name.to_string(),
-            addresses: addresses.iter().map(|address| address.ip().to_string()).collect(),
-            role,
-        });
-    };
-    if let Ok(cluster) = dsau_cluster::here(paths) {
-        cluster
-            .members()
-            .iter()
-            .for_each(|member| add(member, "cluster member"));
     }
-    let file = paths.cfrun_hosts();
-    if file.exists() {
-        let list = CfrunHosts::read(&file).map_err(|error| Fail::new(Exit::Policy, error))?;
-        list.hosts.iter().for_each(|host| add(&host.name, ""));
+}
+
+fn forget(master: &Master, name: &str) -> Result<Exit, Fail> {
+    let cannot = |error| Fail::new(Exit::Failed, format!("cannot remove the reports of {name}")).because(error);
+    let mut count = 0;
+    for dir in [&master.paths().state(), master.records()] {
+        count += Archive::below(dir).retire(name).map_err(cannot)?;
     }
-    Ok(Sources {
-        expected,
-        reports,
-        contacts: contacts.collect(),
-        master: MasterTree::read(&paths.master(), &paths.edited_inputs()),
-        now: jiff::Timestamp::now().as_second(),
-    })
+    attempts::forget(master.records(), name).map_err(cannot)?;
+    if count == 0 {
+        return Err(Fail::new(Exit::Failed, format!("no reports of host '{name}'")));
+    }
+    Ok(Exit::Done)
 }
 
 /// Replaces a file, so that a reader never sees half of it. Everybody may read it, as a web server must.
@@ -160,98 +172,4 @@ fn write_file(file: &Path, text: &str) -> Result<(), Fail> {
     written
         .map(drop)
         .map_err(|error| Fail::new(Exit::Failed, format!("cannot write {}", file.display())).because(error))
-}
-
-fn iso(at: i64) -> Option<String> {
-    let at = (at > 0).then(|| jiff::Timestamp::from_second(at).ok()).flatten();
-    at.map(|at| at.to_string())
-}
-
-fn json(host: &HostView) -> String {
-    json!({
-        "view": "fleet",
-        "host": host.name,
-        "address": host.address,
-        "role": host.role,
-        "state": host.state.name(),
-        "why": host.why,
-        "failed": host.failed,
-        "failures": host.failures,
-        "failing_since": iso(host.failing_since),
-        "seen": iso(host.seen),
-        "policy": host.policy,
-        "version": host.version,
-        "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
-        "changes": host.last_change.as_ref().map(|last| &last.changes),
-    })
-    .to_string()
-}
-
-fn age(seconds: i64) -> String {
-    match seconds {
-        ..60 => "just now".into(),
-        60..7200 => format!("{} min ago", seconds / 60),
-        7200..172_800 => format!("{} h ago", seconds / 3600),
-        _ => format!("{} days ago", seconds / 86_400),
-    }
-}
-
-fn names(hosts: &[&HostView]) -> String {
-    folded(&hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>())
-}
-
-/// Hosts by state, each reason once, and the last changes.
-fn text(hosts: &[HostView], now: i64) -> Vec<String> {
-    let mut lines = Vec::new();
-    for state in HostState::ALL {
-        let all: Vec<&HostView> = hosts.iter().filter(|host| host.state == state).collect();
-        if all.is_empty() {
-            continue;
-        }
-        lines.push(format!("{:>4} {:8} {}", all.len(), state.name(), names(&all)));
-        let mut reasons: BTreeMap<String, Vec<&HostView>> = BTreeMap::new();
-        for host in all {
-            let seen =
-                (state == HostState::Silent && host.seen > 0).then(|| format!("last seen {}", age(now - host.seen)));
-            let about = seen.into_iter().chain((!host.why.is_empty()).then(|| host.why.clone()));
-            let failures = host
-                .failures
-                .iter()
-                .filter(|_| state == HostState::Failing)
-                .map(ToString::to_string);
-            for reason in about.chain(failures) {
-                reasons.entry(reason).or_default().push(host);
-            }
-        }
-        let mut reasons: Vec<(String, Vec<&HostView>)> = reasons.into_iter().collect();
-        reasons.sort_by_key(|(_, hosts)| std::cmp::Reverse(hosts.len()));
-        lines.extend(
-            reasons
-                .iter()
-                .map(|(reason, hosts)| format!("       {}: {reason}", names(hosts))),
-        );
-    }
-    let mut changes: BTreeMap<(i64, &Vec<PromiseNote>), Vec<&HostView>> = BTreeMap::new();
-    for host in hosts {
-        if let Some(LastChange { at, changes: notes }) = &host.last_change {
-            // Hosts that follow the same push are seconds apart.
-            changes.entry((-at / 60, notes)).or_default().push(host);
-        }
-    }
-    if !changes.is_empty() {
-        lines.push("last changes:".into());
-    }
-    for ((_, notes), hosts) in changes.iter().take(MAX_CHANGES) {
-        let at = hosts
-            .iter()
-            .filter_map(|host| host.last_change.as_ref())
-            .map(|last| last.at)
-            .max();
-        lines.push(format!("     {} {}:", age(now - at.unwrap_or_default()), names(hosts)));
-        lines.extend(notes.iter().take(MAX_CHANGES).map(|note| format!("       {note}")));
-        if notes.len() > MAX_CHANGES {
-            lines.push(format!("       and {} more", notes.len() - MAX_CHANGES));
-        }
-    }
-    lines
 }

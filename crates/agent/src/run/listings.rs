@@ -1,0 +1,82 @@
+//! Shows what a server lists to whoever writes the report of the run, so that the master can tell whether that is still current.
+
+use std::path::Path;
+
+use bstr::BString;
+
+use crate::report::{Listing, ListingObserver};
+use dsau_transfer::fsx::{BasisFiles, Deliver, Entry, OwnerNames, Revision, Select, Source, SourceError};
+
+/// A source whose manifests are observed.
+pub(super) struct Observed<'s> {
+    pub source: &'s mut dyn Source,
+    pub observer: ListingObserver,
+    /// For `classdirs=true`: the classes of this host, until the first manifest, which lists the class directories.
+    pub classes: Option<Vec<BString>>,
+}
+
+impl Source for Observed<'_> {
+    fn name(&self) -> &str {
+        self.source.name()
+    }
+
+    fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
+        self.manifest_while(root, select, &mut |_| ())
+    }
+
+    fn manifest_while(
+        &mut self,
+        root: &Path,
+        select: &Select,
+        meanwhile: &mut dyn FnMut(&[Entry]),
+    ) -> Result<Vec<Entry>, SourceError> {
+        let result = self.source.manifest_while(root, select, meanwhile);
+        let entries = match &result {
+            Ok(entries) => entries.as_slice(),
+            Err(SourceError::Missing) => &[],
+            Err(_) => return result,
+        };
+        (self.observer)(&Listing {
+            root,
+            select,
+            entries,
+            classes: self.classes.take().as_deref(),
+            revision: self.source.revision(),
+        });
+        result
+    }
+
+    fn revision(&self) -> Option<&Revision> {
+        self.source.revision()
+    }
+
+    fn vouches(&self) -> bool {
+        self.source.vouches()
+    }
+
+    fn unread(&self) -> &[(BString, String)] {
+        self.source.unread()
+    }
+
+    fn owner_names(&mut self, users: &[u32], groups: &[u32]) -> Result<OwnerNames, SourceError> {
+        self.source.owner_names(users, groups)
+    }
+
+    fn was_disconnected(&self) -> bool {
+        self.source.was_disconnected()
+    }
+
+    fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {
+        self.source.fetch(root, wanted, deliver)
+    }
+
+    fn fetch_over(
+        &mut self,
+        root: &Path,
+        wanted: &[&Entry],
+        basis: &mut BasisFiles<'_>,
+        deliver: &mut Deliver<'_>,
+    ) -> Result<(), SourceError> {
+        self.source.fetch_over(root, wanted, basis, deliver)
+    }
+}

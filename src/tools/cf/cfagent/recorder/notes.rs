@@ -1,0 +1,198 @@
+//! Turns the events and findings of a run into the changes, failures and sources of its report.
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use dsau_agent::PromiseOutcome;
+use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
+use dsau_agent::report::Listing;
+use dsau_master::fleet::{PromiseNote, ReportedRevision, RunReport, SourceDigest};
+
+/// The end of the reason of a promise that its lock (`IfElapsed`) keeps from running.
+const LOCKED: &str = "minutes elapsed)";
+
+/// The last results of promises, by [`promise_name`]. A promise that its lock skips keeps them: it has neither recovered nor
+/// got newer files.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Results {
+    failures: BTreeMap<String, PromiseNote>,
+    sources: BTreeMap<String, Vec<SourceDigest>>,
+    revisions: BTreeMap<String, ReportedRevision>,
+    /// See [`RunReport::classes`].
+    classes: Vec<String>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Notes {
+    pub report: RunReport,
+    pub earlier: Results,
+    pub results: Results,
+    /// Promises of the update phase that a dry run would repair.
+    pub policy_updates: u64,
+    inputs: PathBuf,
+    /// Actions that describe their changes. The promises of others are listed as a whole.
+    described: HashSet<&'static str>,
+    /// Failures and listings whose promise has not ended yet.
+    open_failures: Vec<PromiseNote>,
+    open_sources: Vec<SourceDigest>,
+    open_revision: Option<ReportedRevision>,
+}
+
+/// For a copy, the destination says more than the source.
+fn object_of(promise: &PromiseEvent) -> &str {
+    let other = promise.other.other.as_deref().filter(|_| promise.action == "copy");
+    other.or(promise.promiser.promiser.as_deref()).unwrap_or_default()
+}
+
+fn promise_name(promise: &PromiseEvent) -> String {
+    let names = [&promise.promiser.promiser, &promise.other.other];
+    let [promiser, other] = names.map(|name| name.as_deref().unwrap_or_default());
+    format!("{} {} {promiser} {other}", promise.phase, promise.action)
+}
+
+impl Notes {
+    pub fn new(inputs: PathBuf, earlier: Results) -> Notes {
+        Notes {
+            inputs,
+            earlier,
+            ..Notes::default()
+        }
+    }
+
+    pub fn finding(&mut self, finding: &Finding) {
+        let rule = finding.rule.as_ref().map(|(file, line)| self.place(file, *line));
+        let note = |text: &str, output: &[String]| {
+            let promise = format!("{} {}", finding.action, finding.object);
+            let note = PromiseNote::new(rule.clone().unwrap_or_default(), promise.trim_start(), text);
+            note.about(&finding.object, text, output.to_vec())
+        };
+        match &finding.what {
+            // The report names a new policy by its ID.
+            What::Change(_) if finding.in_update_phase => {}
+            What::Change(change) => {
+                self.described.insert(finding.action);
+                self.report.add_change(PromiseNote {
+                    kind: change.kind.name().into(),
+                    ..note(&change.to_string(), &[])
+                });
+            }
+            What::Failure { cause, output } => self.open_failures.push(note(cause, output)),
+            What::Owed(what) => self.report.add_owed(PromiseNote {
+                rule: String::new(),
+                ..note(what, &[])
+            }),
+        }
+    }
+
+    pub fn listing(&mut self, listing: &Listing<'_>) {
+        if let Some(revision) = listing.revision {
+            let (number, id) = (revision.number, revision.id.clone());
+            self.open_revision = Some(ReportedRevision { number, id });
+            return;
+        }
+        let classes: Option<Vec<String>> = listing
+            .classes
+            .map(|classes| classes.iter().map(ToString::to_string).collect());
+        let source = SourceDigest::of(listing.root, listing.select, listing.entries, classes.as_deref());
+        // After a lost connection a copy lists its source again.
+        self.open_sources.retain(|known| known.selection != source.selection);
+        self.open_sources.push(source);
+        self.report.classes.extend(classes.into_iter().flatten());
+    }
+
+    pub fn fault(&mut self, fault: &PolicyFault) {
+        let rule = self.place(&fault.file, fault.line);
+        self.report.add_failure(PromiseNote::new(rule, "", &fault.message));
+    }
+
+    pub fn promise(&mut self, promise: &PromiseEvent) {
+        if promise.outcome == PromiseOutcome::Skipped && promise.why.as_ref().is_some_and(|why| why.ends_with(LOCKED)) {
+            return self.keep_earlier(promise_name(promise));
+        }
+        if !self.open_sources.is_empty() {
+            let known = self.results.sources.entry(promise_name(promise)).or_default();
+            known.append(&mut self.open_sources);
+        }
+        if let Some(revision) = self.open_revision.take() {
+            self.results.revisions.insert(promise_name(promise), revision);
+        }
+        // One failed object does not keep others of a promise from being changed.
+        let has_changed =
+            promise.outcome == PromiseOutcome::Repaired || promise.objects.is_some_and(|objects| objects.repaired > 0);
+        if promise.phase == "update" {
+            self.policy_updates += u64::from(promise.dry && promise.outcome == PromiseOutcome::Repaired);
+        } else if has_changed && !self.described.contains(promise.action) {
+            let object = match promise.action {
+                "shellcommands" => program_of(object_of(promise)),
+                _ => object_of(promise),
+            };
+            let rule = self.place(&promise.file, promise.line);
+            let note = PromiseNote::new(rule, format!("{} {object}", promise.action), "");
+            self.report.add_change(note);
+        }
+        if promise.outcome == PromiseOutcome::Failed {
+            self.failure(promise);
+        }
+    }
+
+    fn failure(&mut self, promise: &PromiseEvent) {
+        let mut why = promise.why.clone().unwrap_or_else(|| "no reason was given".into());
+        if let Some(objects) = promise.objects.filter(|objects| objects.failed > 1) {
+            why = format!("{why} (and {} more)", objects.failed - 1);
+        }
+        let (rule, object) = (self.place(&promise.file, promise.line), object_of(promise));
+        let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
+        let open = &mut self.open_failures;
+        let own = open.iter().position(|found| found.object == object);
+        if let Some(at) = own.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
+            let found = open.remove(at);
+            note = note.about(found.object, found.cause, found.output);
+        }
+        self.results.failures.insert(promise_name(promise), note.clone());
+        self.report.add_failure(note);
+    }
+
+    fn keep_earlier(&mut self, name: String) {
+        if let Some(note) = self.earlier.failures.get(&name) {
+            self.results.failures.insert(name.clone(), note.clone());
+            self.report.add_owed(note.clone());
+        }
+        if let Some(revision) = self.earlier.revisions.get(&name) {
+            self.results.revisions.insert(name.clone(), revision.clone());
+        }
+        if let Some(sources) = self.earlier.sources.get(&name) {
+            if sources.iter().any(|source| source.class_dirs) {
+                self.report.classes.extend(self.earlier.classes.iter().cloned());
+            }
+            self.results.sources.insert(name, sources.clone());
+        }
+    }
+
+    /// Completes the report at the end of the run.
+    pub fn finish(&mut self) {
+        for note in std::mem::take(&mut self.open_failures) {
+            self.report.add_failure(note);
+        }
+        let report = &mut self.report;
+        report.sources = Some(self.results.sources.values().flatten().cloned().collect());
+        report.classes.sort();
+        report.classes.dedup();
+        self.results.classes.clone_from(&report.classes);
+        // A copy that its lock skipped still has the files of the revision that it ran with.
+        let is_new = |revision: &&ReportedRevision| !self.earlier.revisions.values().any(|old| old == *revision);
+        let revisions = self.results.revisions.values();
+        report.revision = revisions
+            .min_by_key(|revision| (is_new(revision), revision.number))
+            .cloned();
+    }
+
+    /// `cf.main:12` for a file of the inputs directory.
+    fn place(&self, file: &str, line: u32) -> String {
+        let name = Path::new(file).strip_prefix(&self.inputs);
+        let name = name.map_or(file.into(), |name| name.to_string_lossy());
+        format!("{name}:{line}")
+    }
+}

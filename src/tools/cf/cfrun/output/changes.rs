@@ -1,0 +1,154 @@
+//! Reads the changes of one host from the output of `cfagent --dry-run --diff --json`.
+
+use std::collections::HashSet;
+
+use bstr::{BString, ByteSlice};
+use serde_json::Value;
+
+use dsau_transfer::wire::MAX_TEXT;
+
+/// One change as a preview shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Block {
+    /// `/etc/motd: content updated`
+    pub title: String,
+    pub lines: Vec<BString>,
+}
+
+/// Stands for the content of a private file.
+pub(super) const HIDDEN: &str = "(private content; --show-private prints it)";
+
+pub(super) fn event_of(line: &[u8]) -> Option<Value> {
+    let event: Value = serde_json::from_slice(line.starts_with(b"{").then_some(line)?).ok()?;
+    event.get("event").is_some().then_some(event)
+}
+
+/// Joins the pieces of events that were longer than a line of the protocol.
+pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
+    let mut joined: Vec<BString> = Vec::with_capacity(lines.len());
+    let mut is_open = false;
+    for line in lines {
+        let is_full = line.len() == MAX_TEXT;
+        match joined.last_mut().filter(|_| is_open) {
+            Some(last) => last.extend_from_slice(&line),
+            None => joined.push(line),
+        }
+        let is_cut = |last: &BString| last.starts_with(b"{\"") && event_of(last).is_none();
+        is_open = is_full && joined.last().is_some_and(is_cut);
+    }
+    joined
+}
+
+/// `is_private` judges the paths in diffs of older agents, which do not mark private content. Their lines are hidden.
+pub(super) fn blocks(lines: &[BString], is_private: &dyn Fn(&str) -> bool) -> Vec<Block> {
+    let mut reader = Reader::default();
+    for line in lines {
+        match event_of(line) {
+            Some(event) => reader.event(&event),
+            None => reader.line(line),
+        }
+    }
+    reader.end_diff();
+    let mut blocks = reader.blocks;
+    let unclaimed = reader
+        .diffs
+        .into_iter()
+        .filter(|(path, _)| !reader.objects.contains(path));
+    for (path, lines) in unclaimed {
+        blocks.push(Block {
+            title: format!("{path}: content updated"),
+            lines: if is_private(&path) { vec![HIDDEN.into()] } else { lines },
+        });
+    }
+    // Without events there are only the messages.
+    if !reader.has_events && !reader.messages.is_empty() {
+        blocks.push(Block {
+            title: String::new(),
+            lines: reader.messages,
+        });
+    }
+    blocks
+}
+
+#[derive(Default)]
+struct Reader {
+    blocks: Vec<Block>,
+    has_events: bool,
+    /// Actions that describe their changes in events, and their objects.
+    described: HashSet<String>,
+    objects: HashSet<String>,
+    /// The diff of the last change event; none after one that is not shown.
+    diff: Option<String>,
+    /// Text since the last promise, without diffs.
+    messages: Vec<BString>,
+    /// The diffs in the text, by path.
+    diffs: Vec<(String, Vec<BString>)>,
+    /// The last line of text belonged to a diff.
+    is_in_diff: bool,
+}
+
+impl Reader {
+    fn event(&mut self, event: &Value) {
+        self.has_events = true;
+        let text = |name: &str| event[name].as_str().unwrap_or_default();
+        if text("event") == "diff" {
+            return self.diff.iter_mut().for_each(|diff| diff.push_str(text("text")));
+        }
+        self.end_diff();
+        let is_main = text("phase") == "main";
+        if text("event") == "change" && is_main {
+            self.described.insert(text("action").into());
+            self.objects.insert(text("object").into());
+            let suffix = if event["may_follow"] == true {
+                " (may follow)"
+            } else {
+                ""
+            };
+            self.blocks.push(Block {
+                title: format!("{}: {}{suffix}", text("object"), text("text")),
+                lines: Vec::from_iter((event["private"] == true).then(|| HIDDEN.into())),
+            });
+            self.diff = Some(String::new());
+        } else if text("event") == "promise" {
+            let lines = std::mem::take(&mut self.messages);
+            let has_changed = text("outcome") == "repaired" || event["objects"]["repaired"].as_u64() > Some(0);
+            if is_main && has_changed && !self.described.contains(text("action")) && !lines.is_empty() {
+                let title = String::new();
+                self.blocks.push(Block { title, lines });
+            }
+        }
+    }
+
+    fn end_diff(&mut self) {
+        let diff = self.diff.take().filter(|diff| !diff.is_empty());
+        if let (Some(diff), Some(block)) = (diff, self.blocks.last_mut()) {
+            // The title names the file.
+            let header = if diff.starts_with("--- ") { 2 } else { 0 };
+            block.lines = diff.split('\n').skip(header).map(BString::from).collect();
+        }
+    }
+
+    fn line(&mut self, line: &BString) {
+        let path = line.strip_prefix(b"+++ ").and_then(|rest| rest.strip_suffix(b" (new)"));
+        let before = match self.diffs.last_mut().filter(|_| self.is_in_diff) {
+            Some((_, lines)) => lines,
+            None => &mut self.messages,
+        };
+        if let Some(path) = path.filter(|path| before.last().and_then(|last| last.strip_prefix(b"--- ")) == Some(path))
+        {
+            before.pop();
+            self.diffs.push((path.to_str_lossy().into_owned(), Vec::new()));
+            self.is_in_diff = true;
+        } else if self.is_in_diff && line.first().is_none_or(|first| b" +-@\\".contains(first)) {
+            before.push(line.clone());
+        } else {
+            self.is_in_diff = false;
+            // The prefix of the agent names the host.
+            let message = line
+                .strip_prefix(b"cfengine:")
+                .and_then(|rest| rest.split_once_str(": "));
+            self.messages
+                .push(message.map_or(line.as_bytes(), |(_, text)| text).into());
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! The preview of a push: each distinct change once, under the names of its hosts.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use bstr::{BString, ByteSlice};
+
+use super::changes::{self, Block};
+use crate::tools::cf::cfrun::outcome::names;
+use crate::tools::fan::output::options::with_mark;
+use dsau_base::diag::harmless;
+use dsau_base::hosts::CfrunHost;
+use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Kind, Local, Select, Source};
+
+/// Stands for the name of the host in a change that differs in nothing else.
+const HOST_MARK: &str = "<host>";
+/// Hosts whose own version of a change is shown. If there are more, one stands for all.
+const MAX_VARIANTS: usize = 3;
+/// Bytes of diffs that are held. Later changes keep only their titles.
+const MAX_HELD: usize = 256 << 20;
+
+/// The hosts of a change, and its position in the run of the first.
+#[derive(Clone, Debug, Default)]
+struct Seen {
+    numbers: Vec<usize>,
+    position: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Preview {
+    changes: HashMap<Block, Seen>,
+    size: usize,
+    private_names: OnceCell<HashSet<BString>>,
+}
+
+fn insert(changes: &mut HashMap<Block, Seen>, block: Block, numbers: &[usize], position: usize) {
+    let seen = changes.entry(block).or_default();
+    seen.position = seen.position.max(position);
+    seen.numbers.extend(numbers);
+}
+
+impl Preview {
+    /// Takes the output of a host's agent.
+    pub fn add(&mut self, number: usize, lines: &[BString], show_private: bool) {
+        let is_private = |path: &str| {
+            let name = path.rsplit('/').next().unwrap_or(path);
+            !show_private
+                && self
+                    .private_names
+                    .get_or_init(private_names)
+                    .contains(name.as_bytes().as_bstr())
+        };
+        for (position, mut block) in changes::blocks(lines, &is_private).into_iter().enumerate() {
+            if !self.changes.contains_key(&block) {
+                self.size += block.lines.iter().map(|line| line.len()).sum::<usize>();
+                if self.size > MAX_HELD {
+                    block.lines = vec!["(not shown: the preview is too large)".into()];
+                }
+            }
+            insert(&mut self.changes, block, &[number], position);
+        }
+    }
+
+    /// The changes of most hosts first.
+    pub fn text(&mut self, hosts: &[&CfrunHost]) -> Vec<u8> {
+        let mut groups: BTreeMap<Vec<usize>, Vec<(usize, Block)>> = BTreeMap::new();
+        for (block, mut seen) in merged(std::mem::take(&mut self.changes), hosts) {
+            seen.numbers.sort_unstable();
+            seen.numbers.dedup();
+            groups.entry(seen.numbers).or_default().push((seen.position, block));
+        }
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_by_key(|(numbers, _)| std::cmp::Reverse(numbers.len()));
+        let mut out = Vec::new();
+        for (numbers, mut blocks) in groups {
+            out.extend(format!("{} would change:\n", names(hosts, &numbers)).bytes());
+            blocks.sort_by(|(one, a), (other, b)| (one, &a.title, &a.lines).cmp(&(other, &b.title, &b.lines)));
+            for (_, block) in blocks {
+                let title = Some(("  ", block.title.as_bytes())).filter(|_| !block.title.is_empty());
+                let indent = if title.is_some() { "    " } else { "  " };
+                for (indent, line) in title
+                    .into_iter()
+                    .chain(block.lines.iter().map(|line| (indent, &line[..])))
+                {
+                    out.extend(indent.bytes().chain(harmless(line)).chain([b'\n']));
+                }
+            }
+        }
+        out
+    }
+}
+
+/// Puts the changes of single hosts together: those that differ only in the host's name, then many versions of one change.
+fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block, Seen> {
+    let (singles, mut changes): (HashMap<_, _>, HashMap<_, _>) =
+        changes.into_iter().partition(|(_, seen)| seen.numbers.len() == 1);
+    let mut alike: HashMap<Block, Vec<(Block, Seen)>> = HashMap::new();
+    for (block, seen) in singles {
+        let mark = |text: &[u8]| BString::from(with_mark(text, &hosts[seen.numbers[0]].name, HOST_MARK.as_bytes()));
+        let marked = Block {
+            title: mark(block.title.as_bytes()).to_string(),
+            lines: block.lines.iter().map(|line| mark(line)).collect(),
+        };
+        alike.entry(marked).or_default().push((block, seen));
+    }
+    let mut variants: HashMap<String, Vec<(Block, Seen)>> = HashMap::new();
+    for (marked, all) in alike {
+        if all.len() == 1 {
+            variants.entry(marked.title).or_default().extend(all);
+        } else {
+            all.iter()
+                .for_each(|(_, seen)| insert(&mut changes, marked.clone(), &seen.numbers, seen.position));
+        }
+    }
+    for (title, mut all) in variants {
+        all.sort_by_key(|(_, seen)| seen.numbers[0]);
+        let mut sample = None;
+        if all.len() > MAX_VARIANTS && !title.is_empty() {
+            let (block, seen) = &all[0];
+            let host = &hosts[seen.numbers[0]].name;
+            let note = format!("(differs by host; this is {host}, 'cfrun --preview HOST' shows another)");
+            let lines = [note.into()].into_iter().chain(block.lines.iter().cloned()).collect();
+            sample = Some(Block { title, lines });
+        }
+        for (block, seen) in all {
+            insert(
+                &mut changes,
+                sample.clone().unwrap_or(block),
+                &seen.numbers,
+                seen.position,
+            );
+        }
+    }
+    changes
+}
+
+/// The names of the master's golden files that not everybody may read.
+fn private_names() -> HashSet<BString> {
+    let select = Select {
+        recurse: u32::MAX,
+        ignore: vec![".git".into(), "inputs".into()],
+        ..Select::default()
+    };
+    let entries = Local::new(false).manifest(&Paths::from_env().master().join("."), &select);
+    let private = entries
+        .iter()
+        .flatten()
+        .filter(|entry| entry.kind == Kind::File && entry.mode & 0o004 == 0);
+    let names = private.filter_map(|entry| entry.path.rsplit_str("/").next());
+    names
+        .map(|name| name.strip_suffix(b".cftemplate").unwrap_or(name).into())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use dsau_base::hosts::CfrunHosts;
+
+    fn change(object: &str, diff: &str) -> [BString; 2] {
+        let change = json!({"event": "change", "phase": "main", "object": object, "text": "content updated"});
+        [change, json!({"event": "diff", "text": diff})].map(|event| event.to_string().into())
+    }
+
+    fn preview(count: usize, output: impl Fn(usize) -> Vec<BString>) -> String {
+        let lines: String = (1..=count).map(|number| format!("c{number}.x.y\n")).collect();
+        let list = CfrunHosts::parse("f".as_ref(), lines.as_bytes(), &mut |_, _| unreachable!()).unwrap();
+        let mut preview = Preview::default();
+        preview.private_names.set(["site.key".into()].into()).unwrap();
+        (0..count)
+            .rev()
+            .for_each(|number| preview.add(number, &output(number + 1), false));
+        String::from_utf8(preview.text(&list.hosts.iter().collect::<Vec<_>>())).unwrap()
+    }
+
+    #[test]
+    fn common_change_of_200_hosts_stays_one_block_beside_templates() {
+        let text = preview(200, |number| {
+            let mut changes = vec![
+                change("/allow", "--- /allow\n+++ /allow (new)\n+c1 c2 c3"),
+                change("/name", &format!("+c{number}.x.y")),
+                change("/address", &format!("+10.0.0.{number}")),
+            ];
+            changes.extend((number == 7).then(|| change("/own", "+c7")));
+            changes.concat()
+        });
+        let expected = "\
+c[1-200] would change:
+  /allow: content updated
+    +c1 c2 c3
+  /name: content updated
+    +<host>
+  /address: content updated
+    (differs by host; this is c1.x.y, 'cfrun --preview HOST' shows another)
+    +10.0.0.1
+c7.x.y would change:
+  /own: content updated
+    +c7
+";
+        assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn older_agent_is_shown_without_private_content() {
+        let text = preview(2, |number| {
+            let lines = format!(
+                "cfengine:c{number}: Need to edit file /a\n--- /a\n+++ /a (new)\n+new\n--- /site.key\n+++ /site.key (new)\n+secret\n{}",
+                json!({"event": "promise", "phase": "main", "action": "editfiles", "outcome": "repaired"})
+            );
+            lines.lines().map(BString::from).collect()
+        });
+        let expected = "c[1-2] would change:\n  Need to edit file /a\n  /a: content updated\n    +new\n  /site.key: content updated\n";
+        assert_eq!(text, format!("{expected}    {}\n", changes::HIDDEN));
+    }
+
+    #[test]
+    fn long_event_is_joined_again() {
+        let [change, diff] = change("/a", &"x".repeat(9000));
+        let pieces = diff.chunks(dsau_transfer::wire::MAX_TEXT).map(BString::from);
+        let lines = pieces.chain([change.clone()]).collect();
+        assert_eq!(changes::join_events(lines), [diff, change]);
+    }
+}

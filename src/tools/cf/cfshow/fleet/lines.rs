@@ -1,0 +1,170 @@
+//! The overview and the history of one host, as text and as JSON.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use crate::tools::cf::cfrun::folded;
+use dsau_master::fleet::{HostState, HostView, LastChange, PastRun, PromiseNote, RunOutcome, problems};
+
+/// Changes that the summary lists.
+const MAX_CHANGES: usize = 5;
+
+fn iso(at: i64) -> Option<String> {
+    let at = (at > 0).then(|| jiff::Timestamp::from_second(at).ok()).flatten();
+    at.map(|at| at.to_string())
+}
+
+pub(super) fn json(host: &HostView, with_runs: bool) -> String {
+    let mut object = json!({
+        "view": "fleet",
+        "host": host.name,
+        "address": host.address,
+        "role": host.role,
+        "state": host.state.name(),
+        "why": host.why,
+        "failed": host.failed,
+        "failures": host.failures,
+        "failing_since": iso(host.failing_since),
+        "seen": iso(host.seen),
+        "policy": host.policy,
+        "version": host.version,
+        "revision": host.revision,
+        "target": host.target,
+        "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
+        "changes": host.last_change.as_ref().map(|last| &last.changes),
+    });
+    let run = |run: &PastRun| {
+        json!({
+            "at": iso(run.at),
+            "seconds": run.millis as f64 / 1000.0,
+            "revision": run.revision,
+            "outcome": run.outcome.name(),
+            "changes": run.changes,
+            "failures": run.failures,
+            "left_out": run.left_out,
+        })
+    };
+    if with_runs {
+        object["runs"] = host.runs.iter().rev().map(run).collect();
+    }
+    object.to_string()
+}
+
+fn age(seconds: i64) -> String {
+    match seconds {
+        ..60 => "just now".into(),
+        60..7200 => format!("{} min ago", seconds / 60),
+        7200..172_800 => format!("{} h ago", seconds / 3600),
+        _ => format!("{} days ago", seconds / 86_400),
+    }
+}
+
+fn names(hosts: &[&HostView]) -> String {
+    folded(&hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>())
+}
+
+/// A failure with its rule: `cf.main:12: sshd: validation failed: line 13: Bad configuration option`.
+fn failure(note: &PromiseNote) -> String {
+    match &*note.rule {
+        "" => note.summary(),
+        rule => format!("{rule}: {}", note.summary()),
+    }
+}
+
+/// Hosts by state, each cause once, and the last changes.
+pub(super) fn summary(hosts: &[HostView], now: i64) -> Vec<String> {
+    let mut lines = Vec::new();
+    for state in HostState::ALL {
+        let all: Vec<&HostView> = hosts.iter().filter(|host| host.state == state).collect();
+        if all.is_empty() {
+            continue;
+        }
+        lines.push(format!("{:>4} {:8} {}", all.len(), state.name(), names(&all)));
+        for problem in problems(all, failure) {
+            let seen = problem.hosts.iter().map(|host| host.seen).max();
+            let seen = seen.filter(|seen| state == HostState::Silent && *seen > 0);
+            let seen = seen.map_or(String::new(), |seen| format!("; last seen {}", age(now - seen)));
+            lines.push(format!("       {}: {}{seen}", names(&problem.hosts), problem.cause));
+        }
+    }
+    let mut changes: BTreeMap<Vec<String>, (i64, Vec<&HostView>)> = BTreeMap::new();
+    for host in hosts {
+        if let Some(LastChange { at, changes: notes }) = &host.last_change {
+            let group = changes
+                .entry(notes.iter().map(PromiseNote::summary).collect())
+                .or_default();
+            group.0 = group.0.max(*at);
+            group.1.push(host);
+        }
+    }
+    let mut changes = Vec::from_iter(changes);
+    changes.sort_by_key(|(_, (at, _))| std::cmp::Reverse(*at));
+    if !changes.is_empty() {
+        lines.push("last changes:".into());
+    }
+    for (notes, (at, hosts)) in changes.iter().take(MAX_CHANGES) {
+        lines.push(format!("     {} {}:", age(now - at), names(hosts)));
+        lines.extend(notes.iter().take(MAX_CHANGES).map(|note| format!("       {note}")));
+        if notes.len() > MAX_CHANGES {
+            lines.push(format!("       and {} more", notes.len() - MAX_CHANGES));
+        }
+    }
+    lines
+}
+
+/// The state of one host, then its runs with the newest first. Runs in a row that did the same share a line.
+pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
+    let why = Some(format!(": {}", host.why)).filter(|_| !host.why.is_empty());
+    let mut lines = vec![format!(
+        "{}: {}{}",
+        host.name,
+        host.state.name(),
+        why.unwrap_or_default()
+    )];
+    let facts = [
+        Some(host.role.clone()),
+        Some(host.address.clone()),
+        host.revision.map(|number| format!("revision {number}")),
+        (!host.policy.is_empty()).then(|| format!("policy {}", host.policy)),
+        (!host.version.is_empty()).then(|| format!("dsau {}", host.version)),
+        (host.seen > 0).then(|| format!("seen {}", age(now - host.seen))),
+        (host.failing_since > 0).then(|| format!("first failure {}", local_time(host.failing_since))),
+    ];
+    let facts: Vec<String> = facts.into_iter().flatten().filter(|fact| !fact.is_empty()).collect();
+    lines.push(format!("  {}", facts.join(", ")));
+    let is_same = |one: &PastRun, other: &PastRun| {
+        (one.outcome, one.revision, &one.changes, &one.failures)
+            == (other.outcome, other.revision, &other.changes, &other.failures)
+    };
+    for runs in host.runs.chunk_by(is_same).rev() {
+        let (Some(first), Some(run)) = (runs.first(), runs.last()) else {
+            continue;
+        };
+        let mut line = format!("{}  ", local_time(run.at));
+        line += match run.outcome {
+            RunOutcome::Unchanged => "no change",
+            outcome => outcome.name(),
+        };
+        if let Some(number) = run.revision {
+            line += &format!(", revision {number}");
+        }
+        if runs.len() > 1 {
+            line += &format!(" ({} runs since {})", runs.len(), local_time(first.at));
+        }
+        lines.push(line);
+        lines.extend(run.failures.iter().map(|note| format!("  failed: {}", failure(note))));
+        lines.extend(run.changes.iter().map(|note| format!("  {}", note.summary())));
+        if run.left_out > 0 {
+            lines.push(format!("  and {} more", run.left_out));
+        }
+    }
+    lines
+}
+
+fn local_time(at: i64) -> String {
+    let time = jiff::Timestamp::from_second(at).unwrap_or_default();
+    time.to_zoned(jiff::tz::TimeZone::system())
+        .strftime("%F %T")
+        .to_string()
+}

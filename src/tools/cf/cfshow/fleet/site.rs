@@ -1,0 +1,133 @@
+//! Collects what the master knows about its hosts.
+
+use std::collections::{BTreeSet, HashSet};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use dsau_base::diag::{Exit, Fail};
+use dsau_base::hosts::CfrunHosts;
+use dsau_master::fleet::{Archive, ExpectedHost, MasterTree, Overview, Sources, StoredReport, same_name};
+use dsau_master::{Master, attempts};
+use dsau_policy::facts::HostFacts;
+use dsau_transfer::state::{Hosts, Store};
+use dsau_transfer::sync;
+
+/// Pushes that the page lists.
+const MAX_PUSHES: usize = 8;
+
+fn cannot_read(path: &Path) -> impl Fn(io::Error) -> Fail {
+    move |error| Fail::new(Exit::Failed, format!("cannot read the records in {}", path.display())).because(error)
+}
+
+pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
+    let (host, state, records) = (HostFacts::detect(), master.paths().state(), master.records());
+    let mut reports = Archive::below(&state).all().map_err(cannot_read(&state))?;
+    reports.extend(Archive::below(records).all().map_err(cannot_read(records))?);
+    let seen: Option<Hosts> = Store::peek(&state.join(Hosts::FILE)).map_err(cannot_read(&state))?;
+    let contacts = seen.unwrap_or_default().seen.into_iter();
+    let contacts = contacts.filter_map(|(key, contact)| Some((key.strip_prefix('-')?.to_string(), contact)));
+    let (listed, list_changed) = listed_hosts(master)?;
+    let expected = expected(master, &host, &listed, &reports);
+    let is_foreign = |stored: &&StoredReport| !stored.receiver.is_empty() && !same_name(&stored.receiver, &host.full);
+    let former_owners: BTreeSet<&str> = reports
+        .iter()
+        .filter(is_foreign)
+        .map(|stored| &*stored.receiver)
+        .collect();
+    let last_foreign = reports.iter().filter(is_foreign).map(|stored| stored.received).max();
+    let former_owners = Vec::from_iter(former_owners).join(", ");
+    let now = jiff::Timestamp::now();
+    let sources = Sources {
+        expected,
+        list_changed,
+        contacts: contacts.collect(),
+        attempts: attempts::read(records).map_err(cannot_read(records))?,
+        tree: MasterTree::at(master.tree(), &master.tree().join("inputs")),
+        default_target: None,
+        has_moved: last_foreign.is_some(),
+        now: now.as_millisecond(),
+        reports,
+    };
+    let hosts = sources.overview();
+    let inherited = hosts
+        .iter()
+        .filter(|host| host.seen > 0 && last_foreign.is_some_and(|at| host.seen <= at));
+    let notes = match inherited.count() {
+        0 => Vec::new(),
+        count => vec![format!(
+            "{count} of {} hosts have not reported since the master moved here from {former_owners}; \
+             if it failed there, reports of its last seconds are missing",
+            hosts.len()
+        )],
+    };
+    let pushes = master.push_log().and_then(|log| log.pushes());
+    let pushes = pushes.map_err(cannot_read(records))?;
+    Ok(Overview {
+        master: host.full,
+        now: now.as_second(),
+        hosts,
+        pushes: pushes.into_iter().rev().take(MAX_PUSHES).collect(),
+        notes,
+    })
+}
+
+/// The names in `cfrun.hosts`, and its last change in milliseconds since the epoch.
+fn listed_hosts(master: &Master) -> Result<(Vec<String>, i64), Fail> {
+    let file = master.paths().cfrun_hosts();
+    if !file.exists() {
+        return Ok((Vec::new(), 0));
+    }
+    let list = CfrunHosts::read(&file).map_err(|error| Fail::new(Exit::Policy, error))?;
+    let files: HashSet<&Path> = list.hosts.iter().map(|host| &*host.file).chain([&*file]).collect();
+    let changed = files.iter().filter_map(|file| file.metadata().ok());
+    let changed = changed.map(|meta| meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000);
+    let names = list.hosts.iter().map(|host| host.name.clone()).collect();
+    Ok((names, changed.max().unwrap_or_default()))
+}
+
+/// The master, the members of its cluster and the listed hosts, each once.
+fn expected(master: &Master, own: &HostFacts, listed: &[String], reports: &[StoredReport]) -> Vec<ExpectedHost> {
+    let named = reports.iter().filter(|stored| !stored.address.is_empty());
+    let named: HashSet<String> = named.map(|stored| stored.name.to_ascii_lowercase()).collect();
+    let host = |name: &str, role| {
+        // A host whose reports have its name needs no look-up.
+        let addresses = if named.contains(&name.to_ascii_lowercase()) {
+            Vec::new()
+        } else {
+            sync::resolve(name, 0).unwrap_or_default()
+        };
+        ExpectedHost {
+            name: name.to_string(),
+            addresses: addresses.iter().map(|address| address.ip().to_string()).collect(),
+            role,
+            target: None,
+        }
+    };
+    let mut hosts = vec![ExpectedHost {
+        name: own.full.clone(),
+        addresses: own
+            .interfaces
+            .iter()
+            .map(|interface| interface.address.to_string())
+            .collect(),
+        role: "master",
+        target: None,
+    }];
+    let cluster = dsau_cluster::here(master.paths());
+    for member in cluster.iter().flat_map(|cluster| cluster.members()) {
+        let name = listed.iter().find(|name| same_name(name, member));
+        // Members that get no configuration from a single master are not its hosts.
+        if !same_name(member, &own.full) && (name.is_some() || master.is_package()) {
+            hosts.push(host(name.map_or(member, |name| name), "cluster member"));
+        }
+    }
+    let (special, mut seen) = (hosts.len(), HashSet::new());
+    for name in listed {
+        let is_known = |known: &ExpectedHost| same_name(&known.name, name) || known.addresses.contains(name);
+        if !hosts[..special].iter().any(is_known) && seen.insert(name.to_ascii_lowercase()) {
+            hosts.push(host(name, ""));
+        }
+    }
+    hosts
+}
