@@ -30,6 +30,8 @@ pub enum AttemptResult {
 pub struct Attempt {
     /// In seconds since the epoch; 0 if an earlier version recorded it.
     pub at: i64,
+    /// Milliseconds to add to `at`, which is the end of the call.
+    pub at_millis: u16,
     pub result: AttemptResult,
     /// Why the call failed; empty if it succeeded, or only promises failed.
     pub reason: String,

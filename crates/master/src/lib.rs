@@ -4,9 +4,11 @@
 
 pub mod attempts;
 pub mod fleet;
+pub mod groups;
 mod lock;
 pub mod pushes;
 mod records;
+pub mod staging;
 #[cfg(test)]
 mod testing;
 

@@ -41,6 +41,8 @@ pub struct Config {
     pub bind: Option<IpAddr>,
     /// `DenyBadClocks`: refuse a client whose clock is more than an hour off.
     pub deny_bad_clocks: bool,
+    /// `ExcludeWorkFiles`: serve neither version control directories nor the files of editors.
+    pub exclude_work_files: bool,
     /// `Compress`: pack replies for clients that ask for it.
     pub compress: bool,
     /// The classes that are defined on this host.
@@ -67,6 +69,7 @@ impl Default for Config {
             last_seen: true,
             bind: None,
             deny_bad_clocks: true,
+            exclude_work_files: false,
             compress: true,
             classes: HashSet::new(),
             env: Vec::new(),
@@ -115,6 +118,7 @@ impl Config {
             last_seen: read.switch("LastSeen", true),
             bind: read.address("BindToInterface"),
             deny_bad_clocks: read.switch("DenyBadClocks", true),
+            exclude_work_files: read.switch("ExcludeWorkFiles", false),
             compress: read.compress(),
             classes: program.context.classes().into_iter().collect(),
             env: Vec::new(),

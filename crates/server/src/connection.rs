@@ -5,6 +5,7 @@
 
 mod agent;
 mod chunks;
+mod revision;
 mod transfer;
 
 use std::io::{self, ErrorKind};
@@ -102,6 +103,8 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         client: peer.address.to_string(),
         peer,
         key,
+        key_address: address,
+        served: revision::Served::default(),
         session: Session::default(),
         fetched_tree: None,
     };
@@ -152,6 +155,9 @@ struct Connection<'a> {
     channel: ClientChannel,
     peer: Peer,
     key: PublicKey,
+    /// The address under which the key is trusted.
+    key_address: IpAddr,
+    served: revision::Served,
     session: Session,
     /// The tree of the FETCH that is under way.
     fetched_tree: Option<TreeReader>,
@@ -231,6 +237,7 @@ impl Connection<'_> {
         });
         if let Some(recognized) = recognized {
             let file = recognized.file.file_name().unwrap_or_default().to_string_lossy();
+            self.key_address = recognized.address;
             self.client = format!("{} ({file})", self.peer.address);
             if let Some(note) = recognized.note {
                 ::log::warn!("{}: {note}", self.client);
@@ -244,6 +251,7 @@ impl Connection<'_> {
                 }
             }
             SessionAction::Report(report) => self.file_report(&report, now),
+            SessionAction::Pin(id) => self.pin_revision(id.as_ref()),
             SessionAction::Wait => self.fetched_tree = None,
             SessionAction::Manifest { root, known, select } => {
                 self.send_manifest(config, id, root.as_ref(), known, &select)?;
@@ -334,8 +342,9 @@ impl Connection<'_> {
             program: BString::from(concat!("cfservd ", env!("CARGO_PKG_VERSION"))),
         };
         self.reply(id, &welcome)?;
-        if features & wire::REVISIONS != 0 {
-            self.reply(id, &Reply::Revision(None))?;
+        self.assign_revision();
+        if self.session.revisions() {
+            self.reply(id, &Reply::Revision(self.served.revision().cloned()))?;
         }
         if features & wire::PACKED != 0 {
             self.channel.start_packing()?;

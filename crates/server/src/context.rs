@@ -8,6 +8,8 @@ use super::config::Config;
 use super::sightings::Sightings;
 use super::timeouts::Timeouts;
 use super::trees::TreeCache;
+use dsau_base::sys::Paths;
+use dsau_master::staging::Catalog;
 use dsau_transfer::fsx::Digests;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::tls::Identity;
@@ -17,6 +19,7 @@ pub(super) struct ServerContext {
     pub keys: KeyStore,
     pub digests: Digests,
     pub trees: TreeCache,
+    pub catalog: Catalog,
     pub chunks: ChunkCache,
     pub sightings: Sightings,
     pub names: ClientNames,
@@ -31,6 +34,7 @@ impl ServerContext {
             keys,
             digests: Digests::default(),
             trees: TreeCache::default(),
+            catalog: Catalog::new(&Paths::from_env()),
             chunks: ChunkCache::default(),
             sightings: Sightings::default(),
             names: ClientNames::default(),

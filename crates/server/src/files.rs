@@ -5,20 +5,27 @@
 //! without following links.
 
 mod scan;
+mod send;
+mod staged;
 
-use std::cell::RefCell;
+use std::borrow::Cow;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::User;
 
+use super::config::Config;
 use super::rules::{AccessRules, Decision, Peer, ResolvedPaths, covers};
 use super::session::{Refusal, denied};
 use super::trees::{self, TreeCache, TreeSnapshot};
-use dsau_transfer::fsx::{Digests, Dir, Entry, Kind, Meta, Select, Stamp};
+use dsau_master::pushes::{WORK_FILES, is_work_file};
+use dsau_master::staging::RevisionView;
+use dsau_transfer::fsx::{Digests, Dir, Entry, Kind, Select};
 use dsau_transfer::wire::{Code, FileRequest, WireError};
+
+pub use send::{check_sent, copy_checked};
 
 /// What one client may see. The paths of the rules are resolved once, when the view is made.
 pub struct AccessView<'a> {
@@ -28,9 +35,39 @@ pub struct AccessView<'a> {
     user: &'a str,
     /// The user id on this host of the client's user.
     uid: Option<u32>,
+    exclude_work_files: bool,
+    /// With staging: what the client gets in place of the master's tree.
+    revision: Option<&'a RevisionView>,
 }
 
-/// A granted file or directory.
+/// The granted root of a request.
+pub enum Root {
+    Live(OpenedPath),
+    /// `path` is below the top of the revision; `real` is that path on this machine.
+    Staged {
+        path: BString,
+        real: BString,
+    },
+}
+
+impl Root {
+    /// The path with all links resolved.
+    fn real(&self) -> &BStr {
+        match self {
+            Root::Live(OpenedPath { real, .. }) | Root::Staged { real, .. } => real.as_ref(),
+        }
+    }
+}
+
+/// A file that the client may read.
+pub struct OpenedFile<'a> {
+    pub file: File,
+    /// What the open file must match while it is sent.
+    pub want: Cow<'a, FileRequest>,
+    pub is_world_readable: bool,
+}
+
+/// A granted file or directory of this machine.
 pub struct OpenedPath {
     /// The directory itself if `name` is `None`, otherwise its parent.
     dir: Dir,
@@ -43,12 +80,18 @@ pub struct OpenedPath {
 pub struct ClientManifest {
     tree: Arc<TreeSnapshot>,
     own: Option<VisiblePart>,
+    is_staged: bool,
 }
 
 /// Entries, and what could not be read: path below the root and cause.
 type VisiblePart = (Vec<Entry>, Vec<(BString, String)>);
 
 impl ClientManifest {
+    /// Whether it comes from a revision.
+    pub fn is_staged(&self) -> bool {
+        self.is_staged
+    }
+
     pub fn entries(&self) -> &[Entry] {
         self.own.as_ref().map_or(&self.tree.entries, |(entries, _)| entries)
     }
@@ -67,10 +110,12 @@ impl ClientManifest {
 }
 
 impl<'a> AccessView<'a> {
-    pub fn new(access: &'a AccessRules, peer: &'a Peer, user: &'a str) -> Self {
+    pub fn new(config: &'a Config, peer: &'a Peer, user: &'a str, revision: Option<&'a RevisionView>) -> Self {
         AccessView {
-            access,
-            resolved: access.resolved(),
+            access: &config.access,
+            resolved: config.access.resolved(),
+            exclude_work_files: config.exclude_work_files,
+            revision,
             peer,
             user,
             uid: User::from_name(user).ok().flatten().map(|user| user.uid.as_raw()),
@@ -79,6 +124,11 @@ impl<'a> AccessView<'a> {
 
     fn granted(&self, path: &BStr, asked: &BStr) -> Result<(&BStr, bool), Refusal> {
         match self.access.decide(&self.resolved, path, self.peer) {
+            Decision::Granted { base, .. }
+                if self.exclude_work_files && path[base.len().min(path.len())..].split_str("/").any(is_work_file) =>
+            {
+                Err(refused(asked, format!("{asked}: excluded by ExcludeWorkFiles")))
+            }
             Decision::Granted { base, root } => Ok((base, root)),
             other => {
                 let log = if path == asked {
@@ -86,13 +136,30 @@ impl<'a> AccessView<'a> {
                 } else {
                     format!("{asked}, which is {path}: {other}")
                 };
-                Err(Refusal::request(Code::Refused, denied(asked), log))
+                Err(refused(asked, log))
             }
         }
     }
 
     /// Opens the root of a tree. `asked` is normalized by the session.
-    pub fn open(&self, asked: &BStr) -> Result<OpenedPath, Refusal> {
+    pub fn open(&self, asked: &BStr) -> Result<Root, Refusal> {
+        let root = match self.revision {
+            Some(revision) => self.open_staged(revision, asked)?,
+            None => Root::Live(self.open_live(asked)?),
+        };
+        self.check_served(&root, root.real())?;
+        Ok(root)
+    }
+
+    /// Refuses what staging withholds, by whatever path it was reached.
+    fn check_served(&self, root: &Root, real: &BStr) -> Result<(), Refusal> {
+        if matches!(root, Root::Live(_)) && self.is_withheld(real) {
+            return Err(refused(real, format!("{real}: only revisions are served")));
+        }
+        Ok(())
+    }
+
+    fn open_live(&self, asked: &BStr) -> Result<OpenedPath, Refusal> {
         let follow = asked.ends_with(b"/");
         let path = match asked.strip_suffix(b"/") {
             Some(b"") | None => asked,
@@ -112,7 +179,7 @@ impl<'a> AccessView<'a> {
                     // What exists elsewhere is not disclosed.
                     None => {
                         let log = format!("{asked}: {}", Decision::NotAdmitted);
-                        Refusal::request(Code::Refused, denied(asked), log)
+                        refused(asked, log)
                     }
                 });
             }
@@ -155,36 +222,37 @@ impl<'a> AccessView<'a> {
     /// The entries of a tree that the client may see. `tick` is called now and then while files are read.
     pub fn manifest(
         &self,
-        root: &OpenedPath,
+        root: &Root,
         asked: &BStr,
         select: &Select,
         (trees, digests): (&TreeCache, &Digests),
         tick: &mut dyn FnMut() -> io::Result<()>,
     ) -> Result<ClientManifest, Refusal> {
-        let name = root.name.as_ref().map(|name| name.as_bstr());
-        // With a trailing slash the target of a link was asked for, without one the link itself.
-        let mut key = root.real.clone();
-        if name.is_none() {
-            key.push(b'/');
-        }
-        // The wait for another client's scan and our own scan both need it.
-        let tick = RefCell::new(tick);
-        let tree = trees.current(
-            key.as_ref(),
-            select,
-            |tree| tree.is_current(&root.dir, name),
-            || root.scan(asked, select, digests, &mut || (tick.borrow_mut())()),
-            &mut || (tick.borrow_mut())(),
-        )?;
-        let own = match self.access.decide_tree(&self.resolved, root.real.as_ref(), self.peer) {
-            Some(map_root) if tree.entries.iter().all(|entry| self.shown(map_root, entry)) => None,
+        let mut select = select.clone();
+        let tree = match (root, self.revision) {
+            (Root::Staged { path, .. }, Some(revision)) => {
+                let (key, list) = staged::listing(revision, path.as_ref(), &select);
+                trees.current(key.as_ref(), &select, |_| true, list, tick)?
+            }
+            (Root::Staged { .. }, None) => return Err(missing(asked)),
+            (Root::Live(root), _) => {
+                if self.exclude_work_files {
+                    select.ignore.extend(WORK_FILES.map(BString::from));
+                }
+                root.current(asked, &select, (trees, digests), tick)?
+            }
+        };
+        let is_staged = matches!(root, Root::Staged { .. });
+        let is_whole = is_staged || !self.withheld().any(|withheld| covers(root.real(), withheld));
+        let own = match self.access.decide_tree(&self.resolved, root.real(), self.peer) {
+            Some(map_root) if is_whole && tree.entries.iter().all(|entry| self.shown(map_root, entry)) => None,
             _ => Some(self.part(root, asked, &tree)?),
         };
-        Ok(ClientManifest { tree, own })
+        Ok(ClientManifest { tree, own, is_staged })
     }
 
     /// The visible part of a tree.
-    fn part(&self, root: &OpenedPath, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, Refusal> {
+    fn part(&self, root: &Root, asked: &BStr, tree: &TreeSnapshot) -> Result<VisiblePart, Refusal> {
         let mut hidden: Option<BString> = None;
         let mut visible = |path: &BStr| {
             if hidden.as_ref().is_some_and(|top| covers(top.as_ref(), path)) {
@@ -199,7 +267,7 @@ impl<'a> AccessView<'a> {
         let seen = tree.entries.iter().filter(|entry| visible(entry.path.as_ref()));
         let mut entries: Vec<Entry> = seen.cloned().collect();
         for entry in entries.iter_mut().filter(|entry| entry.digest.is_some()) {
-            let whole = join(root.real.as_ref(), entry.path.as_ref());
+            let whole = join(root.real(), entry.path.as_ref());
             let (_, map_root) = self.granted(whole.as_ref(), asked)?;
             if !self.shown(map_root, entry) {
                 entry.digest = None;
@@ -216,41 +284,46 @@ impl<'a> AccessView<'a> {
         entry.digest.is_none() || entry.kind != Kind::File || self.readable(map_root, entry.mode, entry.uid)
     }
 
-    fn visible(&self, root: &OpenedPath, path: &BStr) -> bool {
-        let whole = join(root.real.as_ref(), path);
-        matches!(
-            self.access.decide(&self.resolved, whole.as_ref(), self.peer),
-            Decision::Granted { .. }
-        )
+    fn visible(&self, root: &Root, path: &BStr) -> bool {
+        let whole = join(root.real(), path);
+        let decision = self.access.decide(&self.resolved, whole.as_ref(), self.peer);
+        matches!(decision, Decision::Granted { .. }) && self.check_served(root, whole.as_ref()).is_ok()
     }
 
     /// Opens one file for reading. Size and modification time must still be those of the manifest.
-    pub fn file(&self, root: &mut TreeReader, want: &FileRequest) -> Result<File, Refusal> {
-        let whole = join(root.real.as_ref(), want.path.as_ref());
+    pub fn file<'w>(&self, root: &mut TreeReader, want: &'w FileRequest) -> Result<OpenedFile<'w>, Refusal> {
+        let whole = join(root.top.real(), want.path.as_ref());
+        let whole = whole.as_bstr();
         if !dsau_transfer::wire::relative(want.path.as_ref()) {
-            let log = format!("{whole} is not a path below the root");
-            return Err(Refusal::request(Code::Refused, denied(whole.as_ref()), log));
+            return Err(refused(whole, format!("{whole} is not a path below the root")));
         }
-        let (_, map_root) = self.granted(whole.as_ref(), whole.as_ref())?;
+        let (_, map_root) = self.granted(whole, whole)?;
+        self.check_served(&root.top, whole)?;
+        if let (Root::Staged { path, .. }, Some(revision)) = (&root.top, self.revision) {
+            return self.staged_file((revision, path.as_ref()), whole, want, map_root);
+        }
         let file = root.read(want.path.as_ref()).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => missing(whole.as_ref()),
-            _ => failed(whole.as_ref(), &error),
+            io::ErrorKind::NotFound => missing(whole),
+            _ => failed(whole, &error),
         })?;
-        let meta = dsau_base::sys::at::file_meta(&file).map_err(|e| failed(whole.as_ref(), &e))?;
-        if !self.readable(map_root, meta.mode(), meta.uid()) {
-            return Err(Refusal::request(
-                Code::Refused,
-                denied(whole.as_ref()),
-                format!(
-                    "{whole} belongs to user {} and is not for everybody, and root= does not name this host for its root",
-                    meta.uid()
-                ),
-            ));
-        }
+        let meta = dsau_base::sys::at::file_meta(&file).map_err(|e| failed(whole, &e))?;
+        self.check_readable(whole, map_root, meta.mode(), meta.uid())?;
         if meta.size() != want.size || meta.mtime() != want.mtime {
-            return Err(changed(whole.as_ref()));
+            return Err(changed(whole));
         }
-        Ok(file)
+        Ok(OpenedFile {
+            file,
+            want: Cow::Borrowed(want),
+            is_world_readable: meta.mode() & 0o004 != 0,
+        })
+    }
+
+    fn check_readable(&self, path: &BStr, map_root: bool, mode: u32, uid: u32) -> Result<(), Refusal> {
+        if self.readable(map_root, mode, uid) {
+            return Ok(());
+        }
+        let log = format!("{path} belongs to user {uid} and is not world-readable, and root= does not name this host");
+        Err(refused(path, log))
     }
 
     /// Whether the client may read a file: it is world-readable, belongs to the user of the same name, or the client is
@@ -262,16 +335,14 @@ impl<'a> AccessView<'a> {
 
 /// Opens files below one root. The directory of the last file stays open for the next one.
 pub struct TreeReader {
-    top: OpenedPath,
-    real: BString,
+    top: Root,
     inner: Option<Dir>,
     last: Option<(BString, Dir)>,
 }
 
 impl TreeReader {
-    pub fn new(top: OpenedPath) -> Self {
+    pub fn new(top: Root) -> Self {
         TreeReader {
-            real: top.real.clone(),
             top,
             inner: None,
             last: None,
@@ -279,18 +350,21 @@ impl TreeReader {
     }
 
     fn read(&mut self, path: &BStr) -> io::Result<File> {
+        let Root::Live(top) = &self.top else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
         if path.is_empty() {
-            return match &self.top.name {
-                Some(name) => self.top.dir.read(name.as_ref()),
+            return match &top.name {
+                Some(name) => top.dir.read(name.as_ref()),
                 None => Err(io::Error::new(io::ErrorKind::InvalidInput, "not a plain file")),
             };
         }
         let (parent, name) = split(path);
         if self.last.as_ref().is_none_or(|(last, _)| *last != parent) {
             if self.inner.is_none() {
-                self.inner = Some(match &self.top.name {
-                    Some(name) => self.top.dir.dir(name.as_ref())?,
-                    None => self.top.dir.try_clone()?,
+                self.inner = Some(match &top.name {
+                    Some(name) => top.dir.dir(name.as_ref())?,
+                    None => top.dir.try_clone()?,
                 });
             }
             let inner = self.inner.as_ref().ok_or(io::ErrorKind::NotFound)?;
@@ -301,70 +375,6 @@ impl TreeReader {
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
-}
-
-/// Reads a file in pieces. Returns its digest if size, stamp and the wanted digest show that it did not change
-/// meanwhile. A cached digest is not computed again.
-pub fn copy_checked(
-    file: &File,
-    want: &FileRequest,
-    digests: &Digests,
-    buffer: &mut [u8],
-    piece: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<Result<[u8; 32], Refusal>> {
-    let before = dsau_base::sys::at::file_meta(file)?;
-    let known = digests.known(&before);
-    let mut hasher = dsau_base::digest::Blake3::new();
-    let mut left = want.size;
-    let mut file_ref = file;
-    while left > 0 {
-        let most = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-        let space = buffer.get_mut(..most).unwrap_or_default();
-        let read = match file_ref.read(space) {
-            Ok(0) => break,
-            Ok(read) => read,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-            Err(e) => return Ok(Err(failed(want.path.as_ref(), &e))),
-        };
-        let bytes = space.get(..read).unwrap_or_default();
-        if known.is_none() {
-            hasher.update(bytes);
-        }
-        piece(bytes)?;
-        left -= read as u64;
-    }
-    let digest = known.unwrap_or_else(|| hasher.finish());
-    let same = left == 0 && unchanged(file, want, &before, known.is_some())?;
-    if !same || want.digest.is_some_and(|wanted| wanted != digest) {
-        return Ok(Err(changed(want.path.as_ref())));
-    }
-    Ok(Ok(digest))
-}
-
-/// Makes the checks of [`copy_checked`] for a file that another process reads and sends. `send` gets whether a digest
-/// is needed, and returns the number of bytes sent and the digest.
-pub fn check_sent(
-    file: &File,
-    want: &FileRequest,
-    digests: &Digests,
-    send: &mut dyn FnMut(bool) -> io::Result<(u64, [u8; 32])>,
-) -> io::Result<Result<[u8; 32], Refusal>> {
-    let before = dsau_base::sys::at::file_meta(file)?;
-    let known = digests.known(&before);
-    let (sent, digest) = send(known.is_none())?;
-    let same = sent == want.size && unchanged(file, want, &before, known.is_some())?;
-    let digest = known.unwrap_or(digest);
-    if !same || want.digest.is_some_and(|wanted| wanted != digest) {
-        return Ok(Err(changed(want.path.as_ref())));
-    }
-    Ok(Ok(digest))
-}
-
-/// Whether a file still has the wanted size and time, and, if a cached digest was used, the stamp that belongs to it.
-fn unchanged(file: &File, want: &FileRequest, before: &Meta, known: bool) -> io::Result<bool> {
-    let after = dsau_base::sys::at::file_meta(file)?;
-    let kept = !known || Stamp::of(&after) == Stamp::of(before);
-    Ok(kept && after.size() == want.size && after.mtime() == want.mtime)
 }
 
 /// The directory of a path below a root, and the name in it.
@@ -404,6 +414,10 @@ fn beneath(base: &BStr, path: &BStr) -> io::Result<Dir> {
     let base = base.strip_suffix(b"/").unwrap_or(base);
     let rest = path.strip_prefix(base).ok_or(io::ErrorKind::InvalidInput)?;
     top.dir_beneath(rest.trim_start_with(|c| c == '/').as_bstr())
+}
+
+fn refused(path: &BStr, log: String) -> Refusal {
+    Refusal::request(Code::Refused, denied(path), log)
 }
 
 fn missing(path: &BStr) -> Refusal {

@@ -1,6 +1,7 @@
 //! Finds the stored key of a client. The key is the identity; the address in the name of its file says where the client
 //! is expected. See cfservd(8).
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use super::config::Config;
@@ -15,6 +16,8 @@ const MAX_KEYS_PER_ADDRESS: usize = 8;
 pub struct RecognizedClient {
     /// The key file.
     pub file: PathBuf,
+    /// The address in its name.
+    pub address: IpAddr,
     /// For the log: the key is new, or the address has changed.
     pub note: Option<String>,
 }
@@ -31,7 +34,11 @@ pub fn identify(
     let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let stored = store.trusted(user, peer.address).map_err(|e| e.to_string())?;
     if stored == Some(*key) {
-        return Ok(RecognizedClient { file, note: None });
+        return Ok(RecognizedClient {
+            file,
+            address: peer.address,
+            note: None,
+        });
     }
     let all = store.all_trusted().map_err(|e| e.to_string())?;
     let here = all.iter().filter(|trusted| trusted.address == peer.address).count();
@@ -43,6 +50,7 @@ pub fn identify(
     {
         return Ok(RecognizedClient {
             file: store.trusted_file(user, trusted.address).map_err(|e| e.to_string())?,
+            address: trusted.address,
             note: Some(format!(
                 "its address changes (DynamicAddresses), key of {}",
                 trusted.address
@@ -64,6 +72,7 @@ pub fn identify(
         (None, None) if grants(&config.trust, peer) => match store.trust(user, peer.address, key) {
             Ok(file) => Ok(RecognizedClient {
                 file,
+                address: peer.address,
                 note: Some(format!(
                     "new key {} accepted on trust (TrustKeysFrom)",
                     key.fingerprint()

@@ -13,7 +13,7 @@
 //! | `pending` | connections whose first TLS record is incomplete |
 //! | `admission` | connection limits |
 //! | `connection` | the life of one connection: access, handshake, requests, replies |
-//! | `files` | opening what was granted, manifests, content |
+//! | `files` | opening what was granted, manifests, content; from a revision in `files/staged` |
 //! | `trees` | a cache of directory trees |
 //! | `chunks` | a cache of the chunk lists of large files; parts of files |
 //! | `single_flight` | a cache whose values are computed once while others wait |

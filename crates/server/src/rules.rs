@@ -251,7 +251,7 @@ impl AccessRules {
 
 /// Resolves the links in a path. Of a path that does not exist yet, the existing part is resolved, so a rule below a
 /// link covers what is created later.
-fn resolve_links(path: &BStr) -> BString {
+pub fn resolve_links(path: &BStr) -> BString {
     let mut there = path.len();
     loop {
         let (head, rest) = path.split_at(there);

@@ -10,8 +10,8 @@ use super::config::Config;
 use super::exec;
 use dsau_transfer::fsx::Select;
 use dsau_transfer::wire::{
-    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, OWNERS, PACKED, REPORTS, Request, RunningPolicy,
-    VERSIONS,
+    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, OWNERS, PACKED, REPORTS, REVISIONS, Request,
+    RunningPolicy, VERSIONS,
 };
 
 /// The largest difference between the clocks with DenyBadClocks, in seconds; see cfservd.conf(5).
@@ -81,6 +81,8 @@ pub enum SessionAction {
     Policy(RunningPolicy),
     /// File the report of the client's last run. There is no reply.
     Report(BString),
+    /// Serve the revision with this ID from now on. There is no reply.
+    Pin(BString),
     /// None of the classes that cfrun(8) asked for is defined here: say so and do nothing.
     Irrelevant,
     Refuse(Refusal),
@@ -143,6 +145,11 @@ impl Session {
     /// Whether the client has the feature `reports`.
     pub(super) fn reports(&self) -> bool {
         self.features & REPORTS != 0
+    }
+
+    /// Whether the client has the feature `revisions`.
+    pub(super) fn revisions(&self) -> bool {
+        self.features & REVISIONS != 0
     }
 
     /// Whether replies are packed.
@@ -217,6 +224,7 @@ impl Session {
             }
             (SessionState::Ready, Request::Policy(policy)) if self.fleet() => SessionAction::Policy(policy),
             (SessionState::Ready, Request::Report(report)) if self.reports() => SessionAction::Report(report),
+            (SessionState::Ready, Request::Pin(id)) if self.revisions() => SessionAction::Pin(id),
             (SessionState::Ready, Request::Exec { args, classes }) => self.exec(config, &args, &classes),
             (state, request) => SessionAction::Refuse(Refusal::fatal(
                 Code::Protocol,

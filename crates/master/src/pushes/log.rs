@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::content::{Contents, Retention};
 use super::diff::diff;
-use super::restore::{MasterName, restore};
+use super::restore::{keep_site, restore};
 use super::tree::{Change, TreeState};
-use dsau_transfer::fsx::Dir;
+use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
 
 /// The list of clients in the tree.
@@ -108,7 +108,8 @@ impl PushLog {
         self.tree(push.tree)?.ok_or_else(gone)
     }
 
-    pub(crate) fn newest(&self) -> io::Result<TreeState> {
+    /// The tree of the last push; empty if there is none.
+    pub fn newest(&self) -> io::Result<TreeState> {
         let last = self.pushes()?.last().map(|push| push.tree);
         Ok(last.and_then(|tree| self.tree(tree).ok().flatten()).unwrap_or_default())
     }
@@ -152,6 +153,16 @@ impl PushLog {
         }
         self.store.update(LOG, |log: &mut Pushes| log.pushes.push(push))?;
         Ok(number)
+    }
+
+    /// The revision of a push that was recorded with this tree.
+    pub fn revision(&self, number: u64, frozen: &TreeState) -> io::Result<Revision> {
+        let push = self.pushes()?.into_iter().find(|push| push.number == number);
+        Ok(Revision {
+            number: push.ok_or(io::ErrorKind::NotFound)?.tree,
+            id: frozen.id(),
+            confirm_timeout: None,
+        })
     }
 
     /// Records the result of a push. `stopped`: it was a rollout that failed and was taken back.
@@ -251,11 +262,9 @@ impl PushLog {
 
     /// Restores the tree of a push; returns the changed paths. The list of clients is not changed, because clients are added
     /// together with their keys; nor is the name of the master, which clients could not reach under an earlier one.
-    pub fn restore(&self, number: u64, name: Option<&MasterName<'_>>) -> io::Result<Vec<BString>> {
+    pub fn restore(&self, number: u64) -> io::Result<Vec<BString>> {
         let mut wanted = self.tree_at(number)?;
-        if let Some(name) = name {
-            name.apply(&mut wanted, &self.contents)?;
-        }
+        keep_site(&mut wanted, &self.tree.join("inputs"), &self.contents)?;
         let now = TreeState::read(&self.tree, &self.newest()?)?;
         let clients = key_of(CLIENTS);
         match now.objects.get(&clients) {

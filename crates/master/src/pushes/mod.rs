@@ -19,7 +19,10 @@ mod restore;
 mod tests;
 mod tree;
 
+pub(crate) use content::Contents;
+pub(crate) use log::file_of;
+pub(crate) use tree::{MAX_POLICY, ObjectKind, path_of};
+
 pub use content::Retention;
 pub use log::{Push, PushLog};
-pub use restore::MasterName;
 pub use tree::{Change, TreeState, WORK_FILES, is_work_file};

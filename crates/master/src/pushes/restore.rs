@@ -6,49 +6,62 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::content::Contents;
-use super::tree::{Change, ObjectKind, TreeObject, TreeState};
+use super::tree::{Change, MAX_POLICY, ObjectKind, TreeObject, TreeState};
+use crate::groups::{addresses_of, outline_in};
 use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
 use dsau_transfer::state::key_of;
 
-/// The largest policy file that is edited.
-const MAX_POLICY: u64 = 32 << 20;
-
-/// The name of the master, which a rollback keeps.
-pub struct MasterName<'a> {
-    /// `policyhost` in the tree that is restored.
-    pub old: &'a str,
-    /// `policyhost` now.
-    pub current: &'a str,
+/// Keeps what connects the master and its clients in a tree that is about to be restored: the name of the master, and the domains
+/// of clients that were added since. `inputs` is the policy of the working tree.
+pub(super) fn keep_site(wanted: &mut TreeState, inputs: &Path, contents: &Contents) -> io::Result<()> {
+    let values = |wanted: &TreeState, file: &str, variable: &str| {
+        let old = wanted.outline(file, contents).constant(variable)?;
+        let current = outline_in(inputs, file).constant(variable)?;
+        (old != current && !old.is_empty()).then_some((old, current))
+    };
+    // A name that does not resolve is the mistake that is being taken back.
+    if let Some((old, current)) = values(wanted, "update.conf", "policyhost")
+        && !addresses_of(&current).is_empty()
+        && !replace_value(wanted, contents, "policyhost", (&old, &current))?
+    {
+        return Err(io::Error::other(format!(
+            "it would change the master from {current} to {old}"
+        )));
+    }
+    if let Some((old, current)) = values(wanted, "cfservd.conf", "domain_list")
+        && old
+            .split(',')
+            .all(|domain| current.split(',').any(|other| other == domain))
+    {
+        replace_value(wanted, contents, "domain_list", (&old, &current))?;
+    }
+    Ok(())
 }
 
-impl MasterName<'_> {
-    /// Puts the current name into the lines of a policy that set `policyhost`.
-    pub(super) fn apply(&self, tree: &mut TreeState, contents: &Contents) -> io::Result<()> {
-        let mut batch = contents.batch(0)?;
-        let mut found = false;
-        for (_, object) in tree.objects.iter_mut().filter(|(key, _)| key.starts_with("inputs/")) {
-            let Some(text) = contents.text(&object.digest, MAX_POLICY) else {
-                continue;
-            };
-            let lines = text.lines_with_terminator().map(|line| {
-                if line.to_ascii_lowercase().contains_str("policyhost") {
-                    line.replace(self.old, self.current)
-                } else {
-                    line.to_vec()
-                }
-            });
-            let edited = bstr::concat(lines);
-            if edited != text {
-                *object = object.with_content(batch.add(&mut edited.as_slice())?);
-                found = true;
+/// Replaces a value in the lines of a policy that name a variable; false if no line has it.
+fn replace_value(
+    tree: &mut TreeState,
+    contents: &Contents,
+    variable: &str,
+    (old, new): (&str, &str),
+) -> io::Result<bool> {
+    let (mut batch, mut found) = (contents.batch(0)?, false);
+    for (_, object) in tree.objects.iter_mut().filter(|(key, _)| key.starts_with("inputs/")) {
+        let Some(text) = contents.text(&object.digest, MAX_POLICY) else {
+            continue;
+        };
+        let edited = bstr::concat(text.lines_with_terminator().map(|line| match line.split_once_str("=") {
+            Some((name, value)) if name.trim().ends_with(variable.as_bytes()) => {
+                [name, b"=", &value.replacen(old, new, 1)].concat()
             }
+            _ => line.to_vec(),
+        }));
+        if edited != text {
+            *object = object.with_content(batch.add(&mut edited.as_slice())?);
+            found = true;
         }
-        if !found {
-            let text = format!("it would change the master from {} to {}", self.current, self.old);
-            return Err(io::Error::other(text));
-        }
-        batch.commit()
     }
+    batch.commit().map(|()| found)
 }
 
 /// Changes the tree from `now` to `wanted`; gives the changed paths.

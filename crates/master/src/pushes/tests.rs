@@ -34,7 +34,7 @@ fn earlier_tree_is_restored() {
         "{diff}"
     );
     assert_eq!(log().before_last().unwrap(), Some(1));
-    assert_eq!(log().restore(1, None).unwrap().len(), 4);
+    assert_eq!(log().restore(1).unwrap().len(), 4);
     assert_eq!([site.read("inputs/cf.main"), site.read("link")], ["one\n", "hello\n"]);
     assert!(!tree.join("new").exists());
     site.record_as(Push {
@@ -42,7 +42,7 @@ fn earlier_tree_is_restored() {
         ..Push::default()
     });
     assert_eq!(log().before_last().unwrap(), None);
-    log().restore(3, None).unwrap();
+    log().restore(3).unwrap();
     assert_eq!(site.read("new/file"), "new\n");
 }
 
@@ -55,7 +55,7 @@ fn file_that_is_too_large_to_be_kept_is_not_removed() {
     File::create(&image).unwrap().set_len(65 << 20).unwrap();
     site.write("a", "two");
     site.record();
-    let error = site.master.push_log().unwrap().restore(1, None).unwrap_err();
+    let error = site.master.push_log().unwrap().restore(1).unwrap_err();
     assert!(error.to_string().starts_with("image would be lost"), "{error}");
     assert!(image.exists());
     assert_eq!(site.read("a"), "two");
@@ -71,7 +71,7 @@ fn nothing_is_touched_when_a_content_is_missing() {
     }
     let log = site.master.push_log().unwrap();
     fs::write(log.contents.path(&blake3::hash(b"bone").to_hex()), "damaged").unwrap();
-    let error = log.restore(1, None).unwrap_err().to_string();
+    let error = log.restore(1).unwrap_err().to_string();
     assert!(error.contains("the old content of b was not kept"), "{error}");
     assert_eq!(site.read("a"), "two");
 }
@@ -86,7 +86,7 @@ fn tree_may_be_a_link() {
         site.write("motd", text);
         site.record();
     }
-    assert_eq!(site.master.push_log().unwrap().restore(1, None).unwrap(), ["motd"]);
+    assert_eq!(site.master.push_log().unwrap().restore(1).unwrap(), ["motd"]);
     assert_eq!(site.read("motd"), "good");
 }
 
@@ -131,25 +131,20 @@ fn private_content_is_shown_only_on_request() {
 #[test]
 fn rollback_keeps_the_name_of_the_master() {
     let site = Site::new();
-    site.write("inputs/cf.main", "policyhost = ( \"n1.x\" )\nweb = ( n1.x )\n");
-    site.record();
-    site.write("inputs/cf.main", "policyhost = ( \"csync.x\" )\n");
-    site.record();
+    let policy = |master: &str| format!("control: policyhost = ( {master} )\nclasses: web = ( 127.0.0.1 )\n");
+    let indirect = "control: name = ( 127.0.0.3 )\npolicyhost = ( $(name) )";
+    for text in [&policy("127.0.0.1"), indirect, &policy("127.0.0.2")] {
+        site.write("inputs/update.conf", text);
+        site.record();
+    }
     let log = site.master.push_log().unwrap();
-    let name = |old| MasterName {
-        old,
-        current: "csync.x",
-    };
-    let error = log.restore(1, Some(&name("computed.x"))).unwrap_err();
+    let error = log.restore(2).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "it would change the master from csync.x to computed.x"
+        "it would change the master from 127.0.0.2 to 127.0.0.3"
     );
-    log.restore(1, Some(&name("n1.x"))).unwrap();
-    assert_eq!(
-        site.read("inputs/cf.main"),
-        "policyhost = ( \"csync.x\" )\nweb = ( n1.x )\n"
-    );
+    log.restore(1).unwrap();
+    assert_eq!(site.read("inputs/update.conf"), policy("127.0.0.2"));
 }
 
 #[test]
@@ -191,6 +186,6 @@ fn histories_of_members_are_merged() {
     assert_eq!(numbers, [(3, 3), (1, 0), (4, 0), (2, 0), (5, 5), (6, 6)]);
     assert!(pushes[2].changes.is_empty());
     assert_eq!(log.before_last().unwrap(), Some(5));
-    log.restore(3, None).unwrap();
+    log.restore(3).unwrap();
     assert_eq!(site.read("motd"), "single");
 }

@@ -11,11 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
+use dsau_policy::Outline;
 use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp};
 use dsau_transfer::state::key_of;
 
 /// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
 pub const WORK_FILES: [&str; 9] = [".git", ".hg", ".svn", ".bzr", "CVS", "*~", ".*.sw[a-p]", "#*#", ".#*"];
+
+/// The largest policy file, in bytes.
+pub(crate) const MAX_POLICY: u64 = 32 << 20;
 
 /// A tree at one moment. Paths are escaped by [`key_of`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,6 +157,18 @@ impl TreeState {
     pub(crate) fn is_private(&self, path: &[u8]) -> bool {
         let closed = |object: &TreeObject| object.kind == ObjectKind::File && object.mode & 0o004 == 0;
         !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
+    }
+
+    /// The groups and constants of a policy file in `inputs`.
+    pub(crate) fn outline(&self, entry: &str, contents: &Contents) -> Outline {
+        Outline::read(entry, &mut |name| {
+            // An absolute name is that of the copy on each host.
+            let name = name
+                .rsplit_once_str("/inputs/")
+                .map_or(name.as_bytes(), |(_, name)| name);
+            let object = self.get(&[b"inputs/", name.strip_prefix(b"./").unwrap_or(name)].concat())?;
+            contents.text(&object.digest, MAX_POLICY)
+        })
     }
 
     /// Looks at the tree. Files that have not changed since `before` are not read again.

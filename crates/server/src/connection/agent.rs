@@ -26,7 +26,7 @@ impl Connection<'_> {
     ) -> io::Result<()> {
         let program = argv.first().cloned().unwrap_or_default();
         let admitted = {
-            let view = AccessView::new(&config.access, &self.peer, self.session.user());
+            let view = AccessView::new(config, &self.peer, self.session.user(), None);
             view.open(program.as_ref())
         };
         if let Err(refusal) = admitted {

@@ -1,6 +1,5 @@
 //! Sends the chunk list and the missing parts of a large file to a client that has something like it already.
 
-use std::fs::File;
 use std::io;
 
 use bstr::{BStr, ByteSlice};
@@ -8,7 +7,7 @@ use bstr::{BStr, ByteSlice};
 use super::{Connection, KeepAlive};
 use crate::chunks::copy_ranges;
 use crate::config::Config;
-use crate::files::{AccessView, TreeReader};
+use crate::files::{AccessView, OpenedFile, TreeReader};
 use crate::session::Refusal;
 use dsau_transfer::wire::{self, ByteRange, FileRequest, Reply};
 
@@ -20,7 +19,7 @@ impl Connection<'_> {
         root: &BStr,
         want: &FileRequest,
     ) -> io::Result<()> {
-        let file = match self.open_file(config, root, want) {
+        let OpenedFile { file, want, .. } = match self.open_file(config, root, want) {
             Ok(file) => file,
             Err(refusal) => return self.refuse_file(id, &refusal),
         };
@@ -28,7 +27,7 @@ impl Connection<'_> {
         let mut keep_alive = KeepAlive::default();
         let list = context
             .chunks
-            .list_of(&file, want, &context.digests, &mut || keep_alive.tick(self, id))?;
+            .list_of(&file, &want, &context.digests, &mut || keep_alive.tick(self, id))?;
         let list = match list {
             Ok(list) => list,
             Err(refusal) => return self.refuse_file(id, &refusal),
@@ -53,14 +52,14 @@ impl Connection<'_> {
         want: &FileRequest,
         ranges: &[ByteRange],
     ) -> io::Result<()> {
-        let file = match self.open_file(config, root, want) {
+        let OpenedFile { file, want, .. } = match self.open_file(config, root, want) {
             Ok(file) => file,
             Err(refusal) => return self.refuse_file(id, &refusal),
         };
         let size = ranges.iter().map(|range| range.len).sum();
         self.reply(id, &Reply::File { size })?;
         let mut buffer = vec![0; wire::MAX_DATA];
-        let sent = copy_ranges(&file, want, ranges, &mut buffer, &mut |piece| {
+        let sent = copy_ranges(&file, &want, ranges, &mut buffer, &mut |piece| {
             wire::put_data(self.channel.buffer(), id, piece);
             self.flush_when_large()
         })?;
@@ -70,8 +69,14 @@ impl Connection<'_> {
         }
     }
 
-    fn open_file(&self, config: &Config, root: &BStr, want: &FileRequest) -> Result<File, Refusal> {
-        let view = AccessView::new(&config.access, &self.peer, self.session.user());
+    fn open_file<'w>(
+        &mut self,
+        config: &Config,
+        root: &BStr,
+        want: &'w FileRequest,
+    ) -> Result<OpenedFile<'w>, Refusal> {
+        let revision = self.revision_view()?;
+        let view = AccessView::new(config, &self.peer, self.session.user(), revision.as_deref());
         let opened = view.open(root)?;
         view.file(&mut TreeReader::new(opened), want)
     }

@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::files::{AccessView, TreeReader, check_sent, copy_checked};
 use crate::session::Refusal;
 use crate::trees::unread_reply;
-use dsau_transfer::fsx::Select;
+use dsau_transfer::fsx::{Entry, Select};
 use dsau_transfer::wire::{self, Code, FileRequest, Reply};
 
 /// Files of this size or more are sent by the network process from a descriptor: the monitor does not read them, but
@@ -27,7 +27,11 @@ impl Connection<'_> {
         select: &Select,
     ) -> io::Result<()> {
         let (peer, user, context) = (self.peer.clone(), self.session.user().to_string(), self.context);
-        let view = AccessView::new(&config.access, &peer, &user);
+        let revision = match self.revision_view() {
+            Ok(revision) => revision,
+            Err(refusal) => return self.refuse(id, refusal),
+        };
+        let view = AccessView::new(config, &peer, &user, revision.as_deref());
         let mut keep_alive = KeepAlive::default();
         let manifest = view.open(root).and_then(|opened| {
             let mut tick = || keep_alive.tick(self, id);
@@ -50,12 +54,10 @@ impl Connection<'_> {
         if known == Some(digest) {
             return self.reply(id, &Reply::Unchanged);
         }
-        let mut rest = manifest.entries();
-        while !rest.is_empty() {
-            let put = wire::put_entries(self.channel.buffer(), id, rest, &mut |_| ())
-                .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-            rest = rest.get(put..).unwrap_or_default();
-            self.flush_when_large()?;
+        let known = known.filter(|_| self.session.revisions() && manifest.is_staged() && manifest.unread().is_empty());
+        match known.and_then(|known| self.earlier_manifest(config, root, select, known)) {
+            Some(base) if self.send_delta(id, base.entries(), manifest.entries())? => {}
+            _ => self.send_entries(id, manifest.entries())?,
         }
         for (path, why) in manifest.unread() {
             self.reply(id, &unread_reply(path, why))?;
@@ -63,6 +65,16 @@ impl Connection<'_> {
         let count = manifest.entries().len() as u64;
         ::log::debug!("{}: sent the manifest of {root}, {count} entries", self.client);
         self.reply(id, &Reply::ManifestEnd { count, digest })
+    }
+
+    pub(super) fn send_entries(&mut self, id: u32, mut entries: &[Entry]) -> io::Result<()> {
+        while !entries.is_empty() {
+            let put = wire::put_entries(self.channel.buffer(), id, entries, &mut |_| ())
+                .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+            entries = entries.get(put..).unwrap_or_default();
+            self.flush_when_large()?;
+        }
+        Ok(())
     }
 
     pub(super) fn send_files(
@@ -75,9 +87,11 @@ impl Connection<'_> {
     ) -> io::Result<()> {
         let peer = self.peer.clone();
         let user = self.session.user().to_string();
-        let view = AccessView::new(&config.access, &peer, &user);
-        if self.fetched_tree.is_none() {
-            match view.open(root) {
+        let revision = self.revision_view();
+        let view = AccessView::new(config, &peer, &user, revision.as_ref().ok().and_then(Option::as_deref));
+        if self.fetched_tree.is_none() || revision.is_err() {
+            self.fetched_tree = None;
+            match revision.clone().and_then(|_| view.open(root)) {
                 Ok(opened) => self.fetched_tree = Some(TreeReader::new(opened)),
                 // The client expects an answer for each file.
                 Err(refusal) => {
@@ -93,14 +107,14 @@ impl Connection<'_> {
             let mut buffer = vec![0; wire::MAX_DATA];
             for want in files {
                 match view.file(&mut tree, want) {
-                    Ok(file) => {
+                    Ok(opened) => {
                         // The compression ratio leaks content (CRIME, BREACH). A file that is not world-readable never
                         // shares a compressed block with data from somebody else.
-                        let alone = self.session.packed() && !is_world_readable(&file)?;
+                        let alone = self.session.packed() && !opened.is_world_readable;
                         if alone {
                             self.flush()?;
                         }
-                        self.send_file(id, want, &file, &mut buffer)?;
+                        self.send_file(id, &opened.want, &opened.file, &mut buffer)?;
                         if alone {
                             self.flush()?;
                         }
@@ -134,8 +148,4 @@ impl Connection<'_> {
             Err(refusal) => self.refuse_file(id, &refusal),
         }
     }
-}
-
-fn is_world_readable(file: &File) -> io::Result<bool> {
-    Ok(dsau_base::sys::at::file_meta(file)?.mode() & 0o004 != 0)
 }

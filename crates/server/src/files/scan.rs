@@ -1,12 +1,14 @@
 //! Reads a tree for its manifest. Digests that are not cached are computed on several threads.
 
+use std::cell::RefCell;
 use std::io;
+use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{OpenedPath, failed, missing, split};
 use crate::session::Refusal;
-use crate::trees::TreeSnapshot;
+use crate::trees::{TreeCache, TreeSnapshot};
 use dsau_base::sys::clock::Moment;
 use dsau_base::sys::threads::{Tick, for_each};
 use dsau_transfer::fsx::{Bounds, Digested, Digests, Dir, Entry, Kind, Meta, Select, Stamp, scan_in};
@@ -17,8 +19,33 @@ const MAX_ENTRIES: usize = 1_000_000;
 const GROUP: usize = 64;
 
 impl OpenedPath {
+    /// The tree as it is now, from the cache if nothing has changed.
+    pub(super) fn current(
+        &self,
+        asked: &BStr,
+        select: &Select,
+        (trees, digests): (&TreeCache, &Digests),
+        tick: &mut dyn FnMut() -> io::Result<()>,
+    ) -> Result<Arc<TreeSnapshot>, Refusal> {
+        let name = self.name.as_ref().map(|name| name.as_bstr());
+        // With a trailing slash the target of a link was asked for, without one the link itself.
+        let mut key = self.real.clone();
+        if name.is_none() {
+            key.push(b'/');
+        }
+        // The wait for another client's scan and our own scan both need it.
+        let tick = RefCell::new(tick);
+        trees.current(
+            key.as_ref(),
+            select,
+            |tree| tree.is_current(&self.dir, name),
+            || self.scan(asked, select, digests, &mut || (tick.borrow_mut())()),
+            &mut || (tick.borrow_mut())(),
+        )
+    }
+
     /// Reads the whole tree, with digests where `select` asks for them.
-    pub(super) fn scan(
+    fn scan(
         &self,
         asked: &BStr,
         select: &Select,

@@ -15,7 +15,7 @@ use super::manifest::{Listing, Manifest};
 use super::manifest_cache::{self, ManifestCache};
 use crate::fsx::{BasisFiles, Deliver, Entry, OwnerNames, Revision, Select, Source, SourceError};
 use crate::tls::Deadline;
-use crate::wire::{self, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
+use crate::wire::{self, Delta, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
 
 /// A server we are connected to.
 pub struct Remote {
@@ -80,8 +80,16 @@ impl Remote {
     /// short exchange.
     pub fn list(&mut self, root: &Path, select: &Select, known: Option<[u8; 32]>) -> Result<Listing, SourceError> {
         let id = self.request_manifest(root, select, known)?;
-        self.receive_manifest(id, known.is_some(), &mut None)
-            .map(|(listing, _)| listing)
+        match self.receive_manifest(id, known.is_some(), &mut None)? {
+            Some((listing, _)) => Ok(listing),
+            None => self.whole_manifest(root, select).map(|(listing, _)| listing),
+        }
+    }
+
+    fn whole_manifest(&mut self, root: &Path, select: &Select) -> Result<(Listing, Vec<u8>), SourceError> {
+        let id = self.request_manifest(root, select, None)?;
+        let received = self.receive_manifest(id, false, &mut None)?;
+        received.ok_or_else(|| self.broken("an unrequested delta"))
     }
 
     /// Requests a manifest; gives the number of the request.
@@ -101,18 +109,21 @@ impl Remote {
     }
 
     /// Receives the manifest, and its entries as they were encoded. `cached`: the entries of an earlier run, which are dropped as
-    /// soon as new ones arrive.
+    /// soon as new ones arrive. `None`: a delta came that they do not complete.
     fn receive_manifest(
         &mut self,
         id: u32,
         known: bool,
         cached: &mut Option<Vec<Entry>>,
-    ) -> Result<(Listing, Vec<u8>), SourceError> {
+    ) -> Result<Option<(Listing, Vec<u8>)>, SourceError> {
         let mut manifest = Manifest::new(known);
         loop {
             let reply = self.reply(id)?;
             if let Reply::Error { code, text } = reply {
                 return Err(self.params.server_error(code, &text));
+            }
+            if let (Reply::Delta(removed), true) = (&reply, known && manifest.body.is_empty()) {
+                return self.receive_delta(id, removed.clone(), cached.take());
             }
             if matches!(reply, Reply::Entries(_)) {
                 *cached = None;
@@ -121,11 +132,40 @@ impl Remote {
                 Ok(None) => {}
                 Ok(Some(listing)) => {
                     self.unread = manifest.unread;
-                    return Ok((listing, manifest.body));
+                    return Ok(Some((listing, manifest.body)));
                 }
                 Err(what) => return Err(self.broken(what)),
             }
         }
+    }
+
+    fn receive_delta(
+        &mut self,
+        id: u32,
+        removed: Vec<BString>,
+        base: Option<Vec<Entry>>,
+    ) -> Result<Option<(Listing, Vec<u8>)>, SourceError> {
+        let mut delta = Delta {
+            removed,
+            changed: Vec::new(),
+        };
+        let end = loop {
+            match self.reply(id)? {
+                Reply::Delta(removed) => delta.removed.extend(removed),
+                Reply::Entries(entries) => delta.changed.extend(entries),
+                end @ Reply::ManifestEnd { .. } => break end,
+                _ => return Err(self.broken("an unexpected reply in a delta")),
+            }
+            if delta.removed.len() + delta.changed.len() > wire::MAX_DELTA {
+                return Err(self.broken("a delta that is too long"));
+            }
+        };
+        let mut manifest = Manifest::new(false);
+        let listing = base.and_then(|base| {
+            manifest.take(Reply::Entries(delta.apply(base))).ok()?;
+            manifest.take(end).ok()?
+        });
+        Ok(listing.map(|listing| (listing, manifest.body)))
     }
 
     /// Starts the agent of the server if one of these classes is defined there, or if there are none. Calls `line` for each
@@ -398,13 +438,10 @@ impl Source for Remote {
             meanwhile(entries);
         }
         let received = match (self.receive_manifest(id, known, &mut cached)?, cached) {
-            ((Listing::Unchanged, _), Some(entries)) => return Ok(entries),
+            (Some((Listing::Unchanged, _)), Some(entries)) => return Ok(entries),
             // The cached manifest is damaged.
-            ((Listing::Unchanged, _), None) => {
-                let id = self.request_manifest(root, select, None)?;
-                self.receive_manifest(id, false, &mut None)?
-            }
-            (received, _) => received,
+            (Some((Listing::Unchanged, _)) | None, _) => self.whole_manifest(root, select)?,
+            (Some(received), _) => received,
         };
         match received {
             (Listing::Unchanged, _) => Err(self.broken("an answer that was not asked for")),

@@ -7,12 +7,14 @@
 //! |---|---|
 //! | `codec` | numbers, strings and lists |
 //! | `entry` | entries of a manifest, selections |
+//! | `delta` | the difference between two manifests |
 //! | `frame` | the frame header, reading frames from a stream |
 //! | `request` | messages of a client |
 //! | `reply` | messages of a server |
 //! | `pack` | compressed frames |
 
 mod codec;
+mod delta;
 mod entry;
 mod frame;
 mod pack;
@@ -21,6 +23,7 @@ mod request;
 #[cfg(test)]
 mod tests;
 
+pub use delta::{Delta, manifest_order};
 pub use entry::{put_entry, relative, take_entries};
 pub use frame::{HEADER, Header, read_frame};
 pub use pack::{MAX_UNPACKED, Packer, unpack};
@@ -66,6 +69,8 @@ pub const PACKED: u32 = 4;
 pub const REPORTS: u32 = 8;
 /// Feature: REVISION, PIN and DELTA, and an agent that knows `--candidate` and `--confirm`.
 pub const REVISIONS: u32 = 32;
+/// Removed paths and changed entries of a whole delta.
+pub const MAX_DELTA: usize = 50_000;
 /// Paths in one DELTA.
 pub const MAX_REMOVED: usize = 16;
 /// All features of this program.

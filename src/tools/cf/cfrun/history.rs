@@ -146,7 +146,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths) -> Result<u64, Fail> {
             "cfrun: what was edited since the last push is kept as {number}"
         ));
     }
-    let changed = log.restore(target, None).map_err(cannot(&failed))?;
+    let changed = log.restore(target).map_err(cannot(&failed))?;
     stderr_line(&format!(
         "cfrun: restored the files of push {target}, {} changed",
         changed.len()

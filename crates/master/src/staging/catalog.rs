@@ -1,0 +1,249 @@
+//! Finds the revision of a client. A server keeps one [`Catalog`]: an unchanged client costs a few calls of stat(2).
+
+use std::collections::{HashMap, VecDeque};
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::frozen::FrozenTree;
+use super::targets::{Target, Targets, is_active};
+use super::{RevisionView, StagingError};
+use crate::Master;
+use crate::records::TARGETS;
+use dsau_base::sys::Paths;
+use dsau_policy::facts::HostFacts;
+use dsau_transfer::fsx::Revision;
+
+/// Entries of all cached revisions, beyond the two that were used last.
+const MAX_ENTRIES: usize = 250_000;
+const MAX_TREES: usize = 16;
+
+/// Who asks.
+#[derive(Clone, Copy, Debug)]
+pub enum Client<'a> {
+    /// Root on another host: the address in the name of the key file that matched, and the fingerprint of that key.
+    Remote(IpAddr, &'a str),
+    /// The agent of the master.
+    Local(&'a HostFacts),
+    /// Anybody else gets the default revision and nothing private.
+    Unknown,
+}
+
+/// The revisions of this machine, if it is a master with staging.
+pub struct Catalog {
+    paths: Paths,
+    snapshot: Mutex<Option<Arc<Snapshot>>>,
+    /// By number and ID; the one that was used last comes first.
+    trees: Mutex<VecDeque<(u64, String, Arc<FrozenTree>)>>,
+}
+
+/// One version of the file of targets.
+pub(super) struct Snapshot {
+    /// Device, inode, size and ctime of the file.
+    stamp: (u64, u64, u64, i64, i64),
+    pub master: Master,
+    /// The working tree and the records, with links resolved.
+    pub real: [PathBuf; 2],
+    pub targets: Targets,
+    by_address: HashMap<IpAddr, Vec<String>>,
+    by_key: HashMap<String, Vec<String>>,
+}
+
+impl Snapshot {
+    /// The name of a client. Members of a cluster share a key, and hosts behind one address may too: only a single match counts.
+    fn identify(&self, client: Client<'_>) -> Option<&str> {
+        fn single<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
+            names.next().filter(|_| names.next().is_none()).map(String::as_str)
+        }
+        let identities = &self.targets.identities;
+        match client {
+            Client::Remote(address, key) => {
+                let has_key = |name: &&String| {
+                    let keys = identities.get(*name).map(|identity| &identity.keys);
+                    keys.is_some_and(|keys| keys.is_empty() || keys.contains(key))
+                };
+                single(self.by_address.get(&address).into_iter().flatten().filter(has_key))
+                    .or_else(|| single(self.by_key.get(key).into_iter().flatten()))
+            }
+            Client::Local(host) => {
+                let named = |is_own: &dyn Fn(&str) -> bool| single(identities.keys().filter(|name| is_own(name)));
+                let at_own_address = host
+                    .interfaces
+                    .iter()
+                    .filter_map(|own| self.by_address.get(&own.address));
+                named(&|name| name.eq_ignore_ascii_case(&host.full))
+                    .or_else(|| single(at_own_address.flatten()))
+                    .or_else(|| named(&|name| name == "localhost"))
+                    .or_else(|| {
+                        named(&|name| {
+                            name.split('.')
+                                .next()
+                                .is_some_and(|short| short.eq_ignore_ascii_case(&host.short))
+                        })
+                    })
+            }
+            Client::Unknown => None,
+        }
+    }
+}
+
+/// The revision of one client, for one connection or run.
+#[derive(Clone)]
+pub struct Assignment {
+    pub(super) snapshot: Arc<Snapshot>,
+    /// Empty for an unknown client.
+    pub(super) host: String,
+    pub(super) target: Target,
+    revision: Revision,
+}
+
+impl Assignment {
+    pub fn revision(&self) -> &Revision {
+        &self.revision
+    }
+
+    /// The revisions that the host had before, the latest first.
+    pub fn earlier(&self) -> impl Iterator<Item = Assignment> + '_ {
+        (0..self.target.earlier.len()).map(|at| {
+            let target = Target {
+                revision: self.target.earlier[at].0,
+                earlier: self.target.earlier[at + 1..].to_vec(),
+                trial: None,
+            };
+            Assignment {
+                revision: self.snapshot.targets.revision(&target),
+                target,
+                ..self.clone()
+            }
+        })
+    }
+
+    /// Another revision that the client may ask for: the one before, with which its run began, or the candidate of a preview.
+    pub fn pin(&self, id: &str) -> Result<Assignment, StagingError> {
+        if self.revision.id == id {
+            return Ok(self.clone());
+        }
+        if self.snapshot.targets.candidate.as_deref() == Some(id) && is_active(&self.snapshot.master) {
+            let revision = Revision {
+                id: id.to_string(),
+                ..Revision::default()
+            };
+            return Ok(Assignment {
+                revision,
+                ..self.clone()
+            });
+        }
+        let previous = self.earlier().next().filter(|previous| previous.revision.id == id);
+        previous.ok_or(StagingError::Withdrawn)
+    }
+}
+
+impl Catalog {
+    pub fn new(paths: &Paths) -> Catalog {
+        Catalog {
+            paths: paths.clone(),
+            snapshot: Mutex::default(),
+            trees: Mutex::default(),
+        }
+    }
+
+    /// The revision that a client gets now; `None` if this machine serves its working tree, or is not a master.
+    pub fn assign(&self, client: Client<'_>) -> Result<Option<Assignment>, StagingError> {
+        let Some(snapshot) = self.snapshot()? else {
+            return Ok(None);
+        };
+        let host = snapshot.identify(client).unwrap_or_default().to_string();
+        let mut target = snapshot.targets.target_of(&host).clone();
+        if target.trial.is_some() && !is_active(&snapshot.master) {
+            target.expire();
+        }
+        Ok(Some(Assignment {
+            revision: snapshot.targets.revision(&target),
+            snapshot,
+            host,
+            target,
+        }))
+    }
+
+    fn snapshot(&self) -> Result<Option<Arc<Snapshot>>, StagingError> {
+        let Ok(master) = Master::find(&self.paths) else {
+            return Ok(None);
+        };
+        let path = master.records().join(TARGETS);
+        let unreadable = |source| StagingError::Read {
+            path: path.clone(),
+            source,
+        };
+        let stamp = match path.metadata() {
+            Ok(meta) => (meta.dev(), meta.ino(), meta.len(), meta.ctime(), meta.ctime_nsec()),
+            // A server that runs as another user is not that of the master.
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(unreadable(error)),
+        };
+        let mut cached = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        if cached
+            .as_ref()
+            .is_some_and(|cached| cached.stamp == stamp && cached.master == master)
+        {
+            return Ok(cached.clone());
+        }
+        let Some(targets) = Targets::read_stored(&master)? else {
+            return Ok(None);
+        };
+        let (mut by_address, mut by_key) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
+        for (name, identity) in &targets.identities {
+            for address in &identity.addresses {
+                by_address.entry(*address).or_default().push(name.clone());
+            }
+            for key in &identity.keys {
+                by_key.entry(key.clone()).or_default().push(name.clone());
+            }
+        }
+        let real = |path: &Path| path.canonicalize().map_err(unreadable);
+        *cached = Some(Arc::new(Snapshot {
+            stamp,
+            real: [real(master.tree())?, real(master.records())?],
+            master,
+            targets,
+            by_address,
+            by_key,
+        }));
+        Ok(cached.clone())
+    }
+
+    /// The files of an assignment. With `by_time`, for clients that compare times: see [`RevisionView::list`].
+    pub fn view(&self, assignment: &Assignment, by_time: bool) -> Result<RevisionView, StagingError> {
+        let tree = self.tree(assignment)?;
+        let ends = assignment.target.earlier.iter().map(|(_, end)| *end);
+        let earlier = assignment.earlier().zip(ends).filter(|_| by_time);
+        let earlier = earlier.filter_map(|(earlier, end)| Some((self.tree(&earlier).ok()?, end)));
+        Ok(RevisionView::new(assignment.clone(), tree, earlier.collect()))
+    }
+
+    fn tree(&self, assignment: &Assignment) -> Result<Arc<FrozenTree>, StagingError> {
+        let Revision { number, id, .. } = &assignment.revision;
+        // Held while a tree is loaded: after a push all clients ask for the same one.
+        let mut trees = self.trees.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = trees.iter().position(|known| (&known.0, &known.1) == (number, id));
+        let tree = match cached.and_then(|at| trees.remove(at)) {
+            Some((_, _, tree)) => tree,
+            None => Arc::new(FrozenTree::load(&assignment.snapshot.master, &assignment.revision)?),
+        };
+        trees.push_front((*number, id.clone(), Arc::clone(&tree)));
+        while trees.len() > MAX_TREES
+            || trees
+                .iter()
+                .skip(2)
+                .map(|(_, _, tree)| tree.entries.len())
+                .sum::<usize>()
+                > MAX_ENTRIES
+        {
+            trees.pop_back();
+        }
+        Ok(tree)
+    }
+}

@@ -1,0 +1,126 @@
+//! A revision in memory: its entries as a manifest has them, and the groups of its policy.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::view::class_name;
+use super::{CANDIDATE, StagingError};
+use crate::Master;
+use crate::pushes::{Contents, ObjectKind, TreeState, file_of, path_of};
+use dsau_policy::Outline;
+use dsau_transfer::fsx::{Entry, Kind, Revision};
+use dsau_transfer::state::Store;
+use dsau_transfer::wire::manifest_order;
+
+#[derive(Debug)]
+pub(super) struct FrozenTree {
+    /// In the order of a manifest, with digests. Paths are below the top of the tree.
+    pub entries: Vec<Entry>,
+    pub outline: Outline,
+    pub groups: BTreeSet<String>,
+    /// The names in `master_files`, as class names in lower case.
+    pub directories: BTreeSet<String>,
+}
+
+impl FrozenTree {
+    pub fn load(master: &Master, revision: &Revision) -> Result<FrozenTree, StagingError> {
+        let pushes = master.records().join("pushes");
+        let path = match revision.number {
+            0 => pushes.join(CANDIDATE),
+            number => pushes.join(file_of(number)),
+        };
+        let state = Store::peek::<TreeState>(&path)
+            .and_then(|state| state.ok_or_else(|| io::ErrorKind::NotFound.into()))
+            .map_err(|source| StagingError::Read { path, source })?;
+        if state.id() != revision.id {
+            return Err(StagingError::Withdrawn);
+        }
+        let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
+        Ok(FrozenTree {
+            directories: directories(&state).collect(),
+            entries: entries(&state),
+            groups: outline.groups(),
+            outline,
+        })
+    }
+
+    fn position(&self, path: &BStr) -> Option<usize> {
+        self.entries
+            .binary_search_by(|entry| manifest_order(&entry.path, path))
+            .ok()
+    }
+
+    pub fn get(&self, path: &BStr) -> Option<&Entry> {
+        self.entries.get(self.position(path)?)
+    }
+
+    /// An entry, followed by all that lies below it.
+    pub fn subtree(&self, path: &BStr) -> &[Entry] {
+        let rest = self.position(path).map_or(&[][..], |at| &self.entries[at..]);
+        &rest[..rest.partition_point(|entry| below(path, entry.path.as_bstr()).is_some())]
+    }
+}
+
+/// The names in `master_files`, as class names in lower case.
+pub(super) fn directories(tree: &TreeState) -> impl Iterator<Item = String> {
+    let names = tree.objects.keys().filter_map(|key| key.strip_prefix("master_files/"));
+    names
+        .filter(|name| !name.contains('/'))
+        .map(|name| class_name(&path_of(name)))
+}
+
+/// The rest of a path that is `top` or lies below it. Everything relative lies below the empty path.
+pub(super) fn below<'a>(top: &BStr, path: &'a BStr) -> Option<&'a BStr> {
+    match path.strip_prefix(top.as_bytes())? {
+        rest if rest.is_empty() || top.is_empty() => Some(rest.as_bstr()),
+        rest => rest.strip_prefix(b"/").map(ByteSlice::as_bstr),
+    }
+}
+
+/// The attributes are the recorded ones, not those of the stored contents: equal files are hard links only if they were.
+fn entries(state: &TreeState) -> Vec<Entry> {
+    let mut links: HashMap<(u64, i64, &str), u64> = HashMap::new();
+    for object in state.objects.values().filter(|object| object.kind == ObjectKind::File) {
+        *links.entry((object.inode, object.ctime, &object.digest)).or_default() += 1;
+    }
+    let top = Entry {
+        path: BString::default(),
+        kind: Kind::Dir,
+        mode: 0o755,
+        uid: 0,
+        gid: 0,
+        size: 0,
+        mtime: 0,
+        ctime: 0,
+        inode: (0, 0),
+        nlink: 1,
+        target: BString::default(),
+        digest: None,
+    };
+    let objects = state.objects.iter().map(|(key, object)| Entry {
+        path: path_of(key),
+        kind: match object.kind {
+            ObjectKind::File => Kind::File,
+            ObjectKind::Dir => Kind::Dir,
+            ObjectKind::Link => Kind::Link,
+        },
+        mode: object.mode,
+        uid: object.uid,
+        gid: object.gid,
+        size: object.size,
+        mtime: object.mtime.into(),
+        ctime: object.ctime.into(),
+        inode: (0, object.inode),
+        nlink: match links.get(&(object.inode, object.ctime, object.digest.as_str())) {
+            Some(count) if object.inode != 0 => *count,
+            _ => 1,
+        },
+        target: path_of(&object.target),
+        digest: blake3::Hash::from_hex(&object.digest).ok().map(|hash| *hash.as_bytes()),
+    });
+    let mut entries: Vec<Entry> = objects.chain([top]).collect();
+    entries.sort_by(|one, other| manifest_order(&one.path, &other.path));
+    entries
+}

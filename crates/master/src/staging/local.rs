@@ -1,0 +1,125 @@
+//! The master's own agent copies past `cfservd`. With staging it reads its revision, as every other host does.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use bstr::{BString, ByteSlice};
+
+use super::{Catalog, Client, LookupError, Resolved, RevisionView, StagingError};
+use dsau_base::sys::Paths;
+use dsau_policy::facts::HostFacts;
+use dsau_transfer::fsx::{ContentReader, Deliver, Entry, Local, Revision, Select, Source, SourceError};
+
+/// The revision of this machine as a source. Paths outside the master's tree are read directly.
+pub struct LocalRevision {
+    view: RevisionView,
+    outside: Local,
+    unread: Vec<(BString, String)>,
+}
+
+impl LocalRevision {
+    /// `None` without staging. `candidate` is the ID of the tree that a preview reads.
+    pub fn open(paths: &Paths, candidate: Option<&str>, outside: Local) -> Result<Option<Self>, SourceError> {
+        let view = || -> Result<Option<RevisionView>, StagingError> {
+            let catalog = Catalog::new(paths);
+            if catalog.assign(Client::Unknown)?.is_none() {
+                return Ok(None);
+            }
+            let Some(assignment) = catalog.assign(Client::Local(&HostFacts::detect()))? else {
+                return Ok(None);
+            };
+            let assignment = assignment.pin(candidate.unwrap_or(&assignment.revision().id))?;
+            catalog.view(&assignment, false).map(Some)
+        };
+        Ok(view().map_err(io::Error::other)?.map(|view| LocalRevision {
+            view,
+            outside,
+            unread: Vec::new(),
+        }))
+    }
+
+    fn resolve(&self, root: &Path) -> Result<Resolved, SourceError> {
+        let mut path = root.components().collect::<std::path::PathBuf>();
+        let given = root.as_os_str().as_bytes();
+        if given.ends_with(b"/") || given.ends_with(b"/.") {
+            path.push("");
+        }
+        let resolved = self.view.resolve(path.as_os_str().as_bytes().as_bstr());
+        resolved.map_err(|error| source_error(root, error))
+    }
+}
+
+fn source_error(path: &Path, error: LookupError) -> SourceError {
+    match error {
+        LookupError::Missing => SourceError::Missing,
+        LookupError::Private => SourceError::Refused(format!("access to {} denied: {error}", path.display())),
+        LookupError::Io(error) => SourceError::Io(error),
+    }
+}
+
+impl Source for LocalRevision {
+    fn name(&self) -> &str {
+        self.outside.name()
+    }
+
+    fn revision(&self) -> Option<&Revision> {
+        Some(self.view.revision())
+    }
+
+    fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
+        self.unread.clear();
+        let (entries, unread) = match self.resolve(root)? {
+            Resolved::Inside(root) => self.view.list(root.as_bstr(), select),
+            Resolved::Outside(root) => (
+                self.outside.manifest(&root.to_path_lossy(), select)?,
+                self.outside.unread().to_vec(),
+            ),
+        };
+        self.unread = unread;
+        Ok(entries)
+    }
+
+    fn unread(&self) -> &[(BString, String)] {
+        &self.unread
+    }
+
+    fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {
+        let inside = match self.resolve(root)? {
+            Resolved::Inside(inside) => inside,
+            Resolved::Outside(root) => return self.outside.fetch(&root.to_path_lossy(), wanted, deliver),
+        };
+        for entry in wanted {
+            match self.view.open(inside.as_bstr(), entry.path.as_bstr()) {
+                Ok((file, stored)) => {
+                    let (hasher, entry_digest) = (blake3::Hasher::new(), stored.digest);
+                    deliver(entry, Ok(&mut Verified(file, hasher, stored.size, entry_digest)))?;
+                }
+                Err(error) => deliver(entry, Err(source_error(root, error)))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a stored content, and fails before its last byte unless it has the recorded size and digest.
+struct Verified(File, blake3::Hasher, u64, Option<[u8; 32]>);
+
+impl ContentReader for Verified {}
+
+impl Read for Verified {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Verified(file, hasher, size, digest) = self;
+        let read = file.read(buffer)?;
+        hasher.update(&buffer[..read]);
+        let is_end = hasher.count() >= *size || read == 0 && !buffer.is_empty();
+        if is_end && Some(*hasher.finalize().as_bytes()) != *digest {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "its content in the revision is damaged",
+            ));
+        }
+        Ok(read)
+    }
+}

@@ -1,0 +1,58 @@
+//! Staging: each host gets the revision that was pushed to it, never the working tree. A revision is a frozen tree of the
+//! history. See share/doc/rollout.md.
+//!
+//! Only `cfrun` and the wizard write, under the [`crate::PushLock`]. `cfservd` reads, and keeps no file open between requests.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `targets` | the revision and the identity of each host: [`Targets`] |
+//! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
+//! | `review` | what a push should warn about: [`Review`] |
+//! | `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
+//! | `frozen` | the entries of a revision in memory |
+//! | `view` | a revision as one host may see it: [`RevisionView`] |
+//! | `local` | a revision as a source for the master's own agent: [`LocalRevision`] |
+
+mod catalog;
+mod frozen;
+mod local;
+mod review;
+mod targets;
+#[cfg(test)]
+mod tests;
+mod update;
+mod view;
+
+use std::io;
+use std::path::PathBuf;
+
+pub use catalog::{Assignment, Catalog, Client};
+pub use local::LocalRevision;
+pub use review::{Review, Warning};
+pub use targets::Targets;
+pub use update::{Staging, amend, disable, enable, is_enabled, read, refresh_hosts};
+pub use view::{Listing, LookupError, Resolved, RevisionView};
+
+/// The directory of the golden files in the tree. Its subdirectories may be private.
+const GOLDEN: &str = "master_files";
+/// The file in the history that has the tree of a preview.
+const CANDIDATE: &str = "candidate";
+
+/// Why revisions cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+pub enum StagingError {
+    #[error("cannot read {}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error("cannot freeze the working tree: {0}")]
+    Freeze(#[source] io::Error),
+    #[error("cannot update the records of the master: {0}")]
+    Write(#[from] io::Error),
+    #[error("{0} in the working tree is a symbolic link, and staging cannot freeze what lies behind it")]
+    Link(&'static str),
+    #[error("the working tree has no inputs/cfagent.conf")]
+    NoPolicy,
+    #[error("the revision of this run is no longer available to this host")]
+    Withdrawn,
+    #[error(transparent)]
+    Hosts(#[from] dsau_base::text::FileError),
+}

@@ -1,0 +1,254 @@
+//! A revision as one host may see it. Every way to its files leads through [`RevisionView::is_hidden`].
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::frozen::{FrozenTree, below};
+use super::{Assignment, GOLDEN};
+use crate::pushes::Contents;
+use dsau_policy::{Membership, canonify};
+use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
+
+/// Links that are followed for one path, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// Entries, and the directories whose content is withheld, with the reason.
+pub type Listing = (Vec<Entry>, Vec<(BString, String)>);
+
+/// Where an absolute path leads.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Resolved {
+    /// To this path below the top of the revision.
+    Inside(BString),
+    /// To this absolute path of the machine.
+    Outside(BString),
+}
+
+/// Why a path of a revision cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub enum LookupError {
+    #[error("no such file or directory")]
+    Missing,
+    #[error("it belongs to another host or group")]
+    Private,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+pub struct RevisionView {
+    assignment: Assignment,
+    tree: Arc<FrozenTree>,
+    /// The revisions that the host had before, the latest first, each with its end.
+    earlier: Vec<(Arc<FrozenTree>, i64)>,
+    /// For the groups of the policy: whether the host may be a member.
+    groups: BTreeMap<String, bool>,
+}
+
+/// A directory or host as a class name in lower case.
+pub(super) fn class_name(name: &[u8]) -> String {
+    canonify(name).to_str_lossy().to_ascii_lowercase()
+}
+
+/// The directories that belong to a host: its full and its short name.
+pub(super) fn host_classes(host: &str) -> [String; 2] {
+    let is_address = host.parse::<std::net::IpAddr>().is_ok();
+    let short = host.split('.').next().filter(|_| !is_address).unwrap_or(host);
+    [host, short].map(|name| class_name(name.as_bytes()))
+}
+
+impl RevisionView {
+    pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>, earlier: Vec<(Arc<FrozenTree>, i64)>) -> Self {
+        let identity = assignment.snapshot.targets.identities.get(&assignment.host);
+        let addresses = identity.map_or(&[][..], |identity| &identity.addresses);
+        let classes = tree.outline.classes_of(&assignment.host, addresses);
+        let may_be_member = |group: &String| (group.clone(), classes.has(group.as_str().into()) != Membership::No);
+        RevisionView {
+            groups: tree.groups.iter().map(may_be_member).collect(),
+            assignment,
+            tree,
+            earlier,
+        }
+    }
+
+    pub fn revision(&self) -> &Revision {
+        self.assignment.revision()
+    }
+
+    /// The working tree and the records, with links resolved. Nothing in them may be served directly.
+    pub fn withheld(&self) -> [&Path; 2] {
+        self.assignment.snapshot.real.each_ref().map(PathBuf::as_path)
+    }
+
+    /// The top of the tree on this machine, with links resolved.
+    pub fn top(&self) -> &BStr {
+        self.withheld()[0].as_os_str().as_bytes().as_bstr()
+    }
+
+    /// Whether a path is, or lies in, the directory of a host or group to which the client does not belong.
+    fn is_hidden(&self, path: &BStr) -> bool {
+        let Some(name) = below(GOLDEN.into(), path).and_then(|rest| rest.split_str("/").next()) else {
+            return false;
+        };
+        let lower = class_name(name);
+        if name.is_empty() || name == b"all" || host_classes(&self.assignment.host).contains(&lower) {
+            return false;
+        }
+        match self.groups.get(&*canonify(name).to_str_lossy()) {
+            Some(may_be_member) => !may_be_member,
+            None => self.assignment.snapshot.targets.private.contains(&lower),
+        }
+    }
+
+    /// The part of an absolute path below the top of the tree, under either of its names.
+    fn inside<'a>(&self, path: &'a BStr) -> Option<&'a BStr> {
+        let usual = self.assignment.snapshot.master.paths().master();
+        below(usual.as_os_str().as_bytes().as_bstr(), path).or_else(|| below(self.top(), path))
+    }
+
+    /// Follows the links of the revision in an absolute path. The last component is followed only if a slash ends the path.
+    pub fn resolve(&self, path: &BStr) -> Result<Resolved, LookupError> {
+        let mut path = path.to_owned();
+        'links: for _ in 0..MAX_LINKS {
+            let Some(rest) = self.inside(path.as_bstr()) else {
+                return Ok(Resolved::Outside(path));
+            };
+            let names: Vec<&[u8]> = rest.split_str("/").collect();
+            let mut here = BString::default();
+            for (at, name) in names
+                .iter()
+                .enumerate()
+                .filter(|(_, name)| !matches!(**name, b"" | b"."))
+            {
+                let parent = here.clone();
+                here = join(here.as_bstr(), name.as_bstr());
+                if self.is_hidden(here.as_bstr()) {
+                    return Err(LookupError::Private);
+                }
+                let entry = self.tree.get(here.as_bstr()).ok_or(LookupError::Missing)?;
+                match (entry.kind, &names[at + 1..]) {
+                    (Kind::Dir, _) | (_, []) => {}
+                    (Kind::Link, after) => {
+                        let from = join(self.top(), parent.as_bstr());
+                        path = follow(from.as_bstr(), entry.target.as_bstr(), after);
+                        continue 'links;
+                    }
+                    _ => return Err(LookupError::Missing),
+                }
+            }
+            return Ok(Resolved::Inside(here));
+        }
+        Err(io::Error::from(nix::errno::Errno::ELOOP).into())
+    }
+
+    /// Equal for views that have the same listing of `root` with the same selection.
+    pub fn listing_key(&self, root: &BStr) -> BString {
+        let Revision { number, id, .. } = self.revision();
+        let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
+        let mut key = format!("{number} {id} {ends:?}");
+        if below(root, GOLDEN.into()).is_some() {
+            let (host, stamp) = (&self.assignment.host, self.assignment.snapshot.targets.private.len());
+            let own = host_classes(host).map(|class| self.tree.directories.contains(&class).then_some(class));
+            key += &format!(" {stamp} {own:?} {:?}", self.groups.values());
+        }
+        [key.as_bytes(), b"\0", root].concat().into()
+    }
+
+    /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories are named but not
+    /// entered.
+    ///
+    /// For a client that compares times, a file has changed when the host was moved to a revision in which it differs: otherwise an
+    /// older revision would never be installed.
+    pub fn list(&self, root: &BStr, select: &Select) -> Listing {
+        let (mut entries, mut unread) = Listing::default();
+        let mut rest = self.tree.subtree(root);
+        while let Some(found) = rest.first() {
+            let path = below(root, found.path.as_bstr()).unwrap_or_default();
+            let depth = if path.is_empty() {
+                0
+            } else {
+                path.split_str("/").count()
+            };
+            let is_listed = path.is_empty() || is_selected(select, path, found.kind);
+            let is_hidden = self.is_hidden(found.path.as_bstr());
+            let is_entered = is_listed && found.kind == Kind::Dir && depth < select.recurse as usize;
+            if is_listed {
+                entries.push(Entry {
+                    path: path.into(),
+                    ctime: self.ctime(found),
+                    digest: found.digest.filter(|_| select.digest && !is_hidden),
+                    ..found.clone()
+                });
+            }
+            if is_entered && is_hidden {
+                unread.push((path.into(), LookupError::Private.to_string()));
+            }
+            let skipped = match found.kind {
+                Kind::Dir if !is_entered || is_hidden => self.tree.subtree(found.path.as_bstr()).len(),
+                _ => 1,
+            };
+            rest = &rest[skipped..];
+        }
+        (entries, unread)
+    }
+
+    fn ctime(&self, entry: &Entry) -> i128 {
+        let differs = |tree: &FrozenTree| {
+            tree.get(entry.path.as_bstr())
+                .is_none_or(|old| old.digest != entry.digest)
+        };
+        let changed = self.earlier.iter().find(|(tree, _)| differs(tree));
+        changed.map_or(entry.ctime, |(_, end)| entry.ctime.max((*end).into()))
+    }
+
+    /// Opens the content of the plain file at `path` below a resolved root. Mode, owner and times are those of the entry.
+    pub fn open(&self, root: &BStr, path: &BStr) -> Result<(File, &Entry), LookupError> {
+        let path = join(root, path);
+        if self.is_hidden(path.as_bstr()) {
+            return Err(LookupError::Private);
+        }
+        let entry = self.tree.get(path.as_bstr()).ok_or(LookupError::Missing)?;
+        let digest = blake3::Hash::from_bytes(entry.digest.ok_or(LookupError::Missing)?);
+        let contents = Contents::of(&self.assignment.snapshot.master.records().join("pushes"));
+        Ok((File::open(contents.path(&digest.to_hex()))?, entry))
+    }
+}
+
+fn is_selected(select: &Select, path: &BStr, kind: Kind) -> bool {
+    let is_included = kind != Kind::File || select.include.is_empty() || any_matches(&select.include, path);
+    !any_matches(&select.ignore, path) && (kind == Kind::Dir || is_included && !any_matches(&select.exclude, path))
+}
+
+fn join(dir: &BStr, name: &BStr) -> BString {
+    let separator = if dir.is_empty() || name.is_empty() { "" } else { "/" };
+    [dir, separator.into(), name]
+        .map(|part| part.as_bytes())
+        .concat()
+        .into()
+}
+
+/// The absolute path of `after` behind a link in the directory `from`, without `.` and `..`.
+fn follow(from: &BStr, target: &BStr, after: &[&[u8]]) -> BString {
+    let from = if target.starts_with(b"/") { "".into() } else { from };
+    let mut names = vec![&b""[..]];
+    for name in from
+        .split_str("/")
+        .chain(target.split_str("/"))
+        .chain(after.iter().copied())
+    {
+        match name {
+            b"" | b"." => {}
+            b".." => names.truncate(names.len().saturating_sub(1).max(1)),
+            name => names.push(name),
+        }
+    }
+    if names.len() == 1 || matches!(after.last(), Some(&(b"" | b"."))) {
+        names.push(b"");
+    }
+    bstr::join("/", names).into()
+}

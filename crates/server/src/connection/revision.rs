@@ -1,0 +1,131 @@
+//! The revision of a connection. It is chosen once, so that a run sees one version of the policy and the files.
+
+use std::io;
+use std::sync::Arc;
+
+use bstr::{BStr, ByteSlice};
+
+use super::{Connection, is_agent_user};
+use crate::config::Config;
+use crate::files::{AccessView, ClientManifest};
+use crate::session::Refusal;
+use dsau_master::staging::{Assignment, Client, RevisionView, StagingError};
+use dsau_transfer::fsx::{Entry, Revision, Select};
+use dsau_transfer::wire::{self, Code, Delta, Reply};
+
+/// Earlier revisions of a host that are tried as the base of a delta.
+const MAX_BASES: usize = 2;
+
+/// What a connection is served from.
+#[derive(Default)]
+pub(super) enum Served {
+    #[default]
+    WorkingTree,
+    /// The view is made for the first request of files.
+    Revision(Box<Assignment>, Option<Arc<RevisionView>>),
+    /// No file is served: the working tree is never a substitute.
+    Nothing(Refusal),
+}
+
+impl Served {
+    pub fn revision(&self) -> Option<&Revision> {
+        match self {
+            Served::Revision(assignment, _) => Some(assignment.revision()),
+            _ => None,
+        }
+    }
+}
+
+fn unavailable(error: &StagingError) -> Refusal {
+    let text = match error {
+        StagingError::Withdrawn => error.to_string(),
+        _ => "the revision of this host cannot be read on the server".to_string(),
+    };
+    Refusal::request(Code::Failed, text, error.to_string())
+}
+
+impl Connection<'_> {
+    pub(super) fn assign_revision(&mut self) {
+        let key = self.key.fingerprint();
+        let client = if is_agent_user(self.session.user()) {
+            Client::Remote(self.key_address, &key)
+        } else {
+            Client::Unknown
+        };
+        self.served = match self.context.catalog.assign(client) {
+            Ok(Some(assignment)) => Served::Revision(Box::new(assignment), None),
+            Ok(None) => Served::WorkingTree,
+            Err(error) => Served::Nothing(unavailable(&error)),
+        };
+    }
+
+    pub(super) fn pin_revision(&mut self, id: &BStr) {
+        let pinned = match &self.served {
+            Served::Revision(assignment, _) => assignment.pin(&id.to_str_lossy()),
+            Served::WorkingTree => Err(StagingError::Withdrawn),
+            Served::Nothing(_) => return,
+        };
+        self.served = match pinned {
+            Ok(assignment) => Served::Revision(Box::new(assignment), None),
+            Err(error) => Served::Nothing(unavailable(&error)),
+        };
+    }
+
+    /// The revision for a request of files; `None` without staging.
+    pub(super) fn revision_view(&mut self) -> Result<Option<Arc<RevisionView>>, Refusal> {
+        // Staging may have been switched on, or the package may have come here, since the greeting.
+        if matches!(self.served, Served::WorkingTree) {
+            self.assign_revision();
+        }
+        match &mut self.served {
+            Served::WorkingTree => Ok(None),
+            Served::Nothing(refusal) => Err(refusal.clone()),
+            Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
+            Served::Revision(assignment, cached) => {
+                let view = self.context.catalog.view(assignment, !self.session.revisions());
+                *cached = Some(Arc::new(view.map_err(|error| unavailable(&error))?));
+                Ok(cached.clone())
+            }
+        }
+    }
+
+    /// The manifest with the digest `known`, if the client had it in one of its last revisions.
+    pub(super) fn earlier_manifest(
+        &self,
+        config: &Config,
+        root: &BStr,
+        select: &Select,
+        known: [u8; 32],
+    ) -> Option<ClientManifest> {
+        let Served::Revision(assignment, _) = &self.served else {
+            return None;
+        };
+        let context = self.context;
+        assignment.earlier().take(MAX_BASES).find_map(|earlier| {
+            let revision = context.catalog.view(&earlier, false).ok()?;
+            let view = AccessView::new(config, &self.peer, self.session.user(), Some(&revision));
+            let opened = view.open(root).ok()?;
+            let manifest = view.manifest(
+                &opened,
+                root,
+                select,
+                (&context.trees, &context.digests),
+                &mut || Ok(()),
+            );
+            manifest.ok().filter(|manifest| manifest.digest() == Ok(known))
+        })
+    }
+
+    /// Sends what has changed in a manifest. False if that would not be shorter; nothing is sent then.
+    pub(super) fn send_delta(&mut self, id: u32, old: &[Entry], new: &[Entry]) -> io::Result<bool> {
+        let delta = Delta::between(old, new);
+        if delta.removed.len() + delta.changed.len() > wire::MAX_DELTA.min(new.len() / 2) {
+            return Ok(false);
+        }
+        self.reply(id, &Reply::Delta(Vec::new()))?;
+        for removed in delta.removed.chunks(wire::MAX_REMOVED) {
+            self.reply(id, &Reply::Delta(removed.to_vec()))?;
+        }
+        self.send_entries(id, &delta.changed).map(|()| true)
+    }
+}

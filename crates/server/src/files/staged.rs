@@ -1,0 +1,109 @@
+//! Serves the master's tree from a revision. The access rules apply as they do to the working tree: to the requested path, and to
+//! the path that the links of the revision lead to.
+
+use std::borrow::Cow;
+use std::os::unix::ffi::OsStrExt;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::{AccessView, OpenedFile, Root, changed, failed, join, missing, parent, refused};
+use crate::rules::{Decision, covers, resolve_links};
+use crate::session::Refusal;
+use crate::trees::TreeSnapshot;
+use dsau_base::sys::clock::Moment;
+use dsau_master::staging::{LookupError, Resolved, RevisionView};
+use dsau_transfer::fsx::Select;
+use dsau_transfer::wire::FileRequest;
+
+fn refusal(path: &BStr, error: LookupError) -> Refusal {
+    match error {
+        LookupError::Missing => missing(path),
+        LookupError::Private => refused(path, format!("{path}: {error}")),
+        LookupError::Io(error) => failed(path, &error),
+    }
+}
+
+impl AccessView<'_> {
+    pub(super) fn open_staged(&self, revision: &RevisionView, asked: &BStr) -> Result<Root, Refusal> {
+        let decision = self.access.decide(&self.resolved, asked, self.peer);
+        if decision != Decision::NotAdmitted {
+            self.granted(asked, asked)?;
+        }
+        let resolve = |path: &BStr| {
+            revision.resolve(path).map_err(|error| match decision {
+                // What exists is not disclosed.
+                Decision::NotAdmitted => refused(asked, format!("{asked}: {decision}")),
+                _ => refusal(asked, error),
+            })
+        };
+        let path = match resolve(asked)? {
+            Resolved::Inside(path) => path,
+            Resolved::Outside(outside) => {
+                // A link of this machine may lead back into the tree.
+                let dir = parent(outside.as_bstr());
+                let real = [&resolve_links(dir)[..], &outside[dir.len()..]].concat();
+                match resolve(real.as_bstr())? {
+                    Resolved::Inside(path) => path,
+                    Resolved::Outside(_) => return self.open_live(outside.as_bstr()).map(Root::Live),
+                }
+            }
+        };
+        let real = join(revision.top(), path.as_bstr());
+        self.granted(real.as_bstr(), asked)?;
+        Ok(Root::Staged { path, real })
+    }
+
+    /// The paths of the working tree and of the records, which no client reads directly while staging is on.
+    pub(super) fn withheld(&self) -> impl Iterator<Item = &BStr> {
+        let paths = self.revision.into_iter().flat_map(RevisionView::withheld);
+        paths.map(|path| path.as_os_str().as_bytes().as_bstr())
+    }
+
+    pub(super) fn is_withheld(&self, real: &BStr) -> bool {
+        self.withheld().any(|top| covers(top, real))
+    }
+
+    /// Opens one file below a root of the revision. `whole` is its path on this machine.
+    pub(super) fn staged_file<'w>(
+        &self,
+        (revision, root): (&RevisionView, &BStr),
+        whole: &BStr,
+        want: &'w FileRequest,
+        map_root: bool,
+    ) -> Result<OpenedFile<'w>, Refusal> {
+        let opened = revision.open(root, want.path.as_bstr());
+        let (file, entry) = opened.map_err(|error| refusal(whole, error))?;
+        self.check_readable(whole, map_root, entry.mode, entry.uid)?;
+        if (entry.size, entry.mtime) != (want.size, want.mtime)
+            || want.digest.is_some_and(|wanted| Some(wanted) != entry.digest)
+        {
+            return Err(changed(whole));
+        }
+        // With the digest, a stored content that is damaged is never accepted.
+        let stored = FileRequest {
+            mtime: dsau_base::sys::at::file_meta(&file)
+                .map_err(|e| failed(whole, &e))?
+                .mtime(),
+            digest: entry.digest,
+            ..want.clone()
+        };
+        Ok(OpenedFile {
+            file,
+            want: Cow::Owned(stored),
+            is_world_readable: entry.mode & 0o004 != 0,
+        })
+    }
+}
+
+/// The key of a listing in the cache of trees, and how to make it. It never changes.
+pub(super) fn listing<'a>(
+    revision: &'a RevisionView,
+    root: &'a BStr,
+    select: &'a Select,
+) -> (BString, impl FnOnce() -> Result<TreeSnapshot, Refusal> + 'a) {
+    let list = move || {
+        let (entries, unread) = revision.list(root, select);
+        Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))
+    };
+    (revision.listing_key(root), list)
+}
