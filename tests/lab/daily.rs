@@ -181,7 +181,7 @@ fn groups_and_classes_select_and_owners_keep_their_names() {
     changed(&push("@web_servers"), "0 failed");
     let undone = lab.sh("client3", "cfagent --undo last");
     assert!(
-        undone.err.contains("the master still has what was undone"),
+        undone.err.contains("if the master still has this change"),
         "{}",
         undone.all()
     );

@@ -1,5 +1,4 @@
-//! A whole run: `cf.preconf`, the update phase, the main phase, the records at its end. See "A run" in
-//! share/doc/cfengine/reference.md.
+//! A whole run: `cf.preconf`, the update phase, the main phase, the records at its end. See cfagent(8).
 
 mod load;
 mod lock;

@@ -329,15 +329,15 @@ impl UndoHistory {
     }
 }
 
-/// Warns that the next run repeats what came from the master, unless it is undone there too.
+/// Warns that the next run may repeat the change. Whether the master still has it is not known here.
 fn warn_of_master(paths: &Paths) {
     let place = match policy_check::master_name(paths) {
         Some(_) if policy_check::is_master(paths) => "here".to_string(),
         Some(master) => format!("on {master}"),
         None => return,
     };
-    stderr_line("cfagent: the master still has what was undone, and the next run does it again");
-    stderr_line(&format!("  hint: 'cfrun --rollback' {place} takes back the last push"));
+    stderr_line("cfagent: if the master still has this change, the next run applies it again");
+    stderr_line(&format!("  hint: 'cfagent -n' shows whether it would; 'cfrun --history' {place} lists the pushes"));
 }
 
 fn iso(at: i64) -> String {

@@ -1,5 +1,4 @@
-//! The actions of the agent, one file or folder for each. What an action does for its users stands in
-//! share/doc/cfengine/reference.md, under the name of the action.
+//! The actions of the agent, one file or folder for each. What an action does for its users is in cfagent.conf(5).
 
 mod alerts;
 mod checktimezone;

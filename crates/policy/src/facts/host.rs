@@ -82,7 +82,7 @@ impl HostFacts {
         canonify(&self.system.to_ascii_lowercase())
     }
 
-    /// The hard classes without those of time: `share/doc/cfengine/reference.md`, "Hard classes".
+    /// The hard classes without those of time: cfagent.conf(5), "Hard classes".
     pub fn classes(&self) -> Vec<String> {
         let hard = self.hard_class();
         let (machine, release) = (canonify(&self.machine), canonify(&self.release));
@@ -135,7 +135,7 @@ impl HostFacts {
         out
     }
 
-    /// The special variables without those of time: `share/doc/cfengine/reference.md`, "Variables and lists".
+    /// The special variables without those of time: cfagent.conf(5), "Special variables".
     pub fn variables(&self) -> Vec<(String, String)> {
         let mut out: Vec<(String, String)> = vec![
             ("arch".into(), self.arch()),

@@ -1,5 +1,5 @@
 //! Facts about this machine as hard classes and variables, and [`Machine`], the real [`crate::World`]. The classes are
-//! in `share/doc/cfengine/reference.md`, "Hard classes".
+//! in cfagent.conf(5), "Hard classes".
 //!
 //! | file | owns |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! `copy:`: files and trees from this machine or a server. One manifest, one stream of the content that is missing, each
-//! file whole or not at all. The attributes are those of `copy` in share/doc/cfengine/reference.md.
+//! file whole or not at all. The attributes are those of `copy` in cfagent.conf(5).
 //!
 //! | file | owns |
 //! |---|---|
