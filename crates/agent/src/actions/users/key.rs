@@ -1,0 +1,126 @@
+//! Lines of an authorized_keys file, see sshd(8).
+
+use bstr::{BString, ByteSlice};
+
+/// No message quotes the line, which may be a private key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum KeyError {
+    #[error("invalid public key: expected '[OPTIONS] TYPE KEY [COMMENT]' on one line")]
+    Syntax,
+    #[error("invalid public key: the key data is truncated or does not match the key type")]
+    Data,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Key {
+    pub line: BString,
+    /// What identifies the key, whatever its options and its comment are.
+    data: Vec<u8>,
+}
+
+impl Key {
+    pub fn parse(line: &[u8]) -> Result<Key, KeyError> {
+        let line = line.trim();
+        if is_comment(line) || line.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t') {
+            return Err(KeyError::Syntax);
+        }
+        let mut fields = if is_type(line) { line } else { after_options(line) }.fields();
+        let (Some(kind), Some(coded)) = (fields.next().filter(|kind| is_type(kind)), fields.next()) else {
+            return Err(KeyError::Syntax);
+        };
+        let data = decode(coded).filter(|data| is_complete(kind, data));
+        Ok(Key {
+            line: line.into(),
+            data: data.ok_or(KeyError::Data)?,
+        })
+    }
+
+    pub fn is_same(&self, other: &Key) -> bool {
+        self.data == other.data
+    }
+}
+
+/// Whether sshd ignores a line.
+pub(super) fn is_comment(line: &[u8]) -> bool {
+    matches!(line.trim_start().first(), None | Some(b'#'))
+}
+
+fn is_type(text: &[u8]) -> bool {
+    ["ssh-", "ecdsa-", "sk-"].iter().any(|start| text.starts_with_str(start))
+}
+
+/// The options end at the first blank outside of double quotes.
+fn after_options(line: &[u8]) -> &[u8] {
+    let (mut quoted, mut previous) = (false, 0);
+    let end = line.iter().position(|byte| {
+        quoted ^= *byte == b'"' && previous != b'\\';
+        previous = *byte;
+        !quoted && byte.is_ascii_whitespace()
+    });
+    end.map_or(&[], |end| &line[end..])
+}
+
+/// Base64 (RFC 4648).
+fn decode(text: &[u8]) -> Option<Vec<u8>> {
+    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let (mut bytes, mut bits, mut count) = (Vec::new(), 0_usize, 0);
+    for digit in text.trim_end_with(|c| c == '=') {
+        bits = (bits << 6 | DIGITS.find_byte(*digit)?) & 0xffff;
+        count += 6;
+        if count >= 8 {
+            count -= 8;
+            bytes.push((bits >> count) as u8);
+        }
+    }
+    text.len().is_multiple_of(4).then_some(bytes)
+}
+
+/// A key is a sequence of strings, each with its length in front; the first one is the type (RFC 4253, section 6.6).
+fn is_complete(kind: &[u8], mut data: &[u8]) -> bool {
+    let mut strings = Vec::new();
+    while let Some((length, rest)) = data.split_first_chunk() {
+        let Some((string, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize) else {
+            return false;
+        };
+        strings.push(string);
+        data = rest;
+    }
+    data.is_empty() && strings.len() > 1 && strings[0] == kind
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A key whose bytes are all `fill`.
+    pub fn sample(fill: u8) -> String {
+        let data = [b"\0\0\0\x0bssh-ed25519\0\0\0\x20".as_slice(), &[fill; 32]].concat();
+        format!("ssh-ed25519 {}", dsau_base::digest::base64(&data, true))
+    }
+
+    #[test]
+    fn options_and_comment_do_not_identify_a_key() {
+        let key = |line: String| Key::parse(line.as_bytes()).unwrap();
+        let plain = key(sample(1));
+        assert!(plain.is_same(&key(format!("no-pty,command=\"a \\\" b\" {} me@host\r", sample(1)))));
+        assert!(!plain.is_same(&key(format!("command=\"{}\" {}", sample(1), sample(2)))));
+    }
+
+    #[test]
+    fn damaged_keys_are_refused() {
+        let good = sample(1);
+        for (line, error) in [
+            ("", KeyError::Syntax),
+            ("ssh-ed25519", KeyError::Syntax),
+            ("-----BEGIN OPENSSH PRIVATE KEY-----", KeyError::Syntax),
+            (&format!("{good}\n{good}"), KeyError::Syntax),
+            (&format!("# {good}"), KeyError::Syntax),
+            (&format!("command=\"x {good}"), KeyError::Syntax),
+            ("ssh-ed25519 AAAA...", KeyError::Data),
+            (&good[..good.len() - 4], KeyError::Data),
+            (&good.replace("ssh-ed25519 ", "ssh-rsa "), KeyError::Data),
+        ] {
+            assert_eq!(Key::parse(line.as_bytes()), Err(error), "{line}");
+        }
+    }
+}

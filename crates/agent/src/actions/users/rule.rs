@@ -1,0 +1,154 @@
+//! What a rule of `users:` asks for, and how an account differs from it.
+
+use std::collections::BTreeSet;
+
+use bstr::{BString, ByteSlice};
+
+use super::database::{Account, Database};
+use super::{Edit, UserError};
+use crate::{Job, Query};
+
+/// `state=`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Present,
+    Locked,
+    Absent,
+}
+
+impl State {
+    /// `None` without the attribute: the account exists, and a lock on it stays.
+    pub fn of(query: &Query<'_>, job: &Job) -> Result<Option<State>, UserError> {
+        parsed(query, job, "state", |value| match value.to_ascii_lowercase().as_slice() {
+            b"present" => Some(State::Present),
+            b"locked" => Some(State::Locked),
+            b"absent" => Some(State::Absent),
+            _ => None,
+        })
+    }
+}
+
+/// Whether a user or group name is safe for the tools and their files. The tools may be stricter.
+pub(super) fn is_name(name: &[u8]) -> bool {
+    let name = name.strip_suffix(b"$").unwrap_or(name);
+    name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(byte))
+        && name.first().is_some_and(|first| !b".-@".contains(first))
+        && !name.iter().all(u8::is_ascii_digit)
+}
+
+fn parsed<T>(
+    query: &Query<'_>,
+    job: &Job,
+    attribute: &'static str,
+    parse: impl Fn(&BString) -> Option<T>,
+) -> Result<Option<T>, UserError> {
+    let value = query.value(job, attribute);
+    let parsed = value.map(|value| parse(&value).ok_or(UserError::Attribute { attribute, value }));
+    parsed.transpose()
+}
+
+/// The attributes that a rule sets. Others are not changed.
+pub(super) struct Attributes {
+    uid: Option<u32>,
+    group: Option<BString>,
+    groups: Vec<BString>,
+    purge_groups: bool,
+    pub shell: Option<BString>,
+    pub home: Option<BString>,
+    comment: Option<BString>,
+}
+
+impl Attributes {
+    pub fn of(query: &Query<'_>, job: &Job) -> Result<Attributes, UserError> {
+        let field = |value: &BString| {
+            let fits = !value.iter().any(|byte| *byte == b':' || byte.is_ascii_control());
+            (fits && !value.contains_str("$(") && !value.contains_str("${")).then(|| value.clone())
+        };
+        let path = |value: &BString| field(value).filter(|value| value.starts_with(b"/"));
+        let lists = query.values(job, "groups");
+        let is_separator = |byte: &u8| b",: ".contains(byte) || *byte == query.split();
+        let groups = lists.iter().flat_map(|list| list.split(is_separator));
+        Ok(Attributes {
+            uid: parsed(query, job, "uid", |value| value.to_str().ok()?.parse().ok())?,
+            group: query.value(job, "group"),
+            groups: groups.filter(|name| !name.is_empty()).map(BString::from).collect(),
+            purge_groups: query.flag(job, "purgegroups", false),
+            shell: parsed(query, job, "shell", path)?,
+            home: parsed(query, job, "home", path)?,
+            comment: parsed(query, job, "comment", field)?,
+        })
+    }
+
+    /// The options of usermod(8) that make an account match, or those of useradd(8) if there is none.
+    pub fn edit(&self, database: &Database, name: &BString, account: Option<&Account>) -> Result<Edit, UserError> {
+        let mut edit = Edit::default();
+        if let Some(uid) = self.uid.filter(|uid| account.is_none_or(|account| account.uid != *uid)) {
+            edit.set("--uid", uid.to_string(), "user ID");
+        }
+        if let Some(group) = &self.group {
+            match database.group(group) {
+                Some(found) if account.is_some_and(|account| account.gid == found.gid) => {}
+                Some(found) => edit.set("--gid", found.name, "group"),
+                None if group == name && account.is_none() => edit.options.push("--user-group".into()),
+                None => return Err(UserError::UnknownGroup(group.clone())),
+            }
+        }
+        self.edit_groups(database, name, account, &mut edit)?;
+        let home_option = if account.is_some() { "--home" } else { "--home-dir" };
+        for (option, what, wanted, current) in [
+            ("--shell", "shell", &self.shell, account.map(|account| &account.shell)),
+            (home_option, "home", &self.home, account.map(|account| &account.home)),
+            ("--comment", "comment", &self.comment, account.map(|account| &account.comment)),
+        ] {
+            if let Some(wanted) = wanted.as_ref().filter(|wanted| Some(*wanted) != current) {
+                edit.set(option, wanted.clone(), what);
+            }
+        }
+        Ok(edit)
+    }
+
+    fn edit_groups(
+        &self,
+        database: &Database,
+        name: &BString,
+        account: Option<&Account>,
+        edit: &mut Edit,
+    ) -> Result<(), UserError> {
+        let current = account.map_or_else(BTreeSet::new, |_| database.groups_of(name));
+        let (mut wanted, mut missing) = (BTreeSet::new(), BTreeSet::new());
+        for group in &self.groups {
+            let found = database.group(group).ok_or_else(|| UserError::UnknownGroup(group.clone()))?;
+            if account.is_none() || !found.members.contains(name) {
+                missing.insert(found.name.clone());
+            }
+            wanted.insert(found.name);
+        }
+        let extra: Vec<&BString> = current.difference(&wanted).filter(|_| self.purge_groups).collect();
+        if !missing.is_empty() {
+            edit.details.push(format!("added to {}", bstr::join(",", &missing).as_bstr()));
+        }
+        if !extra.is_empty() {
+            edit.details.push(format!("removed from {}", bstr::join(",", extra).as_bstr()));
+            edit.options.extend(["--groups".into(), bstr::join(",", wanted).into()]);
+        } else if !missing.is_empty() {
+            edit.options.extend(account.map(|_| "--append".into()));
+            edit.options.extend(["--groups".into(), bstr::join(",", missing).into()]);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_be_options_or_paths() {
+        for name in ["deploy", "_apt", "www-data", "j.doe", "host$", "Debian-exim", "3com"] {
+            assert!(is_name(name.as_bytes()), "{name}");
+        }
+        for name in ["", "-r", "..", "a/b", "a:b", "a b", "1000", "$(name)", "a\n", "$"] {
+            assert!(!is_name(name.as_bytes()), "{name}");
+        }
+    }
+}
