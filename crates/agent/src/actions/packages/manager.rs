@@ -1,10 +1,13 @@
-//! The package managers: which one a rule means, and its commands where the policy has none.
+//! The package managers: which one a rule means, and the command that installs or removes its packages.
 
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
+use super::error::PackageError;
+use super::tool::Tool;
 use crate::{Job, Query};
+use dsau_base::sys::process;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Manager {
@@ -27,38 +30,58 @@ static DATABASES: &[(&str, Manager)] = &[
     ("/var/db/pkg", Manager::Portage),
 ];
 
-/// Programs that install packages with everything they depend on, in order of preference.
-static TOOLS: &[(Manager, &str, &str, &str)] = &[
-    (Manager::Dpkg, "/usr/bin/apt-get", "-y install", "-y remove"),
-    (
-        Manager::Rpm,
-        "/usr/bin/zypper",
-        "--non-interactive install",
-        "--non-interactive remove",
-    ),
-    (Manager::Rpm, "/usr/bin/dnf", "-y install", "-y remove"),
-    (Manager::Rpm, "/usr/bin/microdnf", "-y install", "-y remove"),
-    (Manager::Rpm, "/usr/bin/yum", "-y install", "-y remove"),
-];
+pub(super) enum Installer {
+    /// A command of `control:`. It is run as it is written.
+    Policy(BString),
+    BuiltIn(Tool),
+}
+
+impl Installer {
+    /// The program whose package lists and interrupted work are repaired for this command.
+    pub fn tool(&self, manager: Manager) -> Option<Tool> {
+        match self {
+            Installer::BuiltIn(tool) => Some(*tool),
+            Installer::Policy(command) => {
+                let uses_apt = manager == Manager::Dpkg && command.contains_str("/apt-get");
+                uses_apt.then_some(Tool::Apt)
+            }
+        }
+    }
+}
+
+/// Replaces `%s`. As a word of its own it becomes one word for each name. Without it the names come last.
+pub(super) fn fill(command: &[u8], names: &[BString]) -> Vec<BString> {
+    if !command.contains_str("%s") {
+        let words = process::split(command).into_iter();
+        return words.chain(names.iter().cloned()).collect();
+    }
+    let mut words = Vec::new();
+    for word in process::split(command) {
+        if word == "%s" {
+            words.extend(names.iter().cloned());
+        } else {
+            words.push(word.replace("%s", bstr::join(" ", names)).into());
+        }
+    }
+    words
+}
 
 impl Manager {
     /// That of `pkgmgr=`, of `DefaultPkgMgr`, or of this system.
-    pub fn of(query: &Query<'_>, job: &Job) -> Result<Manager, String> {
+    pub fn of(query: &Query<'_>, job: &Job) -> Result<Manager, PackageError> {
         let name = query.value(job, "pkgmgr").or_else(|| query.get("DefaultPkgMgr"));
         let Some(name) = name.filter(|name| !name.is_empty()) else {
-            return Manager::of_system(Path::new("/")).ok_or_else(|| {
-                format!(
-                    "this system has no package manager that is known, for {}: use pkgmgr= or DefaultPkgMgr",
-                    job.object
-                )
-            });
+            return Manager::of_system(Path::new("/")).ok_or(PackageError::NoManager);
         };
         match name.to_ascii_lowercase().as_slice() {
             b"dpkg" => Ok(Manager::Dpkg),
             b"rpm" => Ok(Manager::Rpm),
             b"portage" => Ok(Manager::Portage),
-            b"sun" | b"aix" | b"freebsd" => Err(format!("package manager {name} is none of Linux")),
-            _ => Err(format!("pkgmgr cannot be {name}")),
+            b"sun" | b"aix" | b"freebsd" => Err(PackageError::ForeignManager(name)),
+            _ => Err(PackageError::Attribute {
+                attribute: "pkgmgr",
+                value: name,
+            }),
         }
     }
 
@@ -77,7 +100,7 @@ impl Manager {
     }
 
     /// The command of `control:`, or that of this system.
-    pub fn command(self, query: &Query<'_>, operation: Operation) -> Result<BString, String> {
+    pub fn installer(self, query: &Query<'_>, operation: Operation) -> Result<Installer, PackageError> {
         let variable = match (self, operation) {
             (Manager::Dpkg, Operation::Install) => "DPKGInstallCommand",
             (Manager::Dpkg, Operation::Remove) => "DPKGRemoveCommand",
@@ -87,34 +110,39 @@ impl Manager {
             (Manager::Portage, Operation::Remove) => "PortageRemoveCommand",
         };
         let Some(text) = query.get(variable).filter(|text| !text.is_empty()) else {
-            let tools = TOOLS.iter().filter(|(manager, ..)| *manager == self);
-            let tool = tools.clone().find(|(_, program, ..)| Path::new(program).exists());
-            let Some((_, program, install, remove)) = tool else {
-                let what = match operation {
-                    Operation::Install => "Installation",
-                    Operation::Remove => "Removal",
-                };
-                return Err(format!("{variable} NOT Set.  Package {what} Not Possible!"));
+            let operation = match operation {
+                Operation::Install => "Installation",
+                Operation::Remove => "Removal",
             };
-            let words = match operation {
-                Operation::Install => install,
-                Operation::Remove => remove,
-            };
-            return Ok(format!("{program} {words}").into());
+            return Tool::find(self)
+                .map(Installer::BuiltIn)
+                .ok_or(PackageError::NoCommand { variable, operation });
         };
         let text = query.expand(text.as_bstr());
-        if !text.contains_str("%s") && dsau_base::sys::process::split(&text).iter().any(|word| word == "-c") {
-            return Err(format!(
-                "{variable} has no %s, which stands for the names of the packages"
-            ));
+        if !text.contains_str("%s") && process::split(&text).iter().any(|word| word == "-c") {
+            return Err(PackageError::NoPlaceholder(variable));
         }
-        Ok(text)
+        Ok(Installer::Policy(text))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_replace_percent_s() {
+        let names = ["a".into(), "b+".into()];
+        assert_eq!(
+            fill(b"/usr/bin/apt-get -y install %s", &names),
+            ["/usr/bin/apt-get", "-y", "install", "a", "b+"]
+        );
+        assert_eq!(
+            fill(b"/bin/sh -c 'apt-get install %s </dev/null'", &names)[2],
+            "apt-get install a b+ </dev/null"
+        );
+        assert_eq!(fill(b"/usr/bin/apt-get install", &names)[2..], names);
+    }
 
     #[test]
     fn system_is_known_by_its_packages() {

@@ -1,0 +1,206 @@
+//! What the database of a package manager says. Only this decides whether a rule is met.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::error::PackageError;
+use super::manager::Manager;
+use super::plan::Step;
+use super::program::{capture, words};
+use super::versions;
+use crate::Query;
+use crate::event::ChangeKind;
+use dsau_base::sys::process;
+
+const DPKG_QUERY: &str = "/usr/bin/dpkg-query";
+
+/// The state of one package.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Installed {
+    pub versions: Vec<BString>,
+    /// dpkg has not finished installing it.
+    pub is_partial: bool,
+    /// It is not installed itself, and an installed package provides its name (`mail-transport-agent`).
+    pub is_provided: bool,
+}
+
+impl std::fmt::Display for Installed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.versions.first() {
+            Some(version) if self.is_partial => write!(f, "only partly installed as {version}"),
+            Some(version) => write!(f, "installed as {version}"),
+            None if self.is_provided => f.write_str("provided by another one"),
+            None => f.write_str("not installed"),
+        }
+    }
+}
+
+/// All packages with their versions.
+pub(super) struct Snapshot(BTreeSet<(BString, BString)>);
+
+impl Snapshot {
+    pub fn changes_to(&self, after: &Snapshot) -> Vec<Step> {
+        let has = |snapshot: &Snapshot, name: &BString| snapshot.0.iter().any(|(other, _)| other == name);
+        let new = after.0.difference(&self.0);
+        let new = new.map(|(name, version)| Step::installing(name, version, has(self, name)));
+        let gone = self.0.difference(&after.0).filter(|(name, _)| !has(after, name));
+        new.chain(gone.map(|(name, _)| Step::new(ChangeKind::Removed, name, b"")))
+            .collect()
+    }
+}
+
+pub(super) struct Database {
+    pub manager: Manager,
+    /// `RPMcommand`
+    rpm: Vec<BString>,
+}
+
+/// Whether a state of dpkg is that of a package that works.
+fn is_configured(state: &[u8]) -> bool {
+    matches!(state, b"installed" | b"triggers-awaited" | b"triggers-pending")
+}
+
+/// The name without the release that apt is to take it from: `nginx/bookworm-backports`.
+pub(super) fn without_release(name: &[u8]) -> &[u8] {
+    name.split_once_str("/").map_or(name, |(name, _)| name)
+}
+
+impl Database {
+    pub fn new(query: &Query<'_>, manager: Manager) -> Database {
+        let rpm = query.get("RPMcommand").unwrap_or_else(|| "/bin/rpm".into());
+        let rpm = process::split(&rpm);
+        Database { manager, rpm }
+    }
+
+    /// The lines of a query; none if it finds nothing.
+    fn query(&self, arguments: &[&str], name: Option<&[u8]>) -> Result<Vec<BString>, PackageError> {
+        let mut line = match self.manager {
+            Manager::Dpkg => words(&[DPKG_QUERY]),
+            Manager::Rpm => self.rpm.clone(),
+            Manager::Portage => words(&["/usr/bin/qlist"]),
+        };
+        line.extend(words(arguments));
+        line.extend(name.map(BString::from));
+        let mut output = capture(line)?;
+        // rpm calls a package "not installed" also when it cannot open its database.
+        let is_damaged = output.lines.iter().any(|line| line.starts_with(b"error:"));
+        let is_unknown = match self.manager {
+            Manager::Dpkg => output.status == 1,
+            Manager::Rpm => output.contains(" is not installed") || output.contains("no package provides"),
+            Manager::Portage => true,
+        };
+        match output.status {
+            0 => {
+                output
+                    .lines
+                    .retain(|line| !line.starts_with(b"warning:") && !line.starts_with(b"error:"));
+                Ok(output.lines)
+            }
+            _ if is_unknown && !is_damaged => Ok(Vec::new()),
+            _ => Err(PackageError::Query(output)),
+        }
+    }
+
+    /// `by_provider`: a package that provides the name is enough.
+    pub fn installed(&self, name: &BStr, by_provider: bool) -> Result<Installed, PackageError> {
+        let mut found = Installed::default();
+        match self.manager {
+            Manager::Dpkg => {
+                let format = "-f=${db:Status-Status} ${Version}\\n";
+                for line in self.query(&["-W", format, "--"], Some(without_release(name)))? {
+                    let (state, version) = line.split_once_str(" ").unwrap_or_default();
+                    let is_partial = matches!(state, b"unpacked" | b"half-configured" | b"half-installed");
+                    if is_partial || is_configured(state) {
+                        found.is_partial |= is_partial;
+                        found.versions.push(version.into());
+                    }
+                }
+            }
+            Manager::Rpm => {
+                let arguments = ["-q", "--queryformat", "%{EPOCH}:%{VERSION}-%{RELEASE}\\n", "--"];
+                let lines = self.query(&arguments, Some(name))?.into_iter();
+                found.versions = lines.map(|line| line.replace("(none):", "0:").into()).collect();
+            }
+            Manager::Portage => {
+                // `category/name-1.2-r3`
+                for line in self.query(&["-ICve"], Some(name))? {
+                    let mut pairs = line.windows(2);
+                    let dash = pairs.position(|pair| pair[0] == b'-' && pair[1].is_ascii_digit());
+                    found.versions.extend(dash.map(|dash| line[dash + 1..].into()));
+                }
+            }
+        }
+        found.is_provided = by_provider && found.versions.is_empty() && self.is_provided(name)?;
+        Ok(found)
+    }
+
+    fn is_provided(&self, name: &BStr) -> Result<bool, PackageError> {
+        Ok(match self.manager {
+            Manager::Dpkg => {
+                // `installed default-mta, mail-transport-agent (= 1.0)`
+                let lines = self.query(&["-W", "-f=${db:Status-Status} ${Provides}\\n"], None)?;
+                let lists = lines.iter().filter_map(|line| line.strip_prefix(b"installed "));
+                let mut provided = lists.flat_map(|list| list.split_str(","));
+                provided.any(|one| one.fields().next() == Some(name.as_bytes()))
+            }
+            Manager::Rpm => !self.query(&["-q", "--whatprovides", "--"], Some(name))?.is_empty(),
+            Manager::Portage => false,
+        })
+    }
+
+    /// Only for reports, so `None` is no failure.
+    pub fn snapshot(&self) -> Option<Snapshot> {
+        let arguments: &[&str] = match self.manager {
+            Manager::Dpkg => &["-W", "-f=${db:Status-Status} ${Package} ${Version}\\n"],
+            Manager::Rpm => &["-qa", "--queryformat", "installed %{NAME} %{EVR}\\n"],
+            Manager::Portage => return None,
+        };
+        let lines = self.query(arguments, None).ok()?;
+        let packages = lines
+            .iter()
+            .filter_map(|line| match line.fields().collect::<Vec<_>>()[..] {
+                [state, name, version] if is_configured(state) => Some((name.into(), version.into())),
+                _ => None,
+            });
+        Some(Snapshot(packages.collect()))
+    }
+
+    pub fn order(&self, installed: &BStr, wanted: &BStr) -> Result<Ordering, PackageError> {
+        if self.manager != Manager::Dpkg {
+            return Ok(versions::rpm(installed, wanted));
+        }
+        for (relation, order) in [("eq", Ordering::Equal), ("lt", Ordering::Less)] {
+            let mut line = words(&["/usr/bin/dpkg", "--compare-versions"]);
+            line.extend([installed.into(), relation.into(), wanted.into()]);
+            let output = capture(line)?;
+            match output.status {
+                0 => return Ok(order),
+                1 => {}
+                _ => return Err(PackageError::Compare(output)),
+            }
+        }
+        Ok(Ordering::Greater)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dpkg_compares_versions() {
+        if !testkit::has_program("dpkg") {
+            return;
+        }
+        let database = Database {
+            manager: Manager::Dpkg,
+            rpm: Vec::new(),
+        };
+        let order = |a: &str, b: &str| database.order(a.into(), b.into()).unwrap();
+        assert_eq!(order("1.0~rc1", "1.0"), Ordering::Less);
+        assert_eq!(order("1:1.0", "2.0"), Ordering::Greater);
+        assert_eq!(order("2.0", "2.0"), Ordering::Equal);
+    }
+}

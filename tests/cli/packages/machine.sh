@@ -1,0 +1,111 @@
+# shellcheck shell=sh
+# Sourced in mount and PID namespaces of their own, with the agent as $1. Gives them empty package databases and one repository, $repo. What package managers
+# write to /etc, /usr, /var and /run ends with the namespace.
+cfagent=$1
+control=
+work=$PWD/work
+repo=$work/repo
+mkdir "$work"
+mount -t tmpfs -o mode=755 tmpfs "$work"
+for dir in etc usr; do
+    mkdir "$work/$dir" "$work/$dir.work"
+    mount -t overlay overlay -o "lowerdir=/$dir,upperdir=$work/$dir,workdir=$work/$dir.work" "/$dir"
+done
+mount -t tmpfs -o mode=755 tmpfs /var
+mount -t tmpfs -o mode=755 tmpfs /run
+mount -t proc proc /proc
+ln -s /run /var/run
+mkdir -p "$repo" /var/tmp /var/log /var/lib /var/cache
+
+# agent RULES [OPTION...]
+agent() {
+    printf 'control:\nactionsequence = ( packages )\nDefaultPkgMgr = ( %s )\n%s\npackages:\n%s\n' "$manager" "$control" "$1" \
+        >"$work/policy"
+    shift
+    status=0
+    "$cfagent" -qKI --exit-status -f "$work/policy" "$@" || status=$?
+    echo "status $status"
+}
+
+# package NAME VERSION [needs|conflicts OTHER]: adds a package with the release 1 to the repository.
+package() {
+    case $manager:${3-} in
+    dpkg:needs) deb "$1" "$2-1" "Depends: $4" ;;
+    dpkg:*) deb "$1" "$2-1" "${4:+Conflicts: $4}" ;;
+    rpm:needs) rpm_package "$1" "$2" "Requires: $4" ;;
+    rpm:*) rpm_package "$1" "$2" "${4:+Conflicts: $4}" ;;
+    esac
+}
+
+index() {
+    if [ "$manager" = rpm ]; then
+        createrepo_c --quiet --no-database "$repo"
+        return
+    fi
+    for file in "$repo"/*.deb; do
+        dpkg-deb --field "$file" | grep .
+        printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "${file##*/}" "$(wc -c <"$file")" "$(sha256sum <"$file" | cut -c -64)"
+    done >"$repo/Packages"
+}
+
+installed() {
+    if [ "$manager" = rpm ]; then
+        rpm -qa --queryformat '%{NAME}=%{VERSION}\n'
+    else
+        dpkg-query -W -f '${db:Status-Status} ${Package}=${source:Upstream-Version}\n' | sed -n 's/^installed //p'
+    fi | sort | xargs echo installed:
+}
+
+# hold FILE: locks a file as apt does, until the process $holder ends.
+hold() {
+    rm -f "$work/held"
+    python3 -c 'import fcntl, sys, time
+file = open(sys.argv[1], "w"); fcntl.lockf(file, fcntl.LOCK_EX); open(sys.argv[2], "w"); time.sleep(600)' "$1" "$work/held" &
+    # shellcheck disable=SC2034 # for the caller
+    holder=$!
+    until [ -e "$work/held" ]; do sleep 0.05; done
+}
+
+use_apt() {
+    manager=dpkg
+    rm -rf /etc/apt /etc/dpkg/dpkg.cfg.d
+    mkdir -p /etc/apt/apt.conf.d /etc/apt/preferences.d /var/lib/dpkg/updates /var/lib/dpkg/info /var/lib/apt/lists/partial \
+        /var/cache/apt/archives/partial /var/log/apt
+    : >/var/lib/dpkg/status
+    # With file:, apt would read the current index instead of its own copy.
+    echo "deb [trusted=yes] copy:$repo ./" >/etc/apt/sources.list
+    echo 'APT::Sandbox::User "root"; Acquire { Languages "none"; CompressionTypes::Order { "uncompressed"; }; };' >/etc/apt/apt.conf
+}
+
+# deb NAME VERSION [FIELD [POSTINST]]: adds a package to the repository.
+deb() {
+    mkdir -p "$work/$1_$2/DEBIAN"
+    printf 'Package: %s\nVersion: %s\nArchitecture: all\nMaintainer: root\nDescription: test\n%s\n' "$1" "$2" "${3-}" \
+        >"$work/$1_$2/DEBIAN/control"
+    if [ -n "${4-}" ]; then
+        printf '#!/bin/sh\n%s\n' "$4" >"$work/$1_$2/DEBIAN/postinst"
+        chmod 755 "$work/$1_$2/DEBIAN/postinst"
+    fi
+    dpkg-deb -Znone --build "$work/$1_$2" "$repo/$1_$2.deb" >/dev/null
+}
+
+# use_rpm dnf|zypper: leaves only this one of the two.
+use_rpm() {
+    manager=rpm
+    [ "$1" = zypper ] || rm -f /usr/bin/zypper
+    rm -rf /etc/yum.repos.d /etc/zypp/repos.d
+    mkdir -p /etc/yum.repos.d /etc/zypp/repos.d /etc/rpm /etc/dnf/vars
+    echo '%_dbpath /var/lib/rpm' >/etc/rpm/macros.dbpath
+    echo 1 >/etc/dnf/vars/releasever
+    printf '[main]\nbest=False\nplugins=False\n' >/etc/dnf/dnf.conf
+    printf '[test]\nname=test\nbaseurl=file://%s\ngpgcheck=0\nautorefresh=0\n' "$repo" |
+        tee /etc/zypp/repos.d/test.repo >/etc/yum.repos.d/test.repo
+    rpm --initdb
+}
+
+# rpm_package NAME VERSION [TAG]: adds a package to the repository.
+rpm_package() {
+    printf 'Name: %s\nVersion: %s\nRelease: 1\nSummary: test\nLicense: MIT\nBuildArch: noarch\n%s\n%%description\n%%files\n' \
+        "$1" "$2" "${3-}" >"$work/spec"
+    rpmbuild --quiet -bb --define "_topdir $work/build" --define "_rpmdir $repo" "$work/spec" >/dev/null 2>&1
+}
