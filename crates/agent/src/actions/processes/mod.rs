@@ -12,8 +12,10 @@ use nix::unistd::Pid;
 
 use crate::action::whole;
 use crate::commands::surround;
+use crate::event::{ChangeKind, program_of};
 use crate::{Action, Job, Level, Outcome, Promises, RuleSwitches, Run, Work, filters};
 use dsau_base::sys::process::{Argv, Command, run, run_until};
+use dsau_base::sys::procfs;
 use dsau_policy::{self as policy, Body, Ere, Section};
 use table::Table;
 
@@ -67,13 +69,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let mut tables: HashMap<BString, Rc<Table>> = HashMap::new();
     let mut options = BString::from(OPTIONS);
     // Includes rules that do not run now: an option string holds for all rules below it.
-    let mut jobs: HashMap<usize, Vec<Job>> = HashMap::new();
-    let mut order: Vec<(usize, Job)> = Vec::new();
     for job in promises.due(run) {
-        jobs.entry(job.id.0).or_default().push(job.clone());
-        order.push((job.id.0, job));
-    }
-    for (_, job) in order {
         if job.rule.body == Body::SetOptionString {
             options.clone_from(&job.object);
             continue;
@@ -135,12 +131,12 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
     let written = &job.rule.promiser;
     if ere.found_in(b"") && run.query.has_empty_variable(written.as_bstr()) {
         return Err(format!(
-            "a variable of \"{written}\" is empty, so it chooses no process"
+            "a variable in \"{written}\" is empty; the rule is skipped because it would match every process"
         ));
     }
     let wanted = match run.query.value(job, "matches") {
         None => Count::Any,
-        Some(text) => Count::read(text.as_bstr()).ok_or_else(|| format!("matches cannot be {text}"))?,
+        Some(text) => Count::read(text.as_bstr()).ok_or_else(|| format!("invalid value for matches: '{text}'"))?,
     };
     let action = run
         .query
@@ -150,7 +146,7 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
         b"signal" | b"do" => (false, false),
         b"warn" => (true, false),
         b"bymatch" => (false, true),
-        other => return Err(format!("action cannot be {}", other.as_bstr())),
+        other => return Err(format!("invalid value for action: '{}'", other.as_bstr())),
     };
     // `None` for an unknown signal, as in cfengine 2; `--lint` reports it.
     let signal = run.query.value(job, "signal");
@@ -211,11 +207,13 @@ fn execute(run: &mut Run<'_>, job: &Job, table: &Table) -> Result<(), String> {
 fn matching(run: &mut Run<'_>, job: &Job, ere: &Ere, table: &Table) -> Result<Vec<(i32, BString)>, String> {
     let (include, exclude) = (run.query.values(job, "include"), run.query.values(job, "exclude"));
     let filters = filters::named_strictly(&run.query, job)?;
+    let containers = run.query.flag(job, "containers", false);
     let mut found = Vec::new();
     for (pid, line) in &table.lines {
         let wanted = ere.found_in(line)
             && (include.is_empty() || include.iter().any(|part| line.contains_str(part)))
-            && !exclude.iter().any(|part| line.contains_str(part));
+            && !exclude.iter().any(|part| line.contains_str(part))
+            && (containers || !procfs::is_in_container(*pid));
         if wanted && (filters.is_empty() || filters.pass_process(run, &|criterion| table.column(line, criterion))) {
             found.push((*pid, line.clone()));
         }
@@ -231,7 +229,9 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
             .verbose(format_args!("Process {pid} is never signalled"));
         return true;
     }
+    let (object, change) = (format!("process {}", job.object), format!("signalled with {signal}"));
     if run.effects.dry {
+        run.effects.changed(object, ChangeKind::Changed, change);
         run.effects.report.say(
             Level::Silent,
             format_args!("Need to signal process {pid} ({}) with {signal}", job.object),
@@ -240,6 +240,7 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
     }
     match kill(Pid::from_raw(pid), signal) {
         Ok(()) => {
+            run.effects.changed(object, ChangeKind::Changed, change);
             run.effects
                 .report
                 .inform(format_args!("Signalled process {pid} ({}) with {signal}", job.object));
@@ -254,6 +255,8 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
             run.effects
                 .report
                 .error(format_args!("Cannot signal process {pid}: {error}"));
+            run.effects
+                .failed(object, format_args!("cannot send {signal}: {}", error.desc()), &[""; 0]);
             false
         }
     }
@@ -264,12 +267,17 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
     let shell = match run.query.value(job, "useshell") {
         None => true,
         Some(word) if word.eq_ignore_ascii_case(b"dumb") => true,
-        Some(word) => crate::job::boolean(&word).ok_or_else(|| format!("useshell cannot be {word}"))?,
+        Some(word) => crate::job::boolean(&word).ok_or_else(|| format!("invalid value for useshell: '{word}'"))?,
     };
+    let text = command.to_str_lossy();
+    let program = program_of(&text);
     if run.effects.dry {
         run.effects
             .report
             .say(Level::Silent, format_args!("execute script {command}"));
+        run.effects
+            .changed_showing(program, ChangeKind::Executed, "", vec![command.clone()]);
+        run.effects.plan_unknown_effects();
         return Ok(true);
     }
     let mut line = Command::new(Argv::from_line(command.as_bstr(), shell));
@@ -278,7 +286,11 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
         .report
         .inform(format_args!("Executing shell command: {command}"));
     let report = &mut run.effects.report;
+    let mut last = BString::default();
     let result = run_until(&line, &mut |text| {
+        if !text.trim().is_empty() {
+            last = text.into();
+        }
         if text.contains_str("cfengine-die") {
             return ControlFlow::Break(());
         }
@@ -290,7 +302,11 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
     match result {
         Ok(outcome) => {
             run.effects.report.inform(format_args!("(Done with {command})"));
-            if !outcome.success() {
+            if outcome.success() {
+                run.effects.changed(program, ChangeKind::Executed, "");
+            } else {
+                run.effects
+                    .failed(program, format_args!("exited with status {}", outcome.status), &[last]);
                 run.effects
                     .report
                     .error(format_args!("{command} ended with status {}", outcome.status));
@@ -301,6 +317,8 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
             run.effects
                 .report
                 .error(format_args!("Couldn't run {command}: {error}"));
+            run.effects
+                .failed(program, format_args!("cannot run: {}", error.kind()), &[""; 0]);
             Ok(false)
         }
     }
