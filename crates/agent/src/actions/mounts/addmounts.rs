@@ -9,8 +9,8 @@ use super::fstab_file::{self, FstabFile};
 use super::model::{self, WantedMount};
 use super::tell;
 use super::time_limit;
-use crate::mount_table::Mounts;
 use crate::{Action, BadAttr, Job, Outcome, Query, Run, Work};
+use dsau_base::sys::mount_table::Mounts;
 use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::Place;
 

@@ -2,7 +2,7 @@
 
 use bstr::{BString, ByteSlice, ByteVec};
 
-use crate::mount_table::unescape;
+use dsau_base::sys::mount_table::unescape;
 
 /// A line that mounts something.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,8 +17,8 @@ use super::mountall::{MountState, find, mount_one};
 use super::tell;
 use super::time_limit;
 use crate::action::whole;
-use crate::mount_table::Mounts;
 use crate::{Action, BytesPath, Job, Level, Outcome, Promises, Query, RuleSwitches, Run, Work};
+use dsau_base::sys::mount_table::Mounts;
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, Meta};
 

@@ -8,8 +8,8 @@ use super::fstab::FstabEntry;
 use super::fstab_file::{self, FstabFile};
 use super::{command, model};
 use crate::action::whole;
-use crate::mount_table::{Mount, Mounts, is_network};
 use crate::{Action, Level, Outcome, Promises, Query, Run, Work};
+use dsau_base::sys::mount_table::{Mount, Mounts, is_network};
 use dsau_base::sys::process;
 use dsau_policy::Section;
 

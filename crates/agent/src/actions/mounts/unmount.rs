@@ -9,8 +9,8 @@ use super::model;
 use super::time_limit;
 use super::{command, tell};
 use crate::action::whole;
-use crate::mount_table::{Mount, Mounts};
 use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work};
+use dsau_base::sys::mount_table::{Mount, Mounts};
 use dsau_policy::Section;
 use dsau_transfer::fsx::Place;
 
