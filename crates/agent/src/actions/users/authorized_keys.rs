@@ -96,7 +96,12 @@ impl Keys {
                 merged.added += 1;
             }
         }
-        merged.content = lines.iter().flat_map(|line| [*line, b"\n"]).flatten().copied().collect();
+        merged.content = lines
+            .iter()
+            .flat_map(|line| [*line, b"\n"])
+            .flatten()
+            .copied()
+            .collect();
         merged
     }
 }

@@ -46,7 +46,9 @@ pub(super) fn is_comment(line: &[u8]) -> bool {
 }
 
 fn is_type(text: &[u8]) -> bool {
-    ["ssh-", "ecdsa-", "sk-"].iter().any(|start| text.starts_with_str(start))
+    ["ssh-", "ecdsa-", "sk-"]
+        .iter()
+        .any(|start| text.starts_with_str(start))
 }
 
 /// The options end at the first blank outside of double quotes.

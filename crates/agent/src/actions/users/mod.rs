@@ -121,10 +121,13 @@ fn keep(run: &mut Run<'_>, job: &Job) {
         (Ok(()), true) => run.record(job, Outcome::Repaired),
         (Err(error), _) => {
             let object = format!("user {}", job.object);
-            if error.is_missing_object() && run.may_follow(job, &object, format_args!("changed, but for now: {error}")) {
+            if error.is_missing_object() && run.may_follow(job, &object, format_args!("changed, but for now: {error}"))
+            {
                 return;
             }
-            run.effects.report.error(format_args!("{}: {object}: {error}", job.rule.pos));
+            run.effects
+                .report
+                .error(format_args!("{}: {object}: {error}", job.rule.pos));
             run.effects.failed(object, &error, &[""; 0]);
             run.record(job, Outcome::Failed);
         }
@@ -199,7 +202,9 @@ impl User<'_, '_> {
         };
         let effects = &mut self.run.effects;
         if self.warns {
-            effects.report.say(Level::Silent, format_args!("Need to {needed} {what}"));
+            effects
+                .report
+                .say(Level::Silent, format_args!("Need to {needed} {what}"));
         } else {
             effects.say_change(format_args!("{done} {what}"), format_args!("{needed} {what}"));
             effects.changed(object, kind, detail);
@@ -279,7 +284,12 @@ impl User<'_, '_> {
             }
         }
         let removed = self.apply("userdel", REMOVE, &edit)?;
-        if removed && self.database()?.account(&self.job.object).is_some_and(|account| account.is_local()) {
+        if removed
+            && self
+                .database()?
+                .account(&self.job.object)
+                .is_some_and(|account| account.is_local())
+        {
             return Err(UserError::NotApplied);
         }
         Ok(())

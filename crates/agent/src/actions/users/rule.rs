@@ -19,11 +19,13 @@ pub(super) enum State {
 impl State {
     /// `None` without the attribute: the account exists, and a lock on it stays.
     pub fn of(query: &Query<'_>, job: &Job) -> Result<Option<State>, UserError> {
-        parsed(query, job, "state", |value| match value.to_ascii_lowercase().as_slice() {
-            b"present" => Some(State::Present),
-            b"locked" => Some(State::Locked),
-            b"absent" => Some(State::Absent),
-            _ => None,
+        parsed(query, job, "state", |value| {
+            match value.to_ascii_lowercase().as_slice() {
+                b"present" => Some(State::Present),
+                b"locked" => Some(State::Locked),
+                b"absent" => Some(State::Absent),
+                _ => None,
+            }
         })
     }
 }
@@ -31,7 +33,8 @@ impl State {
 /// Whether a user or group name is safe for the tools and their files. The tools may be stricter.
 pub(super) fn is_name(name: &[u8]) -> bool {
     let name = name.strip_suffix(b"$").unwrap_or(name);
-    name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(byte))
+    name.iter()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(byte))
         && name.first().is_some_and(|first| !b".-@".contains(first))
         && !name.iter().all(u8::is_ascii_digit)
 }
@@ -98,7 +101,12 @@ impl Attributes {
         for (option, what, wanted, current) in [
             ("--shell", "shell", &self.shell, account.map(|account| &account.shell)),
             (home_option, "home", &self.home, account.map(|account| &account.home)),
-            ("--comment", "comment", &self.comment, account.map(|account| &account.comment)),
+            (
+                "--comment",
+                "comment",
+                &self.comment,
+                account.map(|account| &account.comment),
+            ),
         ] {
             if let Some(wanted) = wanted.as_ref().filter(|wanted| Some(*wanted) != current) {
                 edit.set(option, wanted.clone(), what);
@@ -117,7 +125,9 @@ impl Attributes {
         let current = account.map_or_else(BTreeSet::new, |_| database.groups_of(name));
         let (mut wanted, mut missing) = (BTreeSet::new(), BTreeSet::new());
         for group in &self.groups {
-            let found = database.group(group).ok_or_else(|| UserError::UnknownGroup(group.clone()))?;
+            let found = database
+                .group(group)
+                .ok_or_else(|| UserError::UnknownGroup(group.clone()))?;
             if account.is_none() || !found.members.contains(name) {
                 missing.insert(found.name.clone());
             }
@@ -125,14 +135,17 @@ impl Attributes {
         }
         let extra: Vec<&BString> = current.difference(&wanted).filter(|_| self.purge_groups).collect();
         if !missing.is_empty() {
-            edit.details.push(format!("added to {}", bstr::join(",", &missing).as_bstr()));
+            edit.details
+                .push(format!("added to {}", bstr::join(",", &missing).as_bstr()));
         }
         if !extra.is_empty() {
-            edit.details.push(format!("removed from {}", bstr::join(",", extra).as_bstr()));
+            edit.details
+                .push(format!("removed from {}", bstr::join(",", extra).as_bstr()));
             edit.options.extend(["--groups".into(), bstr::join(",", wanted).into()]);
         } else if !missing.is_empty() {
             edit.options.extend(account.map(|_| "--append".into()));
-            edit.options.extend(["--groups".into(), bstr::join(",", missing).into()]);
+            edit.options
+                .extend(["--groups".into(), bstr::join(",", missing).into()]);
         }
         Ok(())
     }
