@@ -7,11 +7,12 @@ const MISSING: &str = "corosync pacemaker pacemaker-cli-utils resource-agents ip
 const CLUSTER: &str = "CLUSTER_NAME c\nNODE_NAME n1\n  NETWORK_INTERFACE eth0\n    HEARTBEAT_IP 10.0.0.1\n";
 
 /// Each command with arguments that it takes.
-const COMMANDS: [&str; 19] = [
+const COMMANDS: &[&str] = &[
     "cmapplyconf -k -f -C @/cluster.ascii",
     "cmcheckconf -k -C @/cluster.ascii",
     "cmclconfd",
     "cmdeleteconf -f",
+    "cmeval --fail n1",
     "cmgetconf",
     "cmhaltcl",
     "cmhaltnode",

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use super::applied::Applied;
 use super::files::{self, Problem};
 use super::model::{ClusterConfig, PackageConfig};
+use super::node::protocol::ConfigKind;
+use dsau_base::sys::Paths;
 
 /// What a cluster and its packages are configured to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +27,23 @@ pub struct FileNames {
 }
 
 impl Configuration {
+    /// The configuration in force on this node; none if there is none or it cannot be read.
+    pub fn load(paths: &Paths) -> Option<Configuration> {
+        let applied = Applied::read(&ConfigKind::Applied.path(paths)).ok()??;
+        Configuration::read(&applied).ok()
+    }
+
+    /// The package of this name.
+    pub fn package(&self, name: &str) -> Option<&PackageConfig> {
+        self.packages.iter().find(|package| *package.name == name)
+    }
+
+    /// Whether another package needs this one to be up.
+    pub fn has_dependents(&self, name: &str) -> bool {
+        let mut needs = self.packages.iter().flat_map(|package| &package.dependencies);
+        needs.any(|need| need.up && *need.package == name)
+    }
+
     /// Parses the applied files. They had no errors when they were applied, but a later version may check more.
     pub fn read(applied: &Applied) -> Result<Configuration, Vec<Problem>> {
         Self::read_named(applied, &FileNames::default())

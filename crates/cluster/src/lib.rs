@@ -2,12 +2,14 @@
 
 #![forbid(unsafe_code)]
 
+pub mod action;
 pub mod applied;
 pub mod configuration;
 pub mod control;
 mod corosync;
 pub mod engine;
 pub mod files;
+pub mod history;
 pub mod model;
 pub mod node;
 pub mod package;

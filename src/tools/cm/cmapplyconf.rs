@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::preview;
 use super::probes::DiskProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
@@ -63,6 +64,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             return Err(fail.hint("give each node a FENCE_AGENT, see cmclconf(5); --unfenced applies it all the same"));
         }
     }
+    if !options.unfenced {
+        super::warn_unfenced(&TOOL, &proposal);
+    }
+    let steps = preview::announce(&TOOL, &proposal, &paths);
+    preview::protect_caller(&paths, || Ok(steps.clone()))?;
     if !options.force {
         let name = &proposal.nodes.name;
         match (&request.cluster, &proposal.change.before) {
@@ -70,6 +76,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             (Some(_), Some(_)) => super::confirm(&format!("Modify the cluster configuration of {name}"))?,
             (None, _) => super::confirm(&format!("Modify the package configuration of cluster {name}"))?,
         }
+    }
+    if !steps.is_empty() {
+        let running = proposal.nodes.running().map(|(member, _)| member);
+        super::record(&TOOL, args, &[""; 0], running);
     }
     let absent = proposal
         .apply(&super::progress_printer(&TOOL, options.verbose))

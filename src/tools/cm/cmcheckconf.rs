@@ -3,11 +3,13 @@
 use clap::Args;
 
 use super::Site;
+use super::preview::{Prediction, errors, protect_caller};
 use super::probes::DiskProbe;
 use crate::tools::{InstallDir, Tool};
-use dsau_base::diag::{Exit, Fail};
+use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_cluster::control::{ChangeRequest, Proposal};
+use dsau_cluster::control::{ChangeRequest, Packages, Proposal};
+use dsau_cluster::engine::{NodeEvent, Simulation};
 
 /// See cmcheckconf(8).
 pub static TOOL: Tool = Tool {
@@ -30,9 +32,9 @@ struct Options {
     /// Do not ask before a node is reset, and reset one that runs packages, too
     #[arg(short)]
     force: bool,
-    /// Say what is being done
-    #[arg(short = 'v')]
-    _verbose: bool,
+    /// Also print what was checked
+    #[arg(short)]
+    verbose: bool,
 }
 
 fn command() -> clap::Command {
@@ -55,6 +57,14 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
         running.check_reset(node)?;
         super::confirm(&format!("Reset node {node} now, as a power failure would"))?;
     }
+    // Packages elsewhere are halted if they depend on one on that node.
+    protect_caller(&site.paths, || {
+        let failure = [(node, NodeEvent::Fail)];
+        let fail = |simulation: &Simulation, _: &Packages<'_>| {
+            errors([simulation.change_nodes(&failure, true).map_err(Into::into)])
+        };
+        Prediction::of(&site, &member, fail).map(Prediction::into_steps)
+    })?;
     running.reset(node)?;
     super::print(&format!("cmcheckconf: Node {node} was reset; its fence device works."));
     Ok(Exit::Done)
@@ -74,7 +84,29 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         deleted: Vec::new(),
     };
     let applied = request.cluster.is_none() && request.packages.is_empty();
-    Proposal::make(&request, &paths, &super::warner(&TOOL)).map_err(|error| super::refused(&TOOL, error))?;
+    let proposal =
+        Proposal::make(&request, &paths, &super::warner(&TOOL)).map_err(|error| super::refused(&TOOL, error))?;
+    if options.verbose {
+        let nodes = proposal
+            .nodes
+            .members
+            .iter()
+            .map(|member| format!("node {}", member.name));
+        let packages = proposal
+            .change
+            .after
+            .1
+            .packages
+            .iter()
+            .map(|package| format!("package {}", package.name));
+        nodes
+            .chain(packages)
+            .for_each(|object| stderr_line(&format!("{}: checked {object}", TOOL.name)));
+    }
+    super::warn_unfenced(&TOOL, &proposal);
+    if !applied {
+        super::preview::announce(&TOOL, &proposal, &paths);
+    }
     super::print("cmcheckconf: Verification completed with no errors found.");
     if !applied {
         super::print("Use the cmapplyconf command to apply the configuration.");

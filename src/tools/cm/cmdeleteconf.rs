@@ -5,7 +5,7 @@ use clap::Args;
 use super::Site;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::{ChangeRequest, ControlError, Proposal, distribute};
+use dsau_cluster::control::{ChangeRequest, ControlError, Proposal, distribute, refuse_detached};
 use dsau_cluster::node::protocol::Request;
 
 /// See cmdeleteconf(8).
@@ -76,6 +76,7 @@ fn delete_cluster(site: &Site, force: bool) -> Result<Exit, Fail> {
         let halt = "cmhaltcl".to_string();
         return Err(super::fail(ControlError::MustBeHalted { what, halt }));
     }
+    refuse_detached(&nodes, |_| true)?;
     if !force {
         super::confirm(&format!("Delete the cluster {} from all its nodes", site.cluster.name))?;
     }

@@ -27,8 +27,8 @@ struct Options {
     /// Write the file of this package
     #[arg(short, value_name = "PACKAGE")]
     package: Option<String>,
-    /// 0 omits the comments
-    #[arg(short = 'v', value_name = "LEVEL", value_parser = ["0", "1"], default_value = "1")]
+    /// 0 omits the comments; 1 and 2 include them
+    #[arg(short = 'v', value_name = "LEVEL", value_parser = ["0", "1", "2"], default_value = "1")]
     comments: String,
     /// The file to create; the default is standard output
     file: Option<PathBuf>,

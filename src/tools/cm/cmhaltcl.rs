@@ -3,9 +3,11 @@
 use clap::Args;
 
 use super::Site;
+use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::halt_cluster;
+use dsau_cluster::control::{detach_cluster, halt_cluster, halt_packages};
+use dsau_cluster::node::Member;
 
 /// See cmhaltcl(8).
 pub static TOOL: Tool = Tool {
@@ -21,6 +23,11 @@ struct Options {
     /// Halt the packages that run, too
     #[arg(short)]
     force: bool,
+    /// Detach the packages: they keep running without the cluster
+    #[arg(short, conflicts_with_all = ["force", "test"])]
+    detach: bool,
+    #[command(flatten)]
+    preview: Preview,
     /// Say what is being done
     #[arg(short)]
     verbose: bool,
@@ -33,10 +40,32 @@ fn command() -> clap::Command {
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
-    super::audit(&TOOL, args);
+    if !options.preview.test {
+        super::audit(&TOOL, args);
+    }
     let site = Site::open(None)?;
+    let predict = |member: &Member| {
+        Prediction::of(&site, member, |_, copy| {
+            let place = format!("cluster {}", site.cluster.name);
+            errors([halt_packages(&copy.engine, None, place, options.force, &|_| {})])
+        })
+    };
+    if options.preview.test {
+        return predict(&site.running_member()?)?.print(&TOOL);
+    }
     let nodes = super::connect_current(&site, &site.node_names(), false)?;
-    halt_cluster(&nodes, options.force, &super::progress_printer(&TOOL, options.verbose))?;
+    let say = super::progress_printer(&TOOL, options.verbose);
+    if let Some((member, _)) = nodes.running() {
+        if !options.detach {
+            protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
+        }
+        super::record(&TOOL, args, &site.node_names(), [member]);
+    }
+    if options.detach {
+        detach_cluster(&nodes, &say)?;
+    } else {
+        halt_cluster(&nodes, options.force, &say)?;
+    }
     super::print("cmhaltcl: Cluster successfully halted.");
     Ok(Exit::Done)
 }

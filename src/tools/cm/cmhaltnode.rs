@@ -3,9 +3,11 @@
 use clap::Args;
 
 use super::Site;
+use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::halt_node;
+use dsau_cluster::control::{ControlError, detach_node, halt_node, halt_packages};
+use dsau_cluster::engine::EngineError;
 
 /// See cmhaltnode(8).
 pub static TOOL: Tool = Tool {
@@ -21,6 +23,11 @@ struct Options {
     /// Halt running packages, too; they start on other nodes that may run them
     #[arg(short)]
     force: bool,
+    /// Detach the packages: they keep running without the cluster
+    #[arg(short, conflicts_with_all = ["force", "test"])]
+    detach: bool,
+    #[command(flatten)]
+    preview: Preview,
     /// Say what is being done
     #[arg(short)]
     verbose: bool,
@@ -36,20 +43,39 @@ fn command() -> clap::Command {
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
-    super::audit(&TOOL, args);
+    if !options.preview.test {
+        super::audit(&TOOL, args);
+    }
     let site = Site::open(None)?;
-    let mut chosen = options.nodes;
-    chosen.iter().try_for_each(|node| site.check_node(node))?;
-    if chosen.is_empty() {
-        chosen.push(site.here.clone());
+    let chosen = site.nodes_or_here(&options.nodes)?;
+    let nodes = site.connect_all(&chosen)?;
+    let predict = || {
+        let (member, state) = nodes.running().ok_or(EngineError::NotRunning)?;
+        Prediction::of(&site, member, |_, copy| {
+            let halt = |node: &&str| -> Result<(), ControlError> {
+                state
+                    .node(node)
+                    .filter(|node| node.online)
+                    .ok_or(EngineError::NotRunning)?;
+                halt_packages(&copy.engine, Some(node), format!("node {node}"), options.force, &|_| {}).map(drop)
+            };
+            errors([chosen.iter().try_for_each(halt)])
+        })
+    };
+    if options.preview.test {
+        return predict()?.print(&TOOL);
     }
-    let chosen: Vec<&str> = chosen.iter().map(String::as_str).collect();
-    let (nodes, failed) = site.connect(&chosen);
-    if let Some(error) = failed.into_iter().next() {
-        return Err(super::fail(error.into()));
+    if !options.detach {
+        protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
     }
+    let say = super::progress_printer(&TOOL, options.verbose);
     for member in &nodes.members {
-        let warning = halt_node(member, options.force, &super::progress_printer(&TOOL, options.verbose))?;
+        super::record(&TOOL, args, &[&member.name], [member]);
+        let warning = if options.detach {
+            detach_node(member, &site.packages, &say)?
+        } else {
+            halt_node(member, options.force, &say)?
+        };
         super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
         if let Some(warning) = warning {
             stderr_line(&format!("{}: warning: {warning}", TOOL.name));

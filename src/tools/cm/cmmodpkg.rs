@@ -3,8 +3,13 @@
 use clap::Args;
 
 use super::Site;
+use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
-use dsau_base::diag::{Exit, Fail};
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_cluster::control::{ControlError, Packages, running_on};
+use dsau_cluster::model::PackageConfig;
+use dsau_cluster::node::protocol::Request;
+use dsau_cluster::package::NodeRequest;
 
 /// See cmmodpkg(8).
 pub static TOOL: Tool = Tool {
@@ -18,11 +23,16 @@ pub static TOOL: Tool = Tool {
 #[derive(clap::Args)]
 struct Options {
     #[command(flatten)]
-    switching: Switching,
-    /// Say what is being done
-    #[arg(short = 'v')]
-    _verbose: bool,
-    /// Change only whether the packages may start on this node
+    action: Action,
+    #[command(flatten)]
+    preview: Preview,
+    /// With -R: the service
+    #[arg(short, value_name = "SERVICE", requires = "reset")]
+    service: Option<String>,
+    /// Print each change
+    #[arg(short)]
+    verbose: bool,
+    /// Change only whether the packages may start on this node; with -m on and -R: the node of the package
     #[arg(short = 'n', value_name = "NODE")]
     nodes: Vec<String>,
     /// The packages
@@ -32,36 +42,124 @@ struct Options {
 
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
-struct Switching {
+struct Action {
     /// Enable switching; a halted package starts
     #[arg(short)]
     enable: bool,
     /// Disable switching; a running package keeps running
     #[arg(short = 'd')]
     _disable: bool,
+    /// Maintenance mode: the cluster neither monitors nor moves the package
+    #[arg(short, value_name = "MODE")]
+    maintenance: Option<Maintenance>,
+    /// Reset the restart counter of a service
+    #[arg(short = 'R', requires = "service", conflicts_with = "test")]
+    reset: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum Maintenance {
+    On,
+    Off,
 }
 
 fn command() -> clap::Command {
     Options::augment_args(crate::tools::base(
         "cmmodpkg",
-        "Enable or disable automatic start and failover of packages",
+        "Change the switching and the maintenance mode of packages",
     ))
+}
+
+/// Changes the switching or the maintenance mode, and returns the words for the change.
+fn modify(
+    site: &Site,
+    running: &Packages<'_>,
+    package: &PackageConfig,
+    options: &Options,
+) -> Result<&'static str, ControlError> {
+    let (nodes, enable) = (&options.nodes, options.action.enable);
+    match options.action.maintenance {
+        Some(Maintenance::On) => {
+            running.begin_maintenance(package, nodes.first().map(String::as_str), &site.here)?;
+            Ok("maintenance mode on, switching disabled")
+        }
+        Some(Maintenance::Off) => running.end_maintenance(package).map(|()| "maintenance mode off"),
+        None => {
+            running.switch(package, nodes, enable)?;
+            Ok(if enable {
+                "switching enabled"
+            } else {
+                "switching disabled"
+            })
+        }
+    }
+}
+
+fn reset_restarts(
+    site: &Site,
+    running: &Packages<'_>,
+    package: &PackageConfig,
+    service: &str,
+    nodes: &[String],
+) -> Result<(), ControlError> {
+    let name = package.name.to_string();
+    let owners = running_on(&running.engine.state()?, &name);
+    let missing = nodes.iter().find(|node| !owners.contains(node));
+    if owners.is_empty() || missing.is_some() {
+        let node = missing.cloned();
+        return Err(ControlError::PackageHalted { package: name, node });
+    }
+    let chosen = if nodes.is_empty() { &owners } else { nodes };
+    let action = NodeRequest::ResetRestarts {
+        package: name,
+        service: service.to_string(),
+    };
+    let owners = site.connect_all(&chosen.iter().map(String::as_str).collect::<Vec<_>>())?;
+    Ok(owners.tell_all(&Request::Package { action })?)
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
-    super::audit(&TOOL, args);
+    if !options.preview.test {
+        super::audit(&TOOL, args);
+    }
     let site = Site::open(None)?;
-    let nodes = options.nodes;
-    nodes.iter().try_for_each(|node| site.check_node(node))?;
-    let packages = options.packages;
-    let packages: Result<Vec<_>, _> = packages.iter().map(|name| site.package(name)).collect();
-    let packages = packages?;
+    options.nodes.iter().try_for_each(|node| site.check_node(node))?;
+    match (options.action.maintenance, options.nodes.len()) {
+        (Some(Maintenance::On), 2..) => return Err(Fail::usage("-m on takes one node")),
+        (Some(Maintenance::Off), 1..) => return Err(Fail::usage("-m off takes no node")),
+        _ => {}
+    }
+    let packages = site.packages(&options.packages)?;
     let member = site.running_member()?;
     let running = site.running_packages(&member);
+    let predict = || {
+        Prediction::of(&site, &member, |_, copy| {
+            errors([packages
+                .iter()
+                .try_for_each(|package| modify(&site, copy, package, &options).map(drop))])
+        })
+    };
+    if options.preview.test {
+        return predict()?.print(&TOOL);
+    }
+    if options.service.is_none() {
+        // Enabling a node can cause a failback.
+        protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
+        super::record(&TOOL, args, &options.packages, [&member]);
+    }
     for package in packages {
-        running.switch(package, &nodes, options.switching.enable)?;
+        let change = match &options.service {
+            Some(service) => {
+                reset_restarts(&site, &running, package, service, &options.nodes).map(|()| "restart counter reset")?
+            }
+            None => modify(&site, &running, package, &options)?,
+        };
+        if options.verbose {
+            let nodes: String = options.nodes.iter().map(|node| format!(" on {node}")).collect();
+            stderr_line(&format!("{}: package {}: {change}{nodes}", TOOL.name, package.name));
+        }
     }
     super::print("cmmodpkg: Completed successfully on all packages specified");
     Ok(Exit::Done)

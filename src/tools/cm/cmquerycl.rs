@@ -49,7 +49,7 @@ struct Options {
     #[command(flatten)]
     _disks: DiskProbe,
     #[command(flatten)]
-    _networks: NetworkProbe,
+    networks: NetworkProbe,
     /// Say what is being done
     #[arg(short)]
     verbose: bool,
@@ -167,6 +167,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         Some(known) => discovery::changed_cluster(known, &infos),
         None => discovery::new_cluster(name, &infos),
     };
+    options.networks.check(&nodes, &cluster)?;
     if let Some(host) = &options.server {
         cluster.quorum_server = Some(QuorumServer::new(host.clone()));
     }

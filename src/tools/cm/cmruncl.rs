@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use clap::Args;
 
 use super::Site;
+use super::preview::Preview;
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{Absent, ClusterNodes, distribute, run_cluster};
+use dsau_cluster::control::{Absent, ClusterNodes, distribute, refuse_detached, run_cluster};
 use dsau_cluster::node::HaltedNodes;
 
 /// See cmruncl(8).
@@ -26,7 +27,9 @@ struct Options {
     #[arg(short)]
     force: bool,
     #[command(flatten)]
-    _networks: NetworkProbe,
+    networks: NetworkProbe,
+    #[command(flatten)]
+    preview: Preview,
     /// Say what is being done
     #[arg(short)]
     verbose: bool,
@@ -45,7 +48,9 @@ fn command() -> clap::Command {
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
-    super::audit(&TOOL, args);
+    if !options.preview.test {
+        super::audit(&TOOL, args);
+    }
     let site = Site::open(None)?;
     let named = options.nodes;
     named.iter().try_for_each(|node| site.check_node(node))?;
@@ -59,6 +64,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             .collect()
     };
     let others: Vec<&str> = all.into_iter().filter(|node| !chosen.contains(node)).collect();
+    if options.preview.test {
+        refuse_running(&site.connect(&site.node_names()).0)?;
+        return super::preview::cold_start(&site, &chosen)?.print(&TOOL);
+    }
     let nodes = super::connect_current(&site, &chosen, true).map_err(|fail| {
         if named.is_empty() {
             fail.hint("to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'")
@@ -67,11 +76,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         }
     })?;
     refuse_running(&nodes)?;
+    options.networks.check(&nodes, &site.cluster)?;
     let absent = if others.is_empty() {
         Absent::Awaited
     } else {
         exclude(&site, &others, options.force)?
     };
+    super::record(&TOOL, args, &chosen, &nodes.members);
     run_cluster(
         &nodes,
         &absent,
@@ -97,6 +108,9 @@ fn refuse_running(nodes: &ClusterNodes) -> Result<(), Fail> {
 fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     let (nodes, _) = site.connect(others);
     refuse_running(&nodes)?;
+    // The cluster would start them a second time.
+    refuse_detached(&nodes, |_| true)
+        .map_err(|error| super::fail(error).hint("start the cluster with that node too"))?;
     let probed = distribute::probe(&nodes).into_iter().zip(&nodes.members);
     let halted: BTreeSet<String> = probed
         .filter(|(info, _)| info.as_ref().is_ok_and(|info| !info.pacemaker))

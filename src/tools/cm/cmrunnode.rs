@@ -3,10 +3,12 @@
 use clap::Args;
 
 use super::Site;
+use super::preview::{Prediction, Preview, errors, protect_caller};
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::run_node;
+use dsau_cluster::control::{preview_start, run_node};
+use dsau_cluster::node::Member;
 
 /// See cmrunnode(8).
 pub static TOOL: Tool = Tool {
@@ -20,7 +22,9 @@ pub static TOOL: Tool = Tool {
 #[derive(clap::Args)]
 struct Options {
     #[command(flatten)]
-    _networks: NetworkProbe,
+    networks: NetworkProbe,
+    #[command(flatten)]
+    preview: Preview,
     /// Say what is being done
     #[arg(short)]
     verbose: bool,
@@ -39,16 +43,28 @@ fn command() -> clap::Command {
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
-    super::audit(&TOOL, args);
     let begun = std::time::Instant::now();
     let site = Site::open(None)?;
-    let mut chosen = options.nodes;
-    chosen.iter().try_for_each(|node| site.check_node(node))?;
-    if chosen.is_empty() {
-        chosen.push(site.here.clone());
+    let chosen = site.nodes_or_here(&options.nodes)?;
+    let predict = |member: &Member| {
+        Prediction::of(&site, member, |simulation, _| {
+            errors([preview_start(simulation, &chosen)])
+        })
+    };
+    if options.preview.test {
+        return predict(&site.running_member()?)?.print(&TOOL);
     }
+    super::audit(&TOOL, args);
     // The other nodes may have a newer configuration. Some of them may be down, as after a power failure.
     let nodes = super::connect_current(&site, &site.node_names(), false)?;
+    options.networks.check(&nodes, &site.cluster)?;
+    let running = nodes.running().map(|(member, _)| member);
+    if let Some(member) = running {
+        // A node that joins can cause a failback.
+        protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
+    }
+    let local = nodes.members.iter().find(|member| member.is_local());
+    super::record(&TOOL, args, &chosen, running.or(local));
     let say = super::progress_printer(&TOOL, options.verbose);
     for name in &chosen {
         let member = nodes.members.iter().find(|member| member.name == *name);

@@ -1,17 +1,17 @@
 //! `cmviewcl`: the state of the cluster.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 
 use clap::Args;
 
 use super::Site;
+use super::view::View;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
-use dsau_cluster::control::{self, distribute};
-use dsau_cluster::engine::{Engine, EngineTool, Runner};
-use dsau_cluster::node::protocol::{Reply, Request};
-use dsau_cluster::status::{self, Configured, NodeReport, Selection};
+use dsau_cluster::configuration::Configuration;
+use dsau_cluster::engine::{Engine, LocalRunner};
+use dsau_cluster::history::{self, Event, History, Recorder};
+use dsau_cluster::status::{self, Selection};
 
 /// See cmviewcl(8).
 pub static TOOL: Tool = Tool {
@@ -39,9 +39,25 @@ struct Options {
     /// A table, or all details with one attribute a line, for scripts
     #[arg(short, value_name = "FORMAT", default_value = "table")]
     format: Format,
-    /// Also show networks, services, policies and switching
+    /// Only the nodes of this site
+    #[arg(short = 'S', value_name = "SITE", conflicts_with = "nodes")]
+    sites: Vec<String>,
+    /// Only the configuration; no node is asked for its state
+    #[arg(short, value_name = "config", value_parser = ["config"], hide_possible_values = true)]
+    #[arg(conflicts_with_all = ["history", "json", "metrics"])]
+    source: Option<String>,
+    /// Also show networks, services, policies and switching; with --history, commands and each halt
     #[arg(short)]
     verbose: bool,
+    /// Show what has happened to packages and nodes, and why
+    #[arg(long, conflicts_with_all = ["format", "level", "metrics"])]
+    history: bool,
+    /// Print the state and the latest events as JSON; with --history, all events
+    #[arg(long, conflicts_with_all = ["format", "metrics"])]
+    json: bool,
+    /// Print the state and the events as metrics for Prometheus
+    #[arg(long, conflicts_with = "format")]
+    metrics: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -64,92 +80,98 @@ fn command() -> clap::Command {
     ))
 }
 
+/// How many events `--json` has without `--history`.
+const LATEST_EVENTS: usize = 100;
+
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
     let site = Site::open(options.cluster.as_ref())?;
-    let selection = Selection {
-        nodes: options.nodes,
-        packages: options.packages,
-        cluster_only: options.level == Some(Level::Cluster),
-        without_packages: options.level == Some(Level::Node),
-        packages_only: options.level == Some(Level::Package),
+    let selection = selection(&site, &options)?;
+    let events = if options.history || options.json || options.metrics {
+        events(&site)?
+    } else {
+        Vec::new()
     };
-    selection.nodes.iter().try_for_each(|node| site.check_node(node))?;
-    selection
-        .packages
-        .iter()
-        .try_for_each(|package| site.package(package).map(drop))?;
-    let configured = Configured {
-        name: &site.cluster.name,
-        nodes: site.node_names(),
-        packages: site
-            .packages
-            .iter()
-            .map(|p| (p.name.as_str(), p.kind, p.auto_run))
-            .collect(),
-    };
-    let lines = options.format == Format::Line;
-    let detailed = lines || options.verbose;
-    let packages: Vec<&str> = site.packages.iter().map(|package| package.name.as_str()).collect();
-    let (mut known, mut quorum) = (None, None);
-    let seen = match site.running_member() {
-        Ok(member) => {
-            let engine = Engine::new(&member);
-            let state = engine.state().map_err(|error| super::fail(error.into()))?;
-            let disabled = engine.switching_disabled().map_err(|error| super::fail(error.into()))?;
-            // Not in the table, which scripts read.
-            for trouble in status::troubles(&state, &packages) {
-                stderr_line(&format!("{}: warning: {}", TOOL.name, trouble.what));
-                stderr_line(&format!("  hint: {}", trouble.hint));
-            }
-            if let Some((what, hint)) = control::waiting(&state) {
-                stderr_line(&format!("{}: warning: {what}", TOOL.name));
-                stderr_line(&format!("  hint: {hint}"));
-            }
-            let votes = member.run(EngineTool::CorosyncQuorumtool, &["-s"], "").ok();
-            quorum = votes.and_then(|votes| status::Quorum::parse(&votes.stdout));
-            let seen = status::running(&configured, &state, &disabled);
-            known = Some(state);
-            seen
-        }
-        Err(_) => status::halted(&configured),
-    };
-    let details = detailed.then(|| status::Details {
-        quorum,
-        ..status::details(&site.cluster, &site.packages, known.as_ref(), &reports(&site))
-    });
-    let text = match &details {
-        Some(details) if lines => status::lines(&seen, &selection, details),
-        details => status::table(&seen, &selection, details.as_ref()),
+    let events = history::entries(&events, &selection, options.verbose);
+    let text = match (options.history, options.json) {
+        (true, true) => format!("{:#}\n", serde_json::json!({"events": status::events_json(&events)})),
+        (true, false) => history::table(&events, &jiff::tz::TimeZone::system()),
+        (false, _) => state(&site, &options, &selection, &events)?,
     };
     let _ = Out::stdout().write_all(text.as_bytes());
     Ok(Exit::Done)
 }
 
-/// What each node that answers says of itself.
-fn reports(site: &Site) -> BTreeMap<String, NodeReport> {
-    let (nodes, _) = site.connect(&site.node_names());
-    let probed = distribute::probe(&nodes).into_iter();
-    let services = nodes.ask_all(&Request::Services);
-    let reports = probed
-        .zip(services)
-        .zip(&nodes.members)
-        .filter_map(|((probed, services), member)| {
-            let report = NodeReport {
-                interfaces: probed.ok()?.interfaces,
-                services: match services {
-                    Ok(Reply::Services { packages }) => packages,
-                    _ => BTreeMap::new(),
-                },
-                quorum_device: site
-                    .cluster
-                    .quorum_server
-                    .as_ref()
-                    .and_then(|_| member.run(EngineTool::CorosyncQdeviceTool, &["-s"], "").ok())
-                    .map(|output| output.stdout),
-            };
-            Some((member.name.clone(), report))
-        });
-    reports.collect()
+fn selection(site: &Site, options: &Options) -> Result<Selection, Fail> {
+    let mut nodes = options.nodes.clone();
+    nodes.iter().try_for_each(|node| site.check_node(node))?;
+    site.packages(&options.packages)?;
+    for name in &options.sites {
+        let members = site
+            .cluster
+            .nodes
+            .iter()
+            .filter(|node| node.site.as_deref() == Some(name));
+        let before = nodes.len();
+        nodes.extend(members.map(|node| node.name.to_string()));
+        if nodes.len() == before {
+            return Err(Fail::new(Exit::Failed, format!("no node is in site {name}")));
+        }
+    }
+    Ok(Selection {
+        nodes,
+        packages: options.packages.clone(),
+        cluster_only: options.level == Some(Level::Cluster),
+        without_packages: options.level == Some(Level::Node),
+        packages_only: options.level == Some(Level::Package),
+    })
+}
+
+/// The history, with the latest events of the other nodes.
+fn events(site: &Site) -> Result<Vec<Event>, Fail> {
+    let configuration = Configuration {
+        cluster: site.cluster.clone(),
+        packages: Vec::new(),
+    };
+    let recorder = Recorder::new(&site.paths, &configuration, &site.here);
+    match Engine::new(&LocalRunner).state() {
+        Ok(_) => recorder.synchronize(),
+        Err(_) => recorder.fetch(&site.node_names()),
+    }
+    let events = History::new(&site.paths).read();
+    events.map_err(|error| Fail::new(Exit::Failed, "cannot read the history").because(error))
+}
+
+fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event]) -> Result<String, Fail> {
+    let lines = options.format == Format::Line;
+    let detailed = lines || options.verbose || options.json || options.metrics;
+    let View {
+        status,
+        details,
+        troubles,
+    } = match options.source {
+        Some(_) => View::of_configuration(site),
+        None => View::of(site, detailed)?,
+    };
+    if options.json {
+        let latest = &events[events.len().saturating_sub(LATEST_EVENTS)..];
+        return Ok(format!(
+            "{:#}\n",
+            status::json(&status, selection, &details, &troubles, latest)
+        ));
+    }
+    if options.metrics {
+        return Ok(status::metrics(&status, selection, &details, &troubles, events));
+    }
+    // Not in the table, which scripts read.
+    for trouble in troubles {
+        stderr_line(&format!("{}: warning: {}", TOOL.name, trouble.what));
+        stderr_line(&format!("  hint: {}", trouble.hint));
+    }
+    Ok(if lines {
+        status::lines(&status, selection, &details)
+    } else {
+        status::table(&status, selection, detailed.then_some(&details))
+    })
 }

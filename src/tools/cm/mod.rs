@@ -1,9 +1,10 @@
-//! Serviceguard's commands: arguments and glue around [`dsau_cluster::cluster`].
+//! Serviceguard's commands: arguments and glue around [`dsau_cluster`].
 
 pub mod cmapplyconf;
 pub mod cmcheckconf;
 pub mod cmclconfd;
 pub mod cmdeleteconf;
+pub mod cmeval;
 pub mod cmgetconf;
 pub mod cmhaltcl;
 pub mod cmhaltnode;
@@ -16,7 +17,9 @@ pub mod cmrunpkg;
 pub mod cmversion;
 pub mod cmviewcl;
 pub mod package;
+mod preview;
 mod probes;
+mod view;
 
 use std::ffi::{OsStr, OsString};
 use std::io::IsTerminal;
@@ -32,9 +35,12 @@ use dsau_base::sys::Paths;
 use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
-use dsau_cluster::control::{ClusterNodes, ControlError, Packages, ProposalError, distribute};
-use dsau_cluster::engine::Engine;
+use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError, distribute};
+use dsau_cluster::engine::{Engine, EngineState, Runner};
+use dsau_cluster::files::unfenced_nodes;
+use dsau_cluster::history;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
+use dsau_cluster::node::protocol::Request;
 use dsau_cluster::node::{Member, MemberError, connect, missing, root_ssh, this_node};
 
 pub static TOOLS: &[&Tool] = &[
@@ -42,6 +48,7 @@ pub static TOOLS: &[&Tool] = &[
     &cmcheckconf::TOOL,
     &cmclconfd::TOOL,
     &cmdeleteconf::TOOL,
+    &cmeval::TOOL,
     &cmgetconf::TOOL,
     &cmhaltcl::TOOL,
     &cmhaltnode::TOOL,
@@ -60,6 +67,7 @@ pub(super) struct Site {
     paths: Paths,
     /// The unqualified name of this node.
     here: String,
+    applied: Applied,
     cluster: ClusterConfig,
     packages: Vec<PackageConfig>,
 }
@@ -97,6 +105,7 @@ impl Site {
         Ok(Site {
             paths,
             here: this_node(),
+            applied,
             cluster,
             packages,
         })
@@ -108,10 +117,15 @@ impl Site {
         found.ok_or_else(|| Fail::new(Exit::Failed, format!("{name} is not a configured package name")))
     }
 
+    /// The packages of these names.
+    pub(super) fn packages(&self, names: &[String]) -> Result<Vec<&PackageConfig>, Fail> {
+        names.iter().map(|name| self.package(name)).collect()
+    }
+
     /// The packages of the running cluster, as this node sees it.
-    pub(super) fn running_packages<'a>(&'a self, member: &'a Member) -> Packages<'a> {
+    pub(super) fn running_packages<'a>(&'a self, runner: &'a dyn Runner) -> Packages<'a> {
         Packages {
-            engine: Engine::new(member),
+            engine: Engine::new(runner),
             config: &self.cluster,
             packages: &self.packages,
         }
@@ -140,30 +154,45 @@ impl Site {
         (nodes, failed)
     }
 
+    /// Connections with these nodes, each of which is needed.
+    pub(super) fn connect_all(&self, names: &[&str]) -> Result<ClusterNodes, ControlError> {
+        let (nodes, failed) = self.connect(names);
+        failed.into_iter().next().map_or(Ok(nodes), |error| Err(error.into()))
+    }
+
+    /// The nodes of a command line; without any, this node.
+    pub(super) fn nodes_or_here<'a>(&'a self, names: &'a [String]) -> Result<Vec<&'a str>, Fail> {
+        let names = if names.is_empty() {
+            std::slice::from_ref(&self.here)
+        } else {
+            names
+        };
+        names
+            .iter()
+            .map(|name| self.check_node(name).map(|()| name.as_str()))
+            .collect()
+    }
+
     /// The names of all nodes.
     pub(super) fn node_names(&self) -> Vec<&str> {
         self.cluster.nodes.iter().map(|node| node.name.as_str()).collect()
     }
 
-    /// A node on which the cluster runs, preferably this one. A node that is still joining does not know the state of the others.
-    pub(super) fn running_member(&self) -> Result<Member, Fail> {
+    /// A node on which the cluster runs, preferably this one, and what it says; or else the connections with all nodes. A node that is
+    /// still joining does not know the state of the others.
+    pub(super) fn find_running(&self) -> Result<(Member, EngineState), ClusterNodes> {
         let here = Member::local(&self.here, self.paths.clone());
-        let state = Engine::new(&here).state().ok();
-        if state.as_ref().is_some_and(|state| state.dc.is_some()) {
-            return Ok(here);
+        if let Some(state) = Engine::new(&here).state().ok().filter(|state| state.dc.is_some()) {
+            return Ok((here, state));
         }
-        let others: Vec<&str> = self
-            .node_names()
-            .into_iter()
-            .filter(|name| *name != self.here)
-            .collect();
-        let (nodes, _) = self.connect(&others);
-        nodes.into_running().or(state.map(|_| here)).ok_or_else(|| {
-            let fail = Fail::new(
-                Exit::Failed,
-                format!("the cluster {} is not running", self.cluster.name),
-            );
-            fail.hint("start it with 'cmruncl'")
+        self.connect(&self.node_names()).0.into_running()
+    }
+
+    /// A node on which the cluster runs.
+    pub(super) fn running_member(&self) -> Result<Member, Fail> {
+        self.find_running().map(|(member, _)| member).map_err(|_| {
+            let what = format!("the cluster {} is not running", self.cluster.name);
+            Fail::new(Exit::Failed, what).hint("start it with 'cmruncl'")
         })
     }
 
@@ -211,6 +240,21 @@ pub(super) fn refused(tool: &'static Tool, error: ProposalError) -> Fail {
     }
 }
 
+/// Warns of a cluster file without fencing at once, and not only when the first package is refused.
+pub(super) fn warn_unfenced(tool: &'static Tool, proposal: &Proposal) {
+    let configuration = &proposal.change.after.1;
+    let nodes = unfenced_nodes(&configuration.cluster);
+    if !nodes.is_empty() && configuration.packages.is_empty() {
+        warner(tool)(&format!(
+            "no fence device for {}: packages will be refused",
+            nodes.join(", ")
+        ));
+        stderr_line(
+            "  hint: add a FENCE_AGENT to each node; without a power switch, FENCE_AGENT fence_watchdog. See cmclconf(5)",
+        );
+    }
+}
+
 /// Passes a warning on.
 pub(super) fn warner(tool: &'static Tool) -> impl Fn(&str) {
     move |text: &str| stderr_line(&format!("{}: warning: {text}", tool.name))
@@ -244,8 +288,8 @@ pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
     Err(Fail::new(Exit::Failed, "cannot run sudo").because(error))
 }
 
-/// Records in the system log who called a command that changes something: the user who logged in, even after su(1) or sudo(8).
-pub(super) fn audit(tool: &'static Tool, args: &Args) {
+/// The user who logged in, even after su(1) or sudo(8).
+fn login_name() -> String {
     let login = std::fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
     let login = login.trim().parse::<u32>().ok().filter(|uid| *uid != u32::MAX);
     let name = |uid: nix::unistd::Uid| {
@@ -254,13 +298,39 @@ pub(super) fn audit(tool: &'static Tool, args: &Args) {
     };
     let user = std::env::var("SUDO_USER").ok().filter(|user| !user.is_empty());
     let user = user.or_else(|| login.map(|uid| name(uid.into())));
-    let user = user.unwrap_or_else(|| name(nix::unistd::getuid()));
-    let words: Vec<String> = args
-        .iter()
-        .skip(1)
-        .map(|word| word.to_string_lossy().into_owned())
-        .collect();
-    dsau_base::log::notice(c"dsau", &format!("{user} calls: {} {}", tool.name, words.join(" ")));
+    user.unwrap_or_else(|| name(nix::unistd::getuid()))
+}
+
+fn command_line(tool: &Tool, args: &Args) -> String {
+    let words: Vec<_> = args.iter().skip(1).map(|word| word.to_string_lossy()).collect();
+    format!("{} {}", tool.name, words.join(" "))
+}
+
+/// Records in the system log who called a command that changes something.
+pub(super) fn audit(tool: &'static Tool, args: &Args) {
+    dsau_base::log::notice(
+        c"dsau",
+        &format!("{} calls: {}", login_name(), command_line(tool, args)),
+    );
+}
+
+/// Adds the command to the history on these nodes, as the cause of what follows. `targets`: the packages or nodes that it is about.
+pub(super) fn record<'a>(
+    tool: &Tool,
+    args: &Args,
+    targets: &[impl ToString],
+    members: impl IntoIterator<Item = &'a Member>,
+) {
+    let command = history::Command {
+        line: command_line(tool, args).trim_end().to_string(),
+        user: format!("{}@{}", login_name(), this_node()),
+        targets: targets.iter().map(ToString::to_string).collect(),
+    };
+    let request = Request::Record { command };
+    for member in members {
+        // Older versions keep no history.
+        let _ = member.ask(&request);
+    }
 }
 
 /// Tells what is being done when `-v` was given, and on a terminal: some commands take half a minute.

@@ -1,17 +1,36 @@
-//! Serviceguard's options for probes that dsau does not make. Scripts pass them, so they are accepted.
+//! Serviceguard's options for probes of disks and networks.
+
+use dsau_cluster::control::{ClusterNodes, ControlError, check_interfaces, check_reach};
+use dsau_cluster::model::ClusterConfig;
 
 // A doc comment on these would replace the one of the tool.
 
 #[derive(clap::Args)]
 pub(super) struct DiskProbe {
-    /// For scripts of Serviceguard: do not probe disks, which dsau never does
+    /// Probe no disks other than the lock device; this is the default
     #[arg(short = 'k', visible_short_alias = 'K')]
     _skip: bool,
 }
 
 #[derive(clap::Args)]
 pub(super) struct NetworkProbe {
-    /// For scripts of Serviceguard: how to probe the networks; dsau compares the addresses of the nodes in any case
+    /// 'local' checks the addresses of each node, 'full' also that the nodes reach each other
     #[arg(short = 'w', value_name = "PROBE", value_parser = ["none", "local", "full"])]
-    _probe: Option<String>,
+    probe: Option<String>,
+}
+
+impl NetworkProbe {
+    /// With `local`, checks the addresses of each node; with `full`, also that the nodes reach each other.
+    pub fn check(&self, nodes: &ClusterNodes, cluster: &ClusterConfig) -> Result<(), ControlError> {
+        let probe = self.probe.as_deref().unwrap_or("none");
+        if probe != "none" {
+            check_interfaces(nodes, cluster)?;
+        }
+        let unreachable = (probe == "full").then(|| check_reach(nodes, cluster));
+        unreachable
+            .into_iter()
+            .flatten()
+            .next()
+            .map_or(Ok(()), |error| Err(error.into()))
+    }
 }

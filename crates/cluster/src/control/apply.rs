@@ -8,11 +8,12 @@ use super::start::wait_for;
 use super::{ClusterNodes, ControlError, Progress, running_on};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineError, EngineState};
+use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, Step};
 use crate::model::PackageConfig;
 use crate::node::Member;
 use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, Request};
 use crate::plan;
+use dsau_base::sys::Paths;
 
 /// How long a new node may take to join a running cluster.
 const JOIN: Duration = Duration::from_secs(120);
@@ -63,10 +64,29 @@ impl Change {
 
     /// Checks that the cluster allows the change while it runs.
     pub fn check_running(&self, nodes: &ClusterNodes) -> Result<(), ControlError> {
+        if let Some((_, before)) = &self.before {
+            let after = &self.after.1;
+            let whole = !self.removed().is_empty() || before.cluster.name != after.cluster.name;
+            super::refuse_detached(nodes, |name| whole || before.package(name) != after.package(name))?;
+        }
         match nodes.running() {
             Some((_, state)) => self.refuse(&state),
             None => Ok(()),
         }
+    }
+
+    /// The packages that the change would halt and start. Empty if the cluster does not run.
+    pub fn preview(&self, nodes: &ClusterNodes, paths: &Paths) -> Result<Vec<Step>, ControlError> {
+        let Some((member, _)) = nodes.running().filter(|(_, state)| !state.package_names().is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let simulation = Simulation::new(&Engine::new(member).cib()?, paths)?;
+        patch(&Engine::new(&simulation), self)?;
+        let added: Vec<_> = self.added().into_iter().map(|node| (node, NodeEvent::Up)).collect();
+        if !added.is_empty() {
+            simulation.change_nodes(&added, true)?;
+        }
+        Ok(simulation.finish()?)
     }
 
     /// What the running cluster does not allow.
@@ -110,6 +130,10 @@ impl Change {
 
 /// Whether Pacemaker would restart a running package for this change, because its agent gets other parameters.
 fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bool {
+    // The agent of a modular package reloads its timeouts and subnets.
+    if old.is_modular() && new.is_modular() && !state.version.starts_with("2.0.") {
+        return old.kind != new.kind || old.log != new.log;
+    }
     // Pacemaker 2.0 does not know the action `reload-agent`: it restarts the package for any changed parameter.
     if state.version.starts_with("2.0.") && old.services != new.services {
         return true;

@@ -1,6 +1,6 @@
 //! What is checked on the nodes before a configuration is applied: what would otherwise be missed only when a node fails.
 
-use super::{ClusterNodes, Progress};
+use super::{ClusterNodes, ControlError, Progress};
 use crate::configuration::Configuration;
 use crate::model::{ClusterConfig, FenceDevice, Node, PackageConfig, Pos, Spanned};
 use crate::node::protocol::{NodeInfo, Reply, Request, VERSION};
@@ -44,6 +44,17 @@ pub fn check_nodes(
     wrong
 }
 
+/// Checks that the connected nodes still have the interfaces and addresses of the cluster file.
+pub fn check_interfaces(nodes: &ClusterNodes, cluster: &ClusterConfig) -> Result<(), ControlError> {
+    for info in super::distribute::probe(nodes).into_iter().flatten() {
+        let wrong = cluster.node(&info.hostname).map(|node| check_addresses(node, &info));
+        if let Some(first) = wrong.into_iter().flatten().next() {
+            return Err(ControlError::NetworkChanged(first));
+        }
+    }
+    Ok(())
+}
+
 fn check_addresses(node: &Node, info: &NodeInfo) -> Vec<String> {
     let name = &node.name;
     let wrong = node.addresses().filter_map(|(interface, address)| {
@@ -77,7 +88,7 @@ pub fn check_scripts(nodes: &ClusterNodes, configuration: &Configuration, added:
     for member in &nodes.members {
         let own = |package: &&PackageConfig| package.nodes_in(&configuration.cluster).contains(&member.name.as_str());
         let new = added.contains(&member.name.as_str());
-        let expected = |package: &&PackageConfig| own(package) && !(new && is_csync(package));
+        let expected = |package: &&PackageConfig| own(package) && !package.is_modular() && !(new && is_csync(package));
         let scripts = configuration.packages.iter().filter(expected).flat_map(|package| {
             let halt = (package.halt_script != package.run_script).then_some(&package.halt_script);
             [Some(&package.run_script), halt].into_iter().flatten()

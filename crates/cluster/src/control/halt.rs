@@ -1,10 +1,9 @@
 //! Halting nodes and the whole cluster.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::{ClusterNodes, ControlError, Progress};
-use crate::engine::{Engine, EngineError, EngineState, Resource};
+use crate::engine::{Engine, EngineError, EngineState, Mode, attributes};
 use crate::node::Member;
 use crate::node::protocol::Request;
 
@@ -13,30 +12,13 @@ const HALT: Duration = Duration::from_secs(4294);
 /// How often a message names what is being waited for.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// The agent that all packages have.
-const PACKAGE_AGENT: &str = "ocf:dsau:package";
-
-/// The packages that run on a node; on any node without one.
-fn packages_on(state: &EngineState, node: Option<&str>) -> Vec<String> {
-    let packages = state
-        .resources
-        .iter()
-        .filter(|resource| resource.agent == PACKAGE_AGENT);
-    let runs = packages.filter(|resource| match node {
-        Some(node) => resource.nodes.iter().any(|owner| owner == node),
-        None => !resource.nodes.is_empty(),
-    });
-    let names: BTreeSet<&str> = runs.map(Resource::package).collect();
-    names.into_iter().map(String::from).collect()
-}
-
 /// Waits until the packages of a node, or all, have halted or cannot, and says which it waits for.
 fn await_packages(engine: &Engine<'_>, node: Option<&str>, say: Progress<'_>) -> Result<EngineState, EngineError> {
     let begun = Instant::now();
     loop {
         let settled = engine.settle(REPORT)?;
         let state = engine.state()?;
-        let left = packages_on(&state, node);
+        let left = state.packages_on(node);
         if settled || left.is_empty() || begun.elapsed() >= HALT {
             return Ok(state);
         }
@@ -44,38 +26,74 @@ fn await_packages(engine: &Engine<'_>, node: Option<&str>, say: Progress<'_>) ->
     }
 }
 
-/// Halts a node. Its packages move to other nodes if they may; the node keeps its vote. Without `force`, it must not run any package.
-/// Returns a warning if the next failure would do more than move packages.
-pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Option<String>, ControlError> {
-    let engine = Engine::new(member);
-    let node = member.name.as_str();
-    let packages = packages_on(&engine.state()?, Some(node));
+/// Halts the packages of a node, which then start elsewhere if they may; without a node, all packages. Without `force`, there must
+/// be none. `place` names the node or the cluster in messages.
+pub fn halt_packages(
+    engine: &Engine<'_>,
+    node: Option<&str>,
+    place: String,
+    force: bool,
+    say: Progress<'_>,
+) -> Result<EngineState, ControlError> {
+    let packages = engine.state()?.packages_on(node);
     if !packages.is_empty() && !force {
-        return Err(ControlError::PackagesRun {
-            place: format!("node {node}"),
-            packages: packages.join(", "),
-        });
+        let packages = packages.join(", ");
+        return Err(ControlError::PackagesRun { place, packages });
     }
-    say(&format!("Halting node {node}."));
+    let modes = engine.flags()?.modes;
+    let mut unmanaged = Vec::new();
+    for (package, mode) in &modes {
+        match mode {
+            Mode::Detached(nodes) if node.is_none() || packages.contains(package) => {
+                let (packages, node) = (package.clone(), nodes.join(" "));
+                return Err(ControlError::Detached { packages, node });
+            }
+            Mode::Maintenance { .. } if packages.contains(package) => unmanaged.push(package.as_str()),
+            _ => {}
+        }
+    }
+    if let Some(node) = node {
+        say(&format!("Halting node {node}."));
+    }
     for package in &packages {
         say(&format!("Halting package {package}."));
     }
-    engine.set_standby(node, true)?;
-    let state = await_packages(&engine, Some(node), say)?;
-    if let Some(package) = packages_on(&state, Some(node)).first() {
-        engine.set_standby(node, false)?;
+    let set_halting = |halting| match node {
+        Some(node) => engine.set_standby(node, halting),
+        // The next start resets this, because it begins with the applied configuration.
+        None => engine.stop_everything(halting),
+    };
+    set_halting(true)?;
+    let state = engine.while_managed(&unmanaged, || await_packages(engine, node, say))?;
+    if let Some(package) = state.packages_on(node).first() {
+        set_halting(false)?;
         return Err(ControlError::HaltFailed {
             package: package.clone(),
-            node: node.to_string(),
+            node: node.map_or_else(|| super::running_on(&state, package).join(", "), String::from),
         });
     }
+    Ok(state)
+}
+
+/// Halts a node. Its packages move to other nodes if they may; the node keeps its vote. Without `force`, it must not run any package.
+/// Returns a warning if the next failure would do more than move packages.
+pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Option<String>, ControlError> {
+    let node = member.name.as_str();
+    let state = halt_packages(&Engine::new(member), Some(node), format!("node {node}"), force, say)?;
+    leave(member, &state)
+}
+
+/// Stops Pacemaker on a node that is in standby.
+pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<String>, ControlError> {
+    let (engine, node) = (Engine::new(member), member.name.as_str());
+    engine.node_attribute(attributes::LEFT, node, Some("1"))?;
     member.ask(&Request::StopPacemaker)?;
     // If this fails, the halted node still counts, and the cluster may lose quorum with the next node that fails.
-    if let Err(error) = engine.adjust_votes(&state, Some(node)) {
+    if let Err(error) = engine.adjust_votes(state, Some(node)) {
         log::warn!("the votes were not adjusted: {error}");
     }
     let server = engine.votes().is_ok_and(|votes| votes.has_server);
-    Ok(what_is_left(&state, node, server))
+    Ok(what_is_left(state, node, server))
 }
 
 /// What the next failure would do, where that is more than moving packages.
@@ -96,28 +114,15 @@ fn what_is_left(state: &EngineState, halted: &str, server: bool) -> Option<Strin
 
 /// Halts the cluster on all connected nodes. Without `force` no package may run.
 pub fn halt_cluster(nodes: &ClusterNodes, force: bool, say: Progress<'_>) -> Result<(), ControlError> {
-    if let Some((member, state)) = nodes.running() {
-        let engine = Engine::new(member);
-        let packages = packages_on(&state, None);
-        if !packages.is_empty() && !force {
-            return Err(ControlError::PackagesRun {
-                place: format!("cluster {}", nodes.name),
-                packages: packages.join(", "),
-            });
-        }
-        for package in &packages {
-            say(&format!("Halting package {package}."));
-        }
-        // The next start resets this, because it begins with the applied configuration.
-        engine.stop_everything(true)?;
-        let state = await_packages(&engine, None, say)?;
-        if let Some(package) = packages_on(&state, None).first() {
-            engine.stop_everything(false)?;
-            return Err(ControlError::HaltFailed {
-                package: package.clone(),
-                node: super::running_on(&state, package).join(", "),
-            });
-        }
+    match nodes.running() {
+        Some((member, _)) => drop(halt_packages(
+            &Engine::new(member),
+            None,
+            format!("cluster {}", nodes.name),
+            force,
+            say,
+        )?),
+        None => super::refuse_detached(nodes, |_| true)?,
     }
     say("Halting the cluster on all nodes.");
     nodes.tell_all(&Request::StopPacemaker)?;

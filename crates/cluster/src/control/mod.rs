@@ -1,22 +1,30 @@
 //! What the cm commands do to a cluster: start and halt it, its nodes and its packages.
 
 pub mod apply;
+mod caller;
 mod check;
+mod detach;
 pub mod discovery;
 pub mod distribute;
 mod halt;
+mod maintenance;
 mod nodes;
 mod obstacle;
 mod packages;
 mod proposal;
+pub mod scenario;
 mod start;
 mod votes;
 
-pub use halt::{halt_cluster, halt_node};
+pub use caller::{Caller, CallerDependency};
+pub use check::{check_interfaces, check_reach};
+pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
+pub use halt::{halt_cluster, halt_node, halt_packages};
 pub use nodes::ClusterNodes;
+pub(crate) use obstacle::ClusterView;
 pub use packages::{Packages, running_on};
 pub use proposal::{ChangeRequest, Proposal, ProposalError};
-pub use start::{Absent, run_cluster, run_node, waiting};
+pub use start::{Absent, preview_start, run_cluster, run_node, waiting};
 pub use votes::keep_votes;
 
 use std::path::PathBuf;
@@ -112,6 +120,42 @@ pub enum ControlError {
         /// Where.
         node: String,
     },
+    /// A node lacks an interface or an address of the cluster file.
+    #[error("the network differs from the applied configuration: {0}")]
+    NetworkChanged(String),
+    /// Packages run on a halted node.
+    #[error("{packages}: detached on node {node}")]
+    Detached {
+        /// Their names.
+        packages: String,
+        /// The node.
+        node: String,
+    },
+    /// The package cannot be left running without the cluster.
+    #[error("cannot detach package {package}: {why}")]
+    NotDetachable {
+        /// The package.
+        package: String,
+        /// Why.
+        why: String,
+    },
+    /// The command is not allowed in maintenance mode.
+    #[error("package {package} is in maintenance mode on node {node}")]
+    InMaintenance {
+        /// The package.
+        package: String,
+        /// The only node on which it may run.
+        node: String,
+    },
+    /// The command is allowed only in maintenance mode.
+    #[error("package {0} is not in maintenance mode")]
+    NotInMaintenance(String),
+    /// Maintenance mode is for failover packages.
+    #[error("package {0} is not a failover package")]
+    NotFailover(String),
+    /// Only some modules of the package run.
+    #[error("package {0} is only partly started")]
+    PartlyStarted(String),
     /// The node was deleted from the cluster while it was down.
     #[error("node {node} was deleted from the cluster {cluster} while it was down; its configuration is removed now")]
     Deleted {
@@ -171,6 +215,12 @@ impl ControlError {
             ControlError::HaltFailed { package, node } => Some(format!(
                 "see its log on {node}; after the repair: 'cmmodpkg -e -n {node} {package}'"
             )),
+            ControlError::Detached { node, .. } => Some(format!(
+                "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"
+            )),
+            ControlError::InMaintenance { package, .. } => Some(format!("to end it: 'cmmodpkg -m off {package}'")),
+            ControlError::NotInMaintenance(package) => Some(format!("to begin it: 'cmmodpkg -m on {package}'")),
+            ControlError::PartlyStarted(package) => Some(format!("halt it first: 'cmhaltpkg {package}'")),
             ControlError::Unfinished(_) => Some("apply the same file again to finish it".to_string()),
             ControlError::NoQuorum => Some("start the other nodes, or halt this part first: 'cmhaltcl'".to_string()),
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),

@@ -67,10 +67,15 @@ impl ClusterNodes {
         answered.into_iter().next()
     }
 
-    /// The connection with such a node; the others are closed.
-    pub fn into_running(mut self) -> Option<Member> {
-        let name = self.running()?.0.name.clone();
-        let at = self.members.iter().position(|member| member.name == name)?;
-        Some(self.members.swap_remove(at))
+    /// The connection with such a node, and what it says; the others are closed. If there is none, all connections.
+    pub fn into_running(mut self) -> Result<(Member, EngineState), ClusterNodes> {
+        let found = self.running().and_then(|(running, state)| {
+            let position = self.members.iter().position(|member| member.name == running.name)?;
+            Some((position, state))
+        });
+        match found {
+            Some((position, state)) => Ok((self.members.swap_remove(position), state)),
+            None => Err(self),
+        }
     }
 }

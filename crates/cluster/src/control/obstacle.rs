@@ -1,13 +1,15 @@
 //! Why a package cannot run on a node.
 
-use crate::engine::EngineState;
+use std::collections::BTreeSet;
+
+use crate::engine::{EngineState, Resource, attributes};
 use crate::model::{ClusterConfig, Dependency, DependencyLocation, PACKAGE_LIMIT, PackageConfig, Thousandths};
 use crate::plan::subnet_attributes;
 
 use super::running_on;
 
 /// What the files say of a cluster and its packages, and what runs.
-pub(super) struct ClusterView<'a> {
+pub(crate) struct ClusterView<'a> {
     pub cluster: &'a ClusterConfig,
     pub packages: &'a [PackageConfig],
     pub state: &'a EngineState,
@@ -32,21 +34,13 @@ impl ClusterView<'_> {
         if !self.state.quorate {
             return Some("this part of the cluster has no quorum, so it runs no packages".to_string());
         }
-        if self.state.attribute(node, &format!("sg-off-{name}")).is_some() {
+        if self.state.attribute(node, &attributes::disabled(name)).is_some() {
             return Some(format!(
                 "the package is disabled there; enable it with 'cmmodpkg -e -n {node} {name}'"
             ));
         }
-        let lost = |name: &String| {
-            let value = self
-                .state
-                .attribute(node, name)
-                .and_then(|value| value.parse::<i64>().ok());
-            value.is_some_and(|value| value < 1)
-        };
-        let mut subnets = package.subnets.iter();
-        if let Some(subnet) = subnets.find(|subnet| subnet_attributes(self.cluster, subnet).iter().any(lost)) {
-            return Some(format!("{node} has lost the subnet {subnet}"));
+        if let Some(why) = self.lost_resource(package, node) {
+            return Some(why);
         }
         let unmet = package.dependencies.iter().find(|need| !self.is_met(need, node))?;
         let (state, other) = (if unmet.up { "UP" } else { "DOWN" }, &unmet.package);
@@ -55,6 +49,52 @@ impl ClusterView<'_> {
             DependencyLocation::DifferentNode => format!("it needs package {other} to be {state} on another node"),
             _ => format!("it needs package {other} to be {state}"),
         })
+    }
+
+    /// The monitored subnet or resource without which a package cannot run on a node.
+    pub fn lost_resource(&self, package: &PackageConfig, node: &str) -> Option<String> {
+        let lost = |name: &String| {
+            let value = self.state.attribute(node, name);
+            value
+                .and_then(|value| value.parse::<i64>().ok())
+                .is_some_and(|value| value < 1)
+        };
+        let mut subnets = package.subnets.iter();
+        let subnet = subnets.find(|subnet| subnet_attributes(self.cluster, subnet).iter().any(lost));
+        subnet.map(|subnet| format!("{node} has lost the subnet {subnet}"))
+    }
+
+    /// Whether Pacemaker has a node to fence, or a package other than `except` to halt or start. It may err towards true.
+    /// `disabled`: the packages whose switching is disabled.
+    pub fn has_waiting_work(&self, except: &str, disabled: &BTreeSet<String>) -> bool {
+        let waits = |package: &PackageConfig, instance: &Resource| {
+            let name = package.name.as_str();
+            if !instance.managed || instance.blocked || instance.is_starting() || instance.is_stopping() {
+                return false;
+            }
+            if let Some(owner) = instance.nodes.first() {
+                return instance.failed || instance.is_halted() || self.obstacle(package, owner).is_some();
+            }
+            let owners = running_on(self.state, name);
+            let may_start = |node: &&str| {
+                (!disabled.contains(name) || self.state.attribute(node, &attributes::permit(name)).is_some())
+                    && !owners.iter().any(|owner| owner == node)
+                    && self.obstacle(package, node).is_none()
+            };
+            // A dependent of the starting package has to wait in any case.
+            let dependent = package
+                .dependencies
+                .iter()
+                .any(|need| need.up && *need.package == except);
+            !instance.is_halted() && !dependent && package.nodes_in(self.cluster).iter().any(may_start)
+        };
+        let mut others = self.packages.iter().filter(|package| *package.name != except);
+        self.state.nodes.iter().any(|node| node.unclean)
+            || others.any(|package| {
+                self.state
+                    .instances(&package.name)
+                    .any(|instance| waits(package, instance))
+            })
     }
 
     fn is_met(&self, need: &Dependency, node: &str) -> bool {

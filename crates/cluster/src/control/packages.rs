@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use super::ControlError;
 use super::obstacle::ClusterView;
-use crate::engine::{Engine, EngineState};
+use crate::engine::{Engine, EngineState, Simulation};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
+use dsau_base::sys::Paths;
 
 /// How long a package may take when its scripts have no time-out: as long as Pacemaker waits for its agent.
 const UNLIMITED: Duration = Duration::from_secs(24 * 3600);
@@ -23,6 +24,13 @@ fn patience(limit: Option<Duration>) -> Duration {
 pub fn running_on(state: &EngineState, package: &str) -> Vec<String> {
     let instances = state.instances(package);
     instances.flat_map(|resource| resource.nodes.iter().cloned()).collect()
+}
+
+fn is_starting(state: &EngineState, package: &str, node: &str) -> bool {
+    state.starting_in_background(package).any(|other| other == node)
+        || state
+            .instances(package)
+            .any(|one| one.is_starting() && one.nodes.iter().any(|on| on == node))
 }
 
 /// The node on which a package could not be halted.
@@ -77,6 +85,23 @@ impl Packages<'_> {
 
     /// Starts a halted package on a node; of one that runs on several nodes, the instance there. Its switching stays as it was.
     pub fn run(&self, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
+        let name = package.name.as_str();
+        match self.maintenance_mode(package)? {
+            None => self.run_managed(package, node),
+            Some((only, _)) if only != node => Err(ControlError::InMaintenance {
+                package: name.to_string(),
+                node: only,
+            }),
+            // Managing a running package, even briefly, would let Pacemaker act on what the maintenance has broken.
+            Some(_) if !running_on(&self.engine.state()?, name).is_empty() => Err(ControlError::PackageRuns {
+                package: name.to_string(),
+                node: node.to_string(),
+            }),
+            Some(_) => self.engine.while_managed(&[name], || self.run_managed(package, node)),
+        }
+    }
+
+    fn run_managed(&self, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
         let (engine, name) = (&self.engine, package.name.as_str());
         let state = state_when_joined(engine, node)?;
         if let Some(node) = halt_failed_on(&state, name) {
@@ -120,15 +145,14 @@ impl Packages<'_> {
         engine.permit_start(name, node, true)?;
         engine.forget_failures(name, None)?;
         engine.set_halted(name, false)?;
-        let settled = engine.settle(patience(package.run_timeout))?;
-        let state = engine.state()?;
-        if running_on(&state, name).iter().any(|owner| owner == node) && halt_failed_on(&state, name).is_none() {
+        let (state, settled) = self.await_start(package, node)?;
+        let runs = running_on(&state, name).iter().any(|owner| owner == node);
+        if runs && !is_starting(&state, name, node) && halt_failed_on(&state, name).is_none() {
             return Ok(());
         }
-        let failure = state.failure(name, node);
+        let failure = state.failure_reason(name, node);
         let why = match failure {
-            Some(failure) if !failure.reason.is_empty() => failure.reason.clone(),
-            Some(_) => "its run script failed".to_string(),
+            Some(reason) => reason.to_string(),
             None if !settled => "it is still starting".to_string(),
             None => {
                 let view = self.view(&state);
@@ -144,16 +168,24 @@ impl Packages<'_> {
         })
     }
 
+    /// Waits until the cluster is idle and no start of the package continues in the background. False: the time is up.
+    fn await_start(&self, package: &PackageConfig, node: &str) -> Result<(EngineState, bool), ControlError> {
+        let limit = patience(package.run_timeout);
+        let begun = Instant::now();
+        loop {
+            let settled = self.engine.settle(limit.saturating_sub(begun.elapsed()))?;
+            let state = self.engine.state()?;
+            let starting = is_starting(&state, &package.name, node);
+            if !starting || begun.elapsed() >= limit {
+                return Ok((state, settled && !starting));
+            }
+            std::thread::sleep(Duration::from_secs(1));
+        }
+    }
+
     /// Refuses the reset of a node that runs packages.
     pub fn check_reset(&self, node: &str) -> Result<(), ControlError> {
-        let state = self.engine.state()?;
-        let here = |package: &&PackageConfig| running_on(&state, &package.name).iter().any(|owner| owner == node);
-        let packages: Vec<&str> = self
-            .packages
-            .iter()
-            .filter(here)
-            .map(|package| package.name.as_str())
-            .collect();
+        let packages = self.engine.state()?.packages_on(Some(node));
         if packages.is_empty() {
             Ok(())
         } else {
@@ -167,6 +199,39 @@ impl Packages<'_> {
     /// Has the cluster cut the power of a node and give it back.
     pub fn reset(&self, node: &str) -> Result<(), ControlError> {
         Ok(self.engine.fence(node)?)
+    }
+
+    /// These packages, and all running packages that depend on them, directly or not.
+    pub fn with_dependents<'p>(
+        &'p self,
+        mut packages: Vec<&'p PackageConfig>,
+    ) -> Result<Vec<&'p PackageConfig>, ControlError> {
+        let state = self.engine.state()?;
+        let view = self.view(&state);
+        let mut next = 0;
+        while let Some(package) = packages.get(next) {
+            let names = view.dependants(&package.name, &packages);
+            packages.extend(
+                self.packages
+                    .iter()
+                    .filter(|other| names.contains(&other.name.as_str())),
+            );
+            next += 1;
+        }
+        Ok(packages)
+    }
+
+    /// The node that the failover policy selects for a halted package. If there is none, its primary node, for the error message.
+    pub fn preferred_node(&self, package: &PackageConfig, paths: &Paths) -> Result<String, ControlError> {
+        let simulation = Simulation::new(&self.engine.cib()?, paths)?;
+        let engine = Engine::new(&simulation);
+        engine.forget_failures(&package.name, None)?;
+        engine.set_halted(&package.name, false)?;
+        engine.set_switching(&package.name, true)?;
+        engine.settle(MARGIN)?;
+        let primary = || package.nodes_in(self.config).first().map(ToString::to_string);
+        let owner = running_on(&engine.state()?, &package.name).pop();
+        Ok(owner.or_else(primary).unwrap_or_default())
     }
 
     /// The packages in the order in which they can be halted: those that need others come first.
@@ -207,6 +272,7 @@ impl Packages<'_> {
     /// there; of a package that runs on several nodes, only those instances.
     pub fn halt(&self, package: &PackageConfig, nodes: &[String]) -> Result<(), ControlError> {
         let (engine, name) = (&self.engine, package.name.as_str());
+        let maintenance = self.maintenance_mode(package)?;
         let owners = running_on(&engine.state()?, name);
         let missing = nodes.iter().find(|node| !owners.contains(node));
         if owners.is_empty() || missing.is_some() {
@@ -222,7 +288,8 @@ impl Packages<'_> {
             engine.set_switching(name, false)?;
             engine.set_halted(name, true)?;
         }
-        engine.settle(patience(package.halt_timeout))?;
+        let unmanaged: &[&str] = if maintenance.is_some() { &[name] } else { &[] };
+        engine.while_managed(unmanaged, || engine.settle(patience(package.halt_timeout)))?;
         let state = engine.state()?;
         match running_on(&state, name)
             .into_iter()
@@ -240,6 +307,10 @@ impl Packages<'_> {
     /// start of a package that is down, or the halt of a blocked one.
     pub fn switch(&self, package: &PackageConfig, nodes: &[String], enabled: bool) -> Result<(), ControlError> {
         let (engine, name) = (&self.engine, package.name.as_str());
+        if let Some((node, _)) = self.maintenance_mode(package)?.filter(|_| enabled && nodes.is_empty()) {
+            let package = name.to_string();
+            return Err(ControlError::InMaintenance { package, node });
+        }
         let state = engine.state()?;
         let named = |node: &String| nodes.is_empty() || nodes.contains(node);
         let stuck = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::{ClusterNodes, ControlError, Progress};
-use crate::engine::{Engine, EngineError, EngineState, Votes};
+use super::{ClusterNodes, ControlError, Progress, detach};
+use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, Votes, attributes};
 use crate::node::protocol::Request;
 use crate::node::{HaltedNodes, Member};
 
@@ -201,12 +201,33 @@ pub fn run_node(
     if state.node(&member.name).is_some_and(|node| node.standby) {
         engine.set_standby(&member.name, false)?;
     }
+    if state.attribute(&member.name, attributes::LEFT).is_some() {
+        engine.node_attribute(attributes::LEFT, &member.name, None)?;
+    }
+    detach::reattach(&engine, &member.name)?;
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
     let _ = engine.forget_fencing(&member.name);
     if let Err(error) = engine.adjust_votes(&state, None) {
         log::warn!("the votes were not adjusted: {error}");
     }
     Ok(())
+}
+
+/// Lets nodes join a simulated cluster; all others that are not online count as halted.
+pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), ControlError> {
+    let engine = Engine::new(simulation);
+    let state = engine.state()?;
+    let mut events = Vec::new();
+    for node in &state.nodes {
+        let name = node.name.as_str();
+        match (nodes.contains(&name), node.online) {
+            (true, true) => engine.set_standby(name, false)?,
+            (true, false) => events.push((name, NodeEvent::Up)),
+            (false, false) if state.dc.is_none() => events.push((name, NodeEvent::Down)),
+            (false, _) => {}
+        }
+    }
+    Ok(simulation.change_nodes(&events, true)?)
 }
 
 /// Nodes that are up and wait for others, and the command that starts the cluster without these.

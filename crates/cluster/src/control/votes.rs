@@ -1,11 +1,14 @@
 //! What each running node does every few seconds, as Pacemaker's resource `sg-quorum`.
 
 use super::ControlError;
-use crate::engine::{Engine, EngineError, LocalRunner};
-use crate::node::{HaltedNodes, follow_quorum_server};
+use crate::configuration::Configuration;
+use crate::engine::{Engine, EngineError, LocalRunner, attributes};
+use crate::history::Recorder;
+use crate::node::{HaltedNodes, follow_quorum_server, this_node};
 use dsau_base::sys::Paths;
 
-/// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server.
+/// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server
+/// and the history up to date.
 pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let state = engine.state()?;
@@ -13,12 +16,29 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         return Ok(());
     }
     let whole = engine.stops_everything()?;
-    HaltedNodes::now(&state, whole)
+    let mut halted = HaltedNodes::now(&state, whole);
+    if state.resources.iter().any(|resource| !resource.managed) {
+        // A node with detached packages must be fenced before the cluster starts without it.
+        engine
+            .flags()?
+            .detached_nodes()
+            .into_iter()
+            .for_each(|node| halted.remove(node));
+    }
+    halted
         .write(paths)
         .map_err(|error| ControlError::Memory(error.to_string()))?;
     if whole {
         return Ok(());
     }
     engine.adjust_votes(&state, None)?;
-    follow_quorum_server(paths).map_err(|why| ControlError::Engine(EngineError::Member(why)))
+    let connected = follow_quorum_server(paths);
+    let here = this_node();
+    if state.attribute(&here, attributes::FEATURES).is_none() {
+        engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
+    }
+    if let Some(configuration) = Configuration::load(paths) {
+        Recorder::new(paths, &configuration, &here).maintain(&state);
+    }
+    connected.map_err(|why| ControlError::Engine(EngineError::Member(why)))
 }

@@ -3,15 +3,20 @@
 //! [`Engine`] translates operations on packages and nodes into resources, constraints and attributes. Depending on its [`Runner`], it
 //! works on this node, on another member ([`crate::node`]) or on recorded output.
 
+pub mod attributes;
+mod modes;
 mod monitor;
 mod runner;
+mod simulation;
 mod votes;
 
-pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, parse};
+pub use modes::{MODE, Mode, PackageFlags};
+pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, package_of, parse};
 pub use runner::{EngineError, EngineTool, LocalRunner, Runner, ToolOutput, run_program, tool_time_limit};
+pub use simulation::{NodeEvent, Simulation, Step, StepKind};
 pub use votes::Votes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::plan;
@@ -26,6 +31,13 @@ const TIMED_OUT: i32 = 124;
 const OLD: i32 = 103;
 
 impl EngineError {
+    fn answer(tool: EngineTool, why: impl std::fmt::Display) -> EngineError {
+        EngineError::Answer {
+            program: tool.program(),
+            why: why.to_string(),
+        }
+    }
+
     /// Whether a patch came too late, and a new one may succeed.
     pub fn is_outdated_patch(&self) -> bool {
         matches!(self, EngineError::Failed { status: OLD, .. })
@@ -56,10 +68,7 @@ impl<'a> Engine<'a> {
     /// Nodes, resources and attributes now.
     pub fn state(&self) -> Result<EngineState, EngineError> {
         let xml = self.tool(EngineTool::CrmMon, &["--output-as=xml", "--one-shot", "--inactive"], "")?;
-        parse(&xml).map_err(|why| EngineError::Answer {
-            program: EngineTool::CrmMon.program(),
-            why,
-        })
+        parse(&xml).map_err(|why| EngineError::answer(EngineTool::CrmMon, why))
     }
 
     /// The cluster information base, as XML.
@@ -101,7 +110,7 @@ impl<'a> Engine<'a> {
 
     /// Enables or disables a package on one node (`cmmodpkg -n`). The node's failures are forgotten when it is enabled.
     pub fn set_node_switching(&self, package: &str, node: &str, enabled: bool) -> Result<(), EngineError> {
-        self.node_attribute(&format!("sg-off-{package}"), node, (!enabled).then_some("1"))?;
+        self.node_attribute(&attributes::disabled(package), node, (!enabled).then_some("1"))?;
         if enabled {
             self.forget_failures(package, Some(node))
         } else {
@@ -111,17 +120,17 @@ impl<'a> Engine<'a> {
 
     /// Halts the instance of a package that runs on several nodes, and keeps it down there.
     pub fn release(&self, package: &str, node: &str) -> Result<(), EngineError> {
-        self.node_attribute(&format!("sg-off-{package}"), node, Some("1"))?;
-        self.node_attribute(&format!("sg-own-{package}"), node, None)
+        self.node_attribute(&attributes::disabled(package), node, Some("1"))?;
+        self.node_attribute(&attributes::owner(package), node, None)
     }
 
     /// Permits a package whose switching is disabled to start on a node; withdrawn when it has started.
     pub fn permit_start(&self, package: &str, node: &str, permitted: bool) -> Result<(), EngineError> {
-        self.node_attribute(&format!("sg-run-{package}"), node, permitted.then_some("1"))
+        self.node_attribute(&attributes::permit(package), node, permitted.then_some("1"))
     }
 
     /// Sets or deletes an attribute that ends with the node's membership.
-    fn node_attribute(&self, name: &str, node: &str, value: Option<&str>) -> Result<(), EngineError> {
+    pub fn node_attribute(&self, name: &str, node: &str, value: Option<&str>) -> Result<(), EngineError> {
         let mut args = vec!["--name", name, "--node", node];
         match value {
             Some(value) => {
@@ -135,6 +144,29 @@ impl<'a> Engine<'a> {
         }
     }
 
+    /// Sets an attribute of this node that is not written to the CIB, and so causes no transition.
+    pub fn set_private_attribute(&self, name: &str, value: &str) -> Result<(), EngineError> {
+        let args = ["--name", name, "--private", "--update", value];
+        self.tool(EngineTool::AttrdUpdater, &args, "").map(drop)
+    }
+
+    /// The values of such an attribute, by node.
+    pub fn private_attribute(&self, name: &str) -> Result<BTreeMap<String, String>, EngineError> {
+        let output = self.tool(EngineTool::AttrdUpdater, &["--name", name, "--query", "--all"], "")?;
+        // name="NAME" host="NODE" value="VALUE", without escapes.
+        let pair = |line: &str| {
+            let (node, value) = line.split_once("\" host=\"")?.1.split_once("\" value=\"")?;
+            Some((node.to_string(), value.strip_suffix('"')?.to_string()))
+        };
+        Ok(output.lines().filter_map(pair).collect())
+    }
+
+    /// Reports that a resource has failed on a node.
+    pub fn report_failure(&self, resource: &str, node: &str) -> Result<(), EngineError> {
+        let args = ["--fail", "--resource", resource, "--node", node];
+        self.tool(EngineTool::CrmResource, &args, "").map(drop)
+    }
+
     /// Forgets what failed, so that it may be tried again there.
     pub fn forget_failures(&self, package: &str, node: Option<&str>) -> Result<(), EngineError> {
         let mut args = vec!["--cleanup", "--resource", package];
@@ -146,13 +178,21 @@ impl<'a> Engine<'a> {
 
     /// Halts a package, or lets it run where and when it may.
     pub fn set_halted(&self, package: &str, halted: bool) -> Result<(), EngineError> {
+        self.set_meta(package, "target-role", halted.then_some("Stopped"))
+    }
+
+    /// Sets or deletes a meta attribute of a package.
+    fn set_meta(&self, package: &str, name: &str, value: Option<&str>) -> Result<(), EngineError> {
         let mut args = vec!["--resource", package, "--meta"];
-        if halted {
-            args.extend(["--set-parameter", "target-role", "--parameter-value", "Stopped"]);
-            self.tool(EngineTool::CrmResource, &args, "").map(drop)
-        } else {
-            args.extend(["--delete-parameter", "target-role"]);
-            self.delete(EngineTool::CrmResource, &args)
+        match value {
+            Some(value) => {
+                args.extend(["--set-parameter", name, "--parameter-value", value]);
+                self.tool(EngineTool::CrmResource, &args, "").map(drop)
+            }
+            None => {
+                args.extend(["--delete-parameter", name]);
+                self.delete(EngineTool::CrmResource, &args)
+            }
         }
     }
 
@@ -175,7 +215,7 @@ impl<'a> Engine<'a> {
         self.tool(EngineTool::CrmAttribute, &args, "").map(drop)
     }
 
-    /// Whether the whole cluster is being halted.
+    /// Whether the whole cluster is being halted. crm_mon of Pacemaker 2.0 does not report it.
     pub fn stops_everything(&self) -> Result<bool, EngineError> {
         let args = ["--name", "stop-all-resources", "--query", "--quiet"];
         match self.tool(EngineTool::CrmAttribute, &args, "") {

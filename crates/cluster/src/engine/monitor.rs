@@ -1,9 +1,11 @@
 //! The XML of `crm_mon --output-as=xml`, which Pacemaker keeps stable, as a state of nodes and resources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
+
+use super::attributes;
 
 /// The state of the cluster, as crm_mon(8) gives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +18,8 @@ pub struct EngineState {
     pub quorate: bool,
     /// Pacemaker leaves all packages as they are (`maintenance-mode`).
     pub maintenance: bool,
+    /// The whole cluster is being halted (`stop-all-resources`).
+    pub stops_everything: bool,
     /// All configured nodes.
     pub nodes: Vec<EngineNode>,
     /// All resources; members of clones and groups are listed by themselves.
@@ -102,16 +106,83 @@ pub struct Fencing {
     pub reason: String,
 }
 
+/// The agent that all packages have.
+const PACKAGE_AGENT: &str = "ocf:dsau:package";
+
+/// The package of a resource: `web` for `web`, and for `sg-web-agent:0`, an instance of a multi-node package.
+pub fn package_of(resource: &str) -> &str {
+    let id = resource.split(':').next().unwrap_or_default();
+    let instance = id.strip_prefix("sg-").and_then(|id| id.strip_suffix("-agent"));
+    instance.unwrap_or(id)
+}
+
 impl Resource {
-    /// The package it belongs to, when it belongs to one: `web`, or `sg-web-agent:0` for an instance on several nodes.
+    /// The package it belongs to, if it belongs to one.
     pub fn package(&self) -> &str {
-        let id = self.id.split(':').next().unwrap_or_default();
-        let copies = id.strip_prefix("sg-").and_then(|id| id.strip_suffix("-agent"));
-        copies.unwrap_or(id)
+        package_of(&self.id)
+    }
+
+    /// Whether it is to stay down.
+    pub fn is_halted(&self) -> bool {
+        self.target_role.as_deref() == Some("Stopped")
+    }
+
+    /// Whether its start is in progress.
+    pub fn is_starting(&self) -> bool {
+        self.pending.as_deref() == Some("Starting") || self.role == "Starting"
+    }
+
+    /// Whether its stop is in progress.
+    pub fn is_stopping(&self) -> bool {
+        self.pending.as_deref() == Some("Stopping") || self.role == "Stopping"
     }
 }
 
 impl EngineState {
+    fn package_resources(&self) -> impl Iterator<Item = &Resource> {
+        self.resources.iter().filter(|resource| resource.agent == PACKAGE_AGENT)
+    }
+
+    /// The names of all packages.
+    pub fn package_names(&self) -> BTreeSet<String> {
+        self.package_resources()
+            .map(|resource| resource.package().to_string())
+            .collect()
+    }
+
+    /// The packages that run on a node; without one, on any node.
+    pub fn packages_on(&self, node: Option<&str>) -> Vec<String> {
+        let runs = |resource: &&Resource| resource.nodes.iter().any(|owner| node.is_none_or(|node| node == owner));
+        let names: BTreeSet<&str> = self.package_resources().filter(runs).map(Resource::package).collect();
+        names.into_iter().map(String::from).collect()
+    }
+
+    /// Whether a package is being halted on a node.
+    pub fn is_stopping(&self, package: &str, node: &str) -> bool {
+        self.instances(package)
+            .any(|one| one.is_stopping() && one.nodes.iter().any(|on| on == node))
+    }
+
+    /// The nodes on which Pacemaker counts a package as started while its run script is still running.
+    pub fn starting_in_background(&self, package: &str) -> impl Iterator<Item = &String> {
+        let attribute = attributes::starting(package);
+        let nodes = self.instances(package).flat_map(|instance| &instance.nodes);
+        nodes.filter(move |node| self.attribute(node, &attribute).is_some())
+    }
+
+    /// Why a package has failed on a node.
+    pub fn failure_reason(&self, package: &str, node: &str) -> Option<&str> {
+        let failure = self.failure(package, node)?;
+        let reported = self.attribute(node, &attributes::failure_reason(package));
+        Some(match (failure.reason.as_str(), failure.task.as_str()) {
+            ("", "start") => "its run script failed",
+            ("", "stop") => "its halt script failed",
+            // The text of `crm_resource --fail`.
+            ("" | "Simulated failure", _) => reported.unwrap_or("a service has failed"),
+            (reason, _) => reason,
+        })
+    }
+
     /// Whether the latest attempt to fence this node succeeded.
     pub fn was_fenced(&self, node: &str) -> bool {
         let last = self.fencing.iter().find(|fencing| fencing.node == node);
@@ -223,7 +294,10 @@ pub fn parse(xml: &str) -> Result<EngineState, String> {
                 state.quorate = attributes.is("with_quorum");
                 state.version = attributes.text("version");
             }
-            ("summary", "cluster_options") => state.maintenance = attributes.is("maintenance-mode"),
+            ("summary", "cluster_options") => {
+                state.maintenance = attributes.is("maintenance-mode");
+                state.stops_everything = attributes.is("stop-all-resources");
+            }
             ("nodes", "node") => state.nodes.push(EngineNode {
                 id: attributes.text("id").parse().unwrap_or_default(),
                 name: attributes.text("name"),

@@ -146,27 +146,42 @@ pub struct LocalRunner;
 
 impl Runner for LocalRunner {
     fn run(&self, tool: EngineTool, args: &[&str], stdin: &str) -> Result<ToolOutput, EngineError> {
-        let program = tool.program();
-        let start = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound => EngineError::Missing {
-                program,
-                package: tool.package(),
-            },
-            _ => EngineError::Start { program, error },
-        };
-        let limit = tool_time_limit(args);
-        let output = run_program(program.as_ref(), args, stdin, limit).map_err(start)?;
-        output.ok_or(EngineError::Silent {
-            program,
-            seconds: limit.as_secs(),
-        })
+        run_tool(tool, args, stdin, None)
     }
+}
+
+/// Runs a tool on this node; with `cib_file`, on that file instead of the cluster.
+pub(super) fn run_tool(
+    tool: EngineTool,
+    args: &[&str],
+    stdin: &str,
+    cib_file: Option<&Path>,
+) -> Result<ToolOutput, EngineError> {
+    let program = tool.program();
+    let start = |error: io::Error| match error.kind() {
+        io::ErrorKind::NotFound => EngineError::Missing {
+            program,
+            package: tool.package(),
+        },
+        _ => EngineError::Start { program, error },
+    };
+    let mut command = Command::new(program);
+    command.args(args).envs(cib_file.map(|file| ("CIB_file", file)));
+    let limit = tool_time_limit(args);
+    let output = run_command(&mut command, stdin, limit).map_err(start)?;
+    output.ok_or(EngineError::Silent {
+        program,
+        seconds: limit.as_secs(),
+    })
 }
 
 /// Runs a program with this text as its standard input; none: it took too long and was killed.
 pub fn run_program(program: &Path, args: &[&str], stdin: &str, limit: Duration) -> io::Result<Option<ToolOutput>> {
-    let mut child = Command::new(program)
-        .args(args)
+    run_command(Command::new(program).args(args), stdin, limit)
+}
+
+fn run_command(command: &mut Command, stdin: &str, limit: Duration) -> io::Result<Option<ToolOutput>> {
+    let mut child = command
         .env("LC_ALL", "C.UTF-8")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -182,6 +197,8 @@ pub fn run_program(program: &Path, args: &[&str], stdin: &str, limit: Duration) 
         }
     });
     let deadline = Instant::now() + limit;
+    // Most tools end within 50 ms, and commands run several in a row.
+    let quick = Instant::now() + Duration::from_millis(200);
     let mut pause = Duration::from_millis(1);
     let status = loop {
         if let Some(status) = child.try_wait()? {
@@ -193,7 +210,7 @@ pub fn run_program(program: &Path, args: &[&str], stdin: &str, limit: Duration) 
             return Ok(None);
         }
         std::thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(20));
+        pause = (pause * 2).min(Duration::from_millis(if Instant::now() < quick { 4 } else { 20 }));
     };
     Ok(Some(ToolOutput {
         status: status.code().unwrap_or(-1),

@@ -63,6 +63,23 @@ impl Votes {
         })
     }
 
+    /// Whether the rest has quorum when these members fail at once.
+    pub fn is_quorate_without(&self, ids: &[u32]) -> bool {
+        let lost = self.members.iter().filter(|(id, _)| ids.contains(id));
+        self.quorate && self.total.saturating_sub(lost.map(|(_, votes)| votes).sum()) >= self.quorum
+    }
+
+    /// How many running nodes may fail at once, in the worst case, while another one keeps running packages.
+    pub fn tolerated_failures(&self, state: &EngineState) -> usize {
+        let online = |id: u32| state.nodes.iter().any(|node| node.id == id && node.online);
+        let mut running: Vec<_> = self.members.iter().filter(|(id, _)| online(*id)).collect();
+        running.sort_by_key(|(_, votes)| std::cmp::Reverse(*votes));
+        let ids: Vec<u32> = running.iter().map(|(id, _)| *id).collect();
+        (1..ids.len())
+            .take_while(|count| self.is_quorate_without(&ids[..*count]))
+            .count()
+    }
+
     /// The next change that makes the count right, if any. `leaving`: a node that is being halted.
     fn next_change(&self, state: &EngineState, leaving: Option<&str>) -> Option<VoteChange> {
         if !self.quorate || self.two_node {

@@ -20,6 +20,7 @@ use super::{boot_units, daemons, fencing, lock_device, roles};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{DISCONNECTED, LocalRunner, Runner, ToolOutput};
+use crate::history::{History, Recorder};
 use crate::{package, plan};
 use dsau_base::sys::Paths;
 
@@ -78,6 +79,16 @@ impl NodeAgent {
                 let packages = package::running_services(&self.paths);
                 return Reply::Services { packages };
             }
+            Request::History => match History::new(&self.paths).read() {
+                Ok(events) => return Reply::History { events },
+                Err(error) => Err(format!("cannot read the history: {error}")),
+            },
+            Request::Record { command } => {
+                if let Some(configuration) = Configuration::load(&self.paths) {
+                    Recorder::new(&self.paths, &configuration, &this_node()).command(command);
+                }
+                Ok(())
+            }
             // A sample cluster of the distribution, or another one, is not this cluster.
             Request::Tool { .. } if !self.configured() => {
                 let stderr = "this node is not configured in a cluster".to_string();
@@ -110,6 +121,7 @@ impl NodeAgent {
             } => fencing::check(&self.paths.at("/usr/sbin").join(agent), parameters, node, *running)
                 .map_err(|error| error.to_string()),
             Request::CheckReach { hosts, addresses } => check_reach(hosts, addresses),
+            Request::Package { action } => package::answer(&self.paths, action).map_err(|error| error.to_string()),
             Request::Lock => self.lock(),
             Request::Stage { files } => self.check_free().and_then(|()| self.change.stage(&self.paths, files)),
             Request::Commit { provisional } => self.commit(*provisional),
@@ -223,8 +235,7 @@ impl NodeAgent {
 
     /// Lets users do what the applied files allow them.
     fn apply_roles(&self) {
-        let applied = Applied::read(&ConfigKind::Applied.path(&self.paths)).ok().flatten();
-        let configuration = applied.and_then(|applied| Configuration::read(&applied).ok());
+        let configuration = Configuration::load(&self.paths);
         roles::apply(&self.paths, configuration.as_ref(), &this_node());
     }
 
@@ -235,6 +246,7 @@ impl NodeAgent {
         self.change = Change::default();
         Change::erase(&self.paths)?;
         roles::apply(&self.paths, None, "");
+        History::new(&self.paths).retire();
         // Pacemaker's own copies have the passwords of fence devices.
         for directory in ["/var/lib/pacemaker/cib", "/var/lib/pacemaker/pengine"] {
             for file in fs::read_dir(self.paths.at(directory)).into_iter().flatten().flatten() {
@@ -277,6 +289,7 @@ impl NodeAgent {
             auth_key: ConfigKind::AuthKey.read(&self.paths),
             corosync: daemons::runs("corosync"),
             pacemaker: daemons::runs("pacemakerd"),
+            packages: package::running_services(&self.paths).into_keys().collect(),
         }
     }
 }
@@ -351,7 +364,7 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
 }
 
 /// All interfaces but the loopback, with their addresses.
-fn interfaces() -> Vec<InterfaceInfo> {
+pub(super) fn interfaces() -> Vec<InterfaceInfo> {
     let mut found: Vec<InterfaceInfo> = Vec::new();
     for entry in getifaddrs().into_iter().flatten() {
         if entry.flags.contains(InterfaceFlags::IFF_LOOPBACK) {

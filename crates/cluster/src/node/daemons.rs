@@ -264,11 +264,20 @@ pub(super) fn stop_pacemaker() -> Result<(), String> {
     Ok(())
 }
 
+/// Shuts Corosync down even if a client objects. Before 3.1.1, corosync-cfgtool(8) has no `--force`.
+fn halt_corosync(cfgtool: &str) -> Result<(), String> {
+    run(cfgtool, &["-H", "--force"]).or_else(|error| {
+        // The first call may have had its effect in spite of its status.
+        let ended = || wait_until(Duration::from_secs(2), || !runs("corosync"));
+        run(cfgtool, &["-H"]).or_else(|_| if ended() { Ok(()) } else { Err(error) })
+    })
+}
+
 /// Ends the sample cluster of the distribution, a single node without packages. Pacemaker would finish its first election before it ends
 /// by itself; without Corosync it ends at once.
 pub(super) fn stop_sample() -> Result<(), String> {
     if runs("corosync") {
-        run("corosync-cfgtool", &["-H", "--force"])?;
+        halt_corosync("corosync-cfgtool")?;
     }
     if systemd() && runs("pacemakerd") {
         // systemd would start both again.
@@ -293,11 +302,32 @@ pub(super) fn stop_corosync() -> Result<(), String> {
     if systemd() && unit_state("corosync.service") == "active" {
         run("systemctl", &["stop", "corosync.service"])?
     } else {
-        run("corosync-cfgtool", &["-H", "--force"])?
+        halt_corosync("corosync-cfgtool")?
     }
     if wait_until(STOP, || !runs("corosync")) {
         Ok(())
     } else {
         Err("Corosync does not end".to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn corosync_without_force_option_is_halted() {
+        let directory = tempfile::tempdir().unwrap();
+        let tool = directory.path().join("corosync-cfgtool");
+        let script = "#!/bin/sh\n[ \"$*\" = -H ] || exit 1\n: >\"$0.halted\"\n";
+        fs::write(&tool, script).unwrap();
+        fs::set_permissions(&tool, fs::Permissions::from_mode(0o755)).unwrap();
+        // Another test thread may hold the new file open for a moment after it has forked.
+        assert!(wait_until(STOP, || run(tool.to_str().unwrap(), &["-H"]).is_ok()));
+        fs::remove_file(tool.with_extension("halted")).unwrap();
+        halt_corosync(tool.to_str().unwrap()).unwrap();
+        assert!(tool.with_extension("halted").exists());
     }
 }

@@ -42,6 +42,11 @@ impl HaltedNodes {
         self.nodes.contains(node)
     }
 
+    /// Takes a node off the list.
+    pub fn remove(&mut self, node: &str) {
+        self.nodes.remove(node);
+    }
+
     /// The node leaves its cluster.
     pub(super) fn forget(paths: &Paths) {
         // If the file cannot be removed, it affects only nodes with the same names.

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use super::NodeAgent;
 use super::connection::{Connection, ConnectionError};
-use super::protocol::{NodeInfo, Reply, Request};
+use super::protocol::{ConfigKind, NodeInfo, Reply, Request};
+use crate::applied::Applied;
 use crate::engine::{EngineError, EngineTool, Runner, ToolOutput};
+use crate::files::read_cluster;
 use dsau_base::hosts::Host;
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::{Cause, Ssh, SshFailure};
@@ -99,11 +101,26 @@ impl MemberError {
 /// How long another address of a node may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// The unqualified name of this node.
+/// The name of this node: its unqualified hostname. If that was changed after the node was configured, the node is recognized by its
+/// heartbeat addresses, as Corosync does it.
 pub fn this_node() -> String {
     let name = nix::unistd::gethostname().unwrap_or_default();
     let name = name.to_string_lossy();
-    name.split('.').next().unwrap_or_default().to_string()
+    let hostname = name.split('.').next().unwrap_or_default();
+    let applied = Applied::read(&ConfigKind::Applied.path(&Paths::from_env()))
+        .ok()
+        .flatten();
+    let cluster = applied.and_then(|applied| read_cluster("cluster", applied.cluster.as_bytes()).ok());
+    let renamed = cluster.filter(|cluster| cluster.config.node(hostname).is_none());
+    let configured = renamed.and_then(|cluster| {
+        let addresses = super::agent::interfaces()
+            .into_iter()
+            .flat_map(|interface| interface.addresses);
+        let addresses: Vec<IpAddr> = addresses.map(|(address, _)| address).collect();
+        let mut nodes = cluster.config.nodes.into_iter();
+        nodes.find(|node| node.heartbeats().any(|ip| addresses.contains(ip)))
+    });
+    configured.map_or_else(|| hostname.to_string(), |node| node.name.value)
 }
 
 /// How nodes are reached: as root, asking nothing. A member that is down must not hold up the others for long.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineTool, ToolOutput, tool_time_limit};
-use crate::package::ServiceState;
+use crate::history::{Command, Event};
+use crate::package::{NodeRequest, ServiceState};
 
 /// Grows when an older agent would misunderstand a request.
 pub const VERSION: u32 = 1;
@@ -91,6 +92,18 @@ pub enum Request {
     Start,
     /// What are the services of the packages here.
     Services,
+    /// Send the history of this node.
+    History,
+    /// Add a command to the history.
+    Record {
+        /// The command.
+        command: Command,
+    },
+    /// Do something with a package.
+    Package {
+        /// What.
+        action: NodeRequest,
+    },
     /// Stop Pacemaker; the packages must have been halted.
     StopPacemaker,
     /// Stop Corosync.
@@ -134,6 +147,7 @@ impl Request {
             // A daemon may wait for others, for its disks, or for the resources of somebody else.
             Request::Start | Request::StopPacemaker | Request::StopCorosync | Request::Forget => 900,
             Request::Dispatch { .. } => 900,
+            Request::Package { .. } => 300,
             _ => 60,
         })
     }
@@ -183,6 +197,11 @@ pub enum Reply {
         /// By package.
         packages: BTreeMap<String, Vec<ServiceState>>,
     },
+    /// To [`Request::History`].
+    History {
+        /// Oldest first.
+        events: Vec<Event>,
+    },
     /// It is done.
     Done,
     /// It is not done, and nothing has changed; a sentence.
@@ -199,7 +218,7 @@ pub struct NodeInfo {
     pub protocol: u32,
     /// The version of dsau.
     pub version: String,
-    /// The unqualified hostname.
+    /// Its name in the cluster; before it is in one, the unqualified hostname.
     pub hostname: String,
     /// Seconds since 1970.
     pub clock: i64,
@@ -218,6 +237,9 @@ pub struct NodeInfo {
     pub corosync: bool,
     /// Pacemaker runs.
     pub pacemaker: bool,
+    /// The packages that are up on it.
+    #[serde(default)]
+    pub packages: Vec<String>,
 }
 
 /// A network interface.

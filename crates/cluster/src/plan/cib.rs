@@ -8,6 +8,7 @@ use super::network::SubnetMonitors;
 use super::package;
 use super::xml::Element;
 use crate::applied::Applied;
+use crate::engine::attributes;
 use crate::files::unfenced_nodes;
 use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig};
 
@@ -59,6 +60,7 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
     resources.extend(fencing.iter().map(|device| device.resource.clone()));
     let mut constraints: Vec<Element> = resources.iter().map(|resource| anywhere(resource.id())).collect();
     constraints.extend(fencing.iter().filter_map(|device| device.elsewhere.clone()));
+    constraints.push(no_probes_on_halted_nodes());
     let fenced = unfenced_nodes(cluster).is_empty();
     for package in packages {
         resources.push(package::resource(cluster, package, fenced));
@@ -156,6 +158,23 @@ fn vote_keeper() -> Element {
             operation("stop", "0"),
         ])]);
     Element::with_id("clone", id).with([primitive])
+}
+
+/// A halted node stays a member of Corosync, and Pacemaker would start no new resource before it has probed that node too.
+fn no_probes_on_halted_nodes() -> Element {
+    let id = "sg-halted-nodes";
+    let defined = |attribute: &str| {
+        let expression = Element::with_id("expression", format!("{id}-{attribute}"));
+        expression.set("attribute", attribute).set("operation", "defined")
+    };
+    let rule = Element::with_id("rule", format!("{id}-rule"))
+        .set("score", "-INFINITY")
+        .set("boolean-op", "and")
+        .with([defined("standby"), defined(attributes::LEFT)]);
+    Element::with_id("rsc_location", id)
+        .set("rsc-pattern", ".*")
+        .set("resource-discovery", "never")
+        .with([rule])
 }
 
 /// Lets a resource run on every node: without a constraint it would run on none.

@@ -26,7 +26,7 @@ mod network;
 mod package;
 #[cfg(test)]
 mod tests;
-mod xml;
+pub(crate) mod xml;
 
 pub use cib::cib;
 pub use corosync::{CONF_HEADER, corosync_conf, corosync_conf_adding};

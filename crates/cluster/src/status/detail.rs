@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::EngineState;
+use crate::control::running_on;
+use crate::engine::{EngineState, Votes, attributes};
 use crate::model::{
     ClusterConfig, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, Node, PackageConfig, PackageType,
     Subnet,
@@ -35,24 +36,14 @@ pub struct Quorum {
     pub needed: u32,
 }
 
-impl Quorum {
-    /// From the answer of `corosync-quorumtool -s`.
-    pub fn parse(said: &str) -> Option<Quorum> {
-        let value = |name: &str| {
-            let lines = said.lines().filter_map(|line| line.split_once(':'));
-            let mut values = lines
-                .filter(|(other, _)| other.trim() == name)
-                .map(|(_, value)| value.trim());
-            values.next().map(String::from)
-        };
-        // "2", or "2 Activity blocked"
-        let number = |name: &str| value(name)?.split(' ').next()?.parse().ok();
-        Some(Quorum {
-            quorate: value("Quorate")? == "Yes",
-            votes: number("Total votes")?,
-            expected: number("Expected votes")?,
-            needed: number("Quorum")?,
-        })
+impl From<&Votes> for Quorum {
+    fn from(votes: &Votes) -> Quorum {
+        Quorum {
+            quorate: votes.quorate,
+            votes: votes.total,
+            expected: votes.expected,
+            needed: votes.quorum,
+        }
     }
 }
 
@@ -61,6 +52,8 @@ impl Quorum {
 pub struct Details {
     /// None when the cluster does not run.
     pub quorum: Option<Quorum>,
+    /// How many nodes may fail at once without a loss of quorum.
+    pub tolerated_failures: Option<usize>,
     /// By node.
     pub nodes: BTreeMap<String, NodeDetail>,
     /// By package.
@@ -96,6 +89,10 @@ pub struct InterfaceStatus {
 pub struct PackageDetail {
     /// `failover`, `multi_node`, `system_multi_node`
     pub kind: &'static str,
+    /// `legacy` or `modular`
+    pub style: &'static str,
+    /// Whether its last change while it was running has failed.
+    pub modification_failed: bool,
     /// FAILOVER_POLICY
     pub failover: &'static str,
     /// FAILBACK_POLICY
@@ -174,6 +171,7 @@ pub fn details(
     };
     Details {
         quorum: None,
+        tolerated_failures: None,
         nodes: cluster.nodes.iter().map(node).collect(),
         packages: packages.iter().map(package).collect(),
     }
@@ -253,7 +251,7 @@ fn package_detail(
     reports: &BTreeMap<String, NodeReport>,
 ) -> PackageDetail {
     let name = package.name.as_str();
-    let owners = state.map(|state| owners(state, name)).unwrap_or_default();
+    let owners = state.map(|state| running_on(state, name)).unwrap_or_default();
     let up = |node: &str| {
         state
             .and_then(|state| state.node(node))
@@ -264,7 +262,7 @@ fn package_detail(
         up: up(node),
         current: owners.iter().any(|owner| owner == node),
         switching: state.is_none_or(|state| {
-            state.attribute(node, &format!("sg-off-{name}")).is_none() && state.fail_count(node, name) == 0
+            state.attribute(node, &attributes::disabled(name)).is_none() && state.fail_count(node, name) == 0
         }),
     });
     let nodes: Vec<PackageNode> = nodes.collect();
@@ -298,6 +296,11 @@ fn package_detail(
             PackageType::MultiNode => "multi_node",
             PackageType::SystemMultiNode => "system_multi_node",
         },
+        style: if package.is_modular() { "modular" } else { "legacy" },
+        modification_failed: state.is_some_and(|state| {
+            let attribute = attributes::failed_modification(name);
+            owners.iter().any(|owner| state.attribute(owner, &attribute).is_some())
+        }),
         failover: match package.failover_policy {
             FailoverPolicy::ConfiguredNode => "configured_node",
             FailoverPolicy::MinPackageNode => "min_package_node",
@@ -322,13 +325,6 @@ fn package_detail(
     }
 }
 
-fn owners(state: &EngineState, package: &str) -> Vec<String> {
-    state
-        .instances(package)
-        .flat_map(|instance| instance.nodes.iter().cloned())
-        .collect()
-}
-
 fn subnet_status(cluster: &ClusterConfig, subnet: &Subnet, state: Option<&EngineState>, node: &str) -> &'static str {
     let Some(state) = state.filter(|state| state.node(node).is_some_and(|node| node.online)) else {
         return "unknown";
@@ -347,7 +343,7 @@ fn subnet_status(cluster: &ClusterConfig, subnet: &Subnet, state: Option<&Engine
 
 fn dependency(dependency: &Dependency, nodes: &[PackageNode], state: Option<&EngineState>) -> DependencyDetail {
     let other = dependency.package.as_str();
-    let owners = state.map(|state| owners(state, other)).unwrap_or_default();
+    let owners = state.map(|state| running_on(state, other)).unwrap_or_default();
     let holds = |node: &PackageNode| {
         let here = owners.contains(&node.name);
         let elsewhere = owners.iter().any(|owner| *owner != node.name);

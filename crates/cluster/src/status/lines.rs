@@ -58,6 +58,9 @@ pub fn lines(cluster: &ClusterStatus, selection: &Selection, details: &Details) 
             out.say("expected_votes", quorum.expected);
             out.say("needed_votes", quorum.needed);
         }
+        if let Some(count) = details.tolerated_failures {
+            out.say("tolerated_failures", count);
+        }
     }
     if selection.cluster_only {
         return out.text;
@@ -148,6 +151,10 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details) {
     out.say("run_script", &detail.run_script);
     out.say("halt_script", &detail.halt_script);
     out.say("script_log_file", &detail.log);
+    let yes = |yes: bool| if yes { "yes" } else { "no" };
+    out.say("style", detail.style);
+    out.say("last_halt_failed", yes(package.state == "halt_aborted"));
+    out.say("online_modification_failed", yes(detail.modification_failed));
     for (index, node) in detail.nodes.iter().enumerate() {
         out.within("node", &node.name, |out| {
             out.say("status", if node.current { package.status } else { "down" });

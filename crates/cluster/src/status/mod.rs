@@ -1,18 +1,20 @@
 //! What cmviewcl(8) shows: cluster, nodes and packages in Serviceguard's words, from what Pacemaker says.
 
 mod detail;
+mod export;
 mod lines;
 mod table;
 mod troubles;
 
 pub use detail::{Details, NodeReport, Quorum, details};
+pub use export::{events_json, json, metrics};
 pub use lines::lines;
 pub use table::{Selection, table};
-pub use troubles::{Trouble, troubles};
+pub use troubles::{Trouble, troubles, unmanaged};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::engine::{EngineNode, EngineState, Resource};
+use super::engine::{EngineNode, EngineState, Mode, Resource};
 use super::model::PackageType;
 
 /// The whole picture.
@@ -26,6 +28,32 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// All packages in the order of their names.
     pub packages: Vec<PackageStatus>,
+}
+
+impl ClusterStatus {
+    /// Shows the packages that are in maintenance mode or detached as such.
+    pub fn apply_modes(&mut self, modes: &BTreeMap<String, Mode>) {
+        for (name, mode) in modes {
+            match mode {
+                Mode::Detached(nodes) => nodes.iter().for_each(|node| self.mark_detached(name, node)),
+                Mode::Maintenance { .. } => {
+                    let packages = self.packages.iter_mut().filter(|package| package.name == *name);
+                    let settled = packages.filter(|package| ["running", "halted", "failed"].contains(&package.state));
+                    settled.for_each(|package| package.state = "maintenance");
+                }
+            }
+        }
+    }
+
+    /// Shows that a package runs on a halted node.
+    pub fn mark_detached(&mut self, name: &str, node: &str) {
+        for package in self.packages.iter_mut().filter(|package| package.name == name) {
+            (package.status, package.state) = ("detached", "detached");
+            if !package.nodes.iter().any(|other| other == node) {
+                package.nodes.push(node.to_string());
+            }
+        }
+    }
 }
 
 /// One node.
@@ -46,9 +74,9 @@ pub struct PackageStatus {
     pub name: String,
     /// Where it may run at a time.
     pub kind: PackageType,
-    /// up, down, starting, halting, unknown.
+    /// up, down, starting, halting, detached, unknown.
     pub status: &'static str,
-    /// running, starting, halting, halted, failed, halt_aborted, relocate_wait.
+    /// running, starting, halting, halted, failed, halt_aborted, relocate_wait, maintenance, detached, unknown.
     pub state: &'static str,
     /// Whether it starts and moves by itself.
     pub auto_run: bool,
@@ -123,6 +151,17 @@ pub fn halted(configured: &Configured<'_>) -> ClusterStatus {
     }
 }
 
+/// The picture of a cluster whose state was not asked for.
+pub fn unknown(configured: &Configured<'_>) -> ClusterStatus {
+    let mut cluster = halted(configured);
+    cluster.status = "unknown";
+    cluster.nodes.iter_mut().for_each(|node| node.status = "unknown");
+    for package in &mut cluster.packages {
+        (package.status, package.state) = ("unknown", "unknown");
+    }
+    cluster
+}
+
 fn node(name: &str, seen: Option<&EngineNode>) -> NodeStatus {
     let (status, state) = match seen {
         None => ("down", "unknown"),
@@ -147,6 +186,7 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
     let active = instances.iter().flat_map(|instance| instance.nodes.iter().cloned());
     let nodes: Vec<String> = active.collect();
     let any = |test: fn(&Resource) -> bool| instances.iter().any(|instance| test(instance));
+    let background = state.starting_in_background(name).next().is_some();
     let failed = state.has_failed(name);
     let lost = |node: &String| state.node(node).is_some_and(|node| node.unclean && !node.online);
     let (status, state) = if !nodes.is_empty() && nodes.iter().all(lost) {
@@ -154,13 +194,13 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
         ("unknown", "relocate_wait")
     } else if any(|r| r.blocked && !r.nodes.is_empty()) {
         ("down", "halt_aborted")
-    } else if any(|r| r.pending.as_deref() == Some("Starting") || r.role == "Starting") {
+    } else if any(Resource::is_starting) || (background && !any(Resource::is_stopping)) {
         ("starting", "starting")
-    } else if any(|r| r.pending.as_deref() == Some("Stopping") || r.role == "Stopping") {
+    } else if any(Resource::is_stopping) {
         ("halting", "halting")
     } else if any(|r| r.role == "Started") {
         ("up", "running")
-    } else if failed && !any(|r| r.target_role.as_deref() == Some("Stopped")) {
+    } else if failed && !any(Resource::is_halted) {
         ("down", "failed")
     } else {
         ("down", "halted")

@@ -213,6 +213,9 @@ pub fn table(cluster: &ClusterStatus, selection: &Selection, details: Option<&De
         if let Some(quorum) = details.and_then(|details| details.quorum) {
             quorum_section(&mut out, quorum);
         }
+        if let Some(count) = details.and_then(|details| details.tolerated_failures) {
+            let _ = writeln!(out, "  Nodes that may fail at once: {count}");
+        }
     }
     if selection.cluster_only {
         return out;

@@ -241,13 +241,12 @@ fn detailed(state: &str) -> (ClusterStatus, Details) {
 
 #[test]
 fn votes_are_told() {
-    let said = "Quorum information\n------------------\nNodes:            2\nQuorate:          No\n\nVotequorum information\n\
-        ----------------------\nExpected votes:   5\nHighest expected: 5\nTotal votes:      2\nQuorum:           3 Activity blocked\n";
-    let quorum = Quorum::parse(said).unwrap();
-    assert_eq!(
-        (quorum.quorate, quorum.votes, quorum.expected, quorum.needed),
-        (false, 2, 5, 3)
-    );
+    let quorum = Quorum::from(&crate::engine::Votes {
+        total: 2,
+        expected: 5,
+        quorum: 3,
+        ..Default::default()
+    });
     let (cluster, mut details) = detailed(include_str!("../engine/recorded/failed.xml"));
     details.quorum = Some(quorum);
     let seen = table(&cluster, &Selection::default(), Some(&details));

@@ -1,6 +1,6 @@
 //! What an administrator must know beyond the table: why packages do not run, or would not after the next failure.
 
-use crate::engine::EngineState;
+use crate::engine::{EngineState, PackageFlags, attributes};
 
 /// How the ids of fence devices in Pacemaker's configuration begin; the node follows, and the level.
 const DEVICE: &str = "sg-fence-";
@@ -77,14 +77,14 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     for node in &state.nodes {
         let node = &node.name;
-        let Some(failure) = state.failure(package, node) else {
+        if let Some(reason) = state.attribute(node, &attributes::failed_modification(package)) {
+            troubles.push(trouble(
+                format!("the change of the running package {package} failed on {node}: {reason}"),
+                format!("fix the cause, then halt and run the package: 'cmhaltpkg {package}'"),
+            ));
+        }
+        let (Some(failure), Some(reason)) = (state.failure(package, node), state.failure_reason(package, node)) else {
             continue;
-        };
-        let reason = match failure.reason.as_str() {
-            "" if failure.task == "start" => "its run script failed",
-            "" if failure.task == "stop" => "its halt script failed",
-            "" => "a service has failed",
-            reason => reason,
         };
         troubles.push(match failure.task.as_str() {
             "stop" if blocked => trouble(
@@ -100,6 +100,34 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
     troubles
 }
 
+/// A start or halt on a running node. Pacemaker plans nothing new before it has ended.
+fn action_in_progress(state: &EngineState) -> Option<String> {
+    state.resources.iter().find_map(|resource| {
+        let online = |node: &&String| state.node(node).is_some_and(|node| node.online);
+        let node = resource.nodes.iter().find(online)?;
+        let action = (resource.is_starting().then_some("start")).or(resource.is_stopping().then_some("halt"))?;
+        Some(format!("package {} to {action} on {node}", resource.package()))
+    })
+}
+
+/// Packages that somebody has taken out of the control of the cluster with the tools of Pacemaker.
+pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -> Vec<Trouble> {
+    let explained = state.maintenance || state.nodes.iter().any(|node| node.maintenance);
+    let unmanaged = |package: &&&str| {
+        let mut instances = state.instances(package);
+        !explained && !flags.modes.contains_key(**package) && instances.any(|one| !one.managed && !one.blocked)
+    };
+    let warning = |package: &&str| {
+        trouble(
+            format!("package {package} is not managed by Pacemaker: it does not fail over"),
+            format!(
+                "delete its meta attribute is-managed or maintenance: 'crm_resource --resource {package} --meta --delete-parameter NAME'"
+            ),
+        )
+    };
+    packages.iter().filter(unmanaged).map(warning).collect()
+}
+
 /// Nodes that should have been fenced and were not, and fence devices that do not work.
 fn fencing(state: &EngineState) -> Vec<Trouble> {
     let lost = state.nodes.iter().filter(|node| node.unclean && !node.online);
@@ -111,7 +139,10 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
                 Some(last) if last.status == "pending" => "its fence device has not answered yet".to_string(),
                 Some(last) if last.status == "failed" && !last.reason.is_empty() => last.reason.clone(),
                 Some(last) if last.status == "failed" => "its fence device fails".to_string(),
-                _ => "it is being asked for".to_string(),
+                _ => match action_in_progress(state) {
+                    Some(action) => format!("Pacemaker is waiting for {action}"),
+                    None => "fencing is being requested".to_string(),
+                },
             };
             Trouble {
                 what: format!(

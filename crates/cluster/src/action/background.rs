@@ -1,0 +1,326 @@
+//! A start that continues in the background when other packages are waiting.
+//!
+//! Pacemaker runs one transition at a time and plans the next one only when every action in progress has ended. A run script that
+//! takes minutes would thus delay all fencing and failover by as long. So a worker process runs the start, and the agent only waits
+//! for its result. If other work is waiting, the worker reports success early and continues:
+//!
+//! * The node attribute `sg-starting-PACKAGE` marks the package as not ready. The workers of its dependents wait for that.
+//! * `monitor` succeeds while the worker runs, and fails after the start has failed.
+//! * `stop` cancels the worker first.
+//!
+//! A halt cannot be treated like this: until it has ended, the package may still write to its disks.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+use crate::configuration::Configuration;
+use crate::control::ClusterView;
+use crate::engine::{Engine, EngineError, EngineState, LocalRunner, attributes};
+use crate::model::{DependencyLocation, PackageConfig};
+use crate::package::{Parameters, Refusal, Status};
+use dsau_base::sys::Paths;
+use dsau_base::sys::session::{self, ProcessId};
+
+/// Set in the environment of the worker.
+const WORKER: &str = "DSAU_START_WORKER";
+/// How often a slow start checks whether other work is waiting.
+const POLL: Duration = Duration::from_secs(2);
+/// How often a start checks whether its dependencies are ready.
+const DEPENDENCY_POLL: Duration = Duration::from_millis(500);
+/// How long a cancelled worker may take to end its script and services.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) fn is_worker() -> bool {
+    std::env::var_os(WORKER).is_some()
+}
+
+/// The state of a start, shared between the worker and later actions.
+#[derive(Serialize, Deserialize)]
+struct Progress {
+    worker: ProcessId,
+    /// Pacemaker has been given a result already.
+    background: bool,
+    /// Why a start in the background has failed.
+    failure: Option<String>,
+}
+
+/// The line that the worker sends to the agent: the OCF status and the exit reason.
+type Outcome = (u8, String);
+
+/// Who has the result of the start.
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    /// The agent is waiting for it.
+    Foreground,
+    /// The agent has reported success, and the start continues.
+    Background,
+    Finished,
+}
+
+/// The start of one package on this node.
+pub(super) struct Start<'a> {
+    parameters: &'a Parameters,
+    file: PathBuf,
+    phase: Mutex<Phase>,
+}
+
+fn failed(why: String) -> Refusal {
+    Refusal {
+        status: Status::Generic,
+        why,
+    }
+}
+
+impl<'a> Start<'a> {
+    pub fn new(parameters: &'a Parameters, paths: &Paths) -> Self {
+        Start {
+            parameters,
+            file: paths.at("/run/dsau/starts").join(&parameters.package),
+            phase: Mutex::new(Phase::Foreground),
+        }
+    }
+
+    fn read(&self) -> Option<Progress> {
+        serde_json::from_slice(&fs::read(&self.file).ok()?).ok()
+    }
+
+    fn write(&self, background: bool, failure: Option<String>) -> io::Result<()> {
+        let worker = session::identify(std::process::id()).ok_or(io::ErrorKind::NotFound)?;
+        if let Some(directory) = self.file.parent() {
+            // Not 0700: this may also create /run/dsau, which other tools share.
+            fs::DirBuilder::new().recursive(true).mode(0o755).create(directory)?;
+        }
+        let progress = Progress {
+            worker,
+            background,
+            failure,
+        };
+        dsau_base::sys::replace(&self.file, &serde_json::to_vec(&progress)?, 0o600)
+    }
+
+    /// The result of `monitor` during a start in the background, or after its failure.
+    pub fn status(&self) -> Option<Result<(), Refusal>> {
+        let progress = self.read().filter(|progress| progress.background)?;
+        match progress.failure {
+            Some(why) => Some(Err(failed(why))),
+            None => is_running(progress.worker).then_some(Ok(())),
+        }
+    }
+
+    /// Ends a worker that is still running. The halt then releases what the start has taken so far.
+    pub fn cancel(&self) {
+        let running = self.read().filter(|progress| progress.failure.is_none());
+        let Some(worker) = running.map(|progress| progress.worker) else {
+            return;
+        };
+        for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+            if is_running(worker) {
+                let _ = kill(Pid::from_raw(worker.pid), signal);
+            }
+            let deadline = Instant::now() + CANCEL_TIMEOUT;
+            while is_running(worker) && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+        }
+    }
+
+    /// The package is no longer starting.
+    pub fn clear(&self) {
+        if self.read().is_some_and(|progress| progress.background) {
+            let _ = self.set(&attributes::starting(&self.parameters.package), None);
+        }
+        let _ = fs::remove_file(&self.file);
+    }
+
+    fn set(&self, attribute: &str, value: Option<&str>) -> Result<(), EngineError> {
+        Engine::new(&LocalRunner).node_attribute(attribute, &self.parameters.node, value)
+    }
+
+    /// Runs this program again as the worker, and waits for its result.
+    pub fn spawn_worker(&self) -> Result<(), Refusal> {
+        let run = || -> io::Result<String> {
+            let mut command = Command::new(std::env::current_exe()?);
+            std::os::unix::process::CommandExt::arg0(&mut command, crate::package::PROGRAM);
+            command.arg("start").env(WORKER, "1");
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::null());
+            session::new_session(&mut command);
+            let output = command.spawn()?.stdout.ok_or(io::ErrorKind::BrokenPipe)?;
+            let mut line = String::new();
+            BufReader::new(output).read_line(&mut line)?;
+            Ok(line)
+        };
+        let line = run().map_err(|error| failed(format!("cannot run the start process: {error}")))?;
+        let (code, why): Outcome =
+            serde_json::from_str(&line).map_err(|_| failed("the start process terminated unexpectedly".into()))?;
+        let known = [Status::Success, Status::Installed, Status::Configured];
+        match known.into_iter().find(|status| *status as u8 == code) {
+            Some(Status::Success) => Ok(()),
+            Some(status) => Err(Refusal { status, why }),
+            None => Err(failed(why)),
+        }
+    }
+
+    fn phase(&self) -> MutexGuard<'_, Phase> {
+        self.phase.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The worker: runs the start, passes on its result, and calls `record` with it.
+    pub fn work(
+        &self,
+        configuration: &Configuration,
+        agent: impl FnOnce() -> Result<(), Refusal>,
+        record: impl FnOnce(&Result<(), Refusal>),
+    ) -> Result<(), Refusal> {
+        // A new DC repeats a start that is in progress.
+        self.await_previous_worker();
+        let package = configuration.package(&self.parameters.package);
+        let (done, finished) = channel::<()>();
+        std::thread::scope(|scope| {
+            // Without the file, a later halt could not cancel this process.
+            if let (Ok(()), Some(package)) = (self.write(false, None), package) {
+                scope.spawn(move || self.watch(configuration, package, &finished));
+                self.await_dependencies(package);
+            }
+            let result = agent();
+            self.finish(&result);
+            drop(done);
+            record(&result);
+            result
+        })
+    }
+
+    fn await_previous_worker(&self) {
+        while let Some(progress) = self.read().filter(|progress| is_running(progress.worker)) {
+            if progress.background {
+                send(&Ok(()));
+                std::process::exit(0);
+            }
+            std::thread::sleep(DEPENDENCY_POLL);
+        }
+    }
+
+    fn finish(&self, result: &Result<(), Refusal>) {
+        let phase = std::mem::replace(&mut *self.phase(), Phase::Finished);
+        match (phase, result) {
+            (Phase::Background, Ok(())) => self.clear(),
+            (Phase::Background, Err(refusal)) => {
+                let Parameters { package, node, .. } = self.parameters;
+                let engine = Engine::new(&LocalRunner);
+                let _ = self.write(true, Some(refusal.why.clone()));
+                // A start that a halt has cancelled has not failed. If the report is lost, the next monitor repeats it.
+                if !engine.state().is_ok_and(|state| state.is_stopping(package, node)) {
+                    let _ = self.set(&attributes::failure_reason(package), Some(&refusal.why));
+                    let _ = engine.report_failure(&self.parameters.resource, node);
+                }
+            }
+            _ => {
+                self.clear();
+                send(result);
+            }
+        }
+    }
+
+    /// Moves the start to the background as soon as it delays other work.
+    fn watch(&self, configuration: &Configuration, package: &PackageConfig, finished: &Receiver<()>) {
+        let engine = Engine::new(&LocalRunner);
+        while finished.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) && *self.phase() == Phase::Foreground {
+            let (Ok(state), Ok(disabled)) = (engine.state(), engine.switching_disabled()) else {
+                continue;
+            };
+            let view = ClusterView {
+                cluster: &configuration.cluster,
+                packages: &configuration.packages,
+                state: &state,
+            };
+            // Older versions would start a dependent too early.
+            let mut online = state.nodes.iter().filter(|node| node.online);
+            let safe = !configuration.has_dependents(&package.name)
+                || online.all(|node| state.attribute(&node.name, attributes::FEATURES).is_some());
+            if safe && view.has_waiting_work(&package.name, &disabled) {
+                self.continue_in_background();
+            }
+        }
+    }
+
+    fn continue_in_background(&self) {
+        let mut phase = self.phase();
+        if *phase != Phase::Foreground {
+            return;
+        }
+        let Parameters { package, node, .. } = self.parameters;
+        let starting = attributes::starting(package);
+        // The owner attribute keeps a package whose switching is disabled on this node.
+        let published = self.write(true, None).is_ok()
+            && self.set(&starting, Some("1")).is_ok()
+            && self.set(&attributes::owner(package), Some("1")).is_ok()
+            && (0..50).any(|_| {
+                std::thread::sleep(Duration::from_millis(50));
+                let state = Engine::new(&LocalRunner).state();
+                state.is_ok_and(|state| state.attribute(node, &starting).is_some())
+            });
+        if published {
+            *phase = Phase::Background;
+            send(&Ok(()));
+        }
+    }
+
+    /// Waits for dependencies that are starting in the background. If one fails, the cluster halts this package too.
+    fn await_dependencies(&self, package: &PackageConfig) {
+        let needs: Vec<_> = package.dependencies.iter().filter(|need| need.up).collect();
+        let node = &self.parameters.node;
+        let starting = |state: &EngineState| {
+            needs.iter().any(|need| {
+                let mut nodes = state.starting_in_background(&need.package);
+                nodes.any(|other| need.location != DependencyLocation::SameNode || other == node)
+            })
+        };
+        let missing = |state: &EngineState| {
+            let runs = |name: &String| state.node(name).is_some_and(|node| node.online);
+            let up = |name: &str| {
+                state
+                    .instances(name)
+                    .any(|one| !one.failed && one.nodes.iter().any(runs))
+            };
+            !needs.iter().all(|need| up(&need.package))
+        };
+        let state = || Engine::new(&LocalRunner).state();
+        if needs.is_empty() || !state().is_ok_and(|state| starting(&state)) {
+            return;
+        }
+        loop {
+            self.continue_in_background();
+            std::thread::sleep(DEPENDENCY_POLL);
+            if state().is_ok_and(|state| !starting(&state) && !missing(&state)) {
+                return;
+            }
+        }
+    }
+}
+
+fn is_running(process: ProcessId) -> bool {
+    session::identify(process.pid as u32) == Some(process) && session::is_group_alive(process)
+}
+
+/// Passes the result to the agent, which may have been killed.
+fn send(result: &Result<(), Refusal>) {
+    let outcome: Outcome = match result {
+        Ok(()) => (Status::Success as u8, String::new()),
+        Err(refusal) => (refusal.status as u8, refusal.why.clone()),
+    };
+    let mut output = io::stdout().lock();
+    let _ = serde_json::to_writer(&mut output, &outcome);
+    let _ = writeln!(output);
+}

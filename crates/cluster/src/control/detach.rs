@@ -1,0 +1,129 @@
+//! Halting nodes while their packages keep running, for maintenance of the cluster software or of the heartbeat networks.
+
+use std::time::Duration;
+
+use super::{ClusterNodes, ControlError, Progress, distribute, halt, running_on};
+use crate::engine::{Engine, EngineState, Mode};
+use crate::model::PackageConfig;
+use crate::node::Member;
+use crate::node::protocol::{NodeInfo, Request};
+
+/// How long the cluster may take to finish what it is doing.
+const SETTLE: Duration = Duration::from_secs(60);
+
+/// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
+fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineState) -> Result<(), ControlError> {
+    let refuse = |package: &String, why: &str| {
+        let (package, why) = (package.clone(), why.to_string());
+        Err(ControlError::NotDetachable { package, why })
+    };
+    let modes = engine.flags()?.modes;
+    let mut online = state.nodes.iter().filter(|node| node.online);
+    let old = online.find(|node| {
+        state
+            .attribute(&node.name, crate::engine::attributes::FEATURES)
+            .is_none()
+    });
+    for package in packages {
+        if let Some(node) = old {
+            return refuse(package, &format!("node {} has an older version of dsau", node.name));
+        }
+        if matches!(modes.get(package), Some(Mode::Maintenance { .. })) {
+            return refuse(package, "it is in maintenance mode");
+        }
+        let mut active = state.instances(package).filter(|instance| !instance.nodes.is_empty());
+        if active.any(|one| one.failed || one.role != "Started") || state.starting_in_background(package).count() > 0 {
+            return refuse(package, "it is starting, halting or has failed");
+        }
+    }
+    Ok(())
+}
+
+/// Halts a node and leaves its packages running. The other nodes do not start them.
+pub fn detach_node(
+    member: &Member,
+    packages: &[PackageConfig],
+    say: Progress<'_>,
+) -> Result<Option<String>, ControlError> {
+    let (engine, node) = (Engine::new(member), member.name.as_str());
+    let state = engine.state()?;
+    let here = state.packages_on(Some(node));
+    check_detachable(&engine, &here, &state)?;
+    // To Pacemaker, a detached package is down.
+    for other in packages.iter().filter(|other| !here.contains(&other.name)) {
+        let need = other
+            .dependencies
+            .iter()
+            .find(|need| need.up && here.contains(&need.package));
+        if let Some(need) = need.filter(|_| !running_on(&state, &other.name).is_empty()) {
+            return Err(ControlError::NotDetachable {
+                package: need.package.to_string(),
+                why: format!("package {} on another node depends on it", other.name),
+            });
+        }
+    }
+    let mut modes = engine.flags()?.modes;
+    for package in &here {
+        say(&format!("Detaching package {package}."));
+        let mut nodes = match modes.remove(package) {
+            Some(Mode::Detached(nodes)) => nodes,
+            _ => Vec::new(),
+        };
+        nodes.retain(|other| other != node);
+        nodes.push(node.to_string());
+        engine.set_mode(package, Some(&Mode::Detached(nodes)))?;
+    }
+    say(&format!("Halting node {node}."));
+    engine.set_standby(node, true)?;
+    engine.settle(SETTLE)?;
+    halt::leave(member, &engine.state()?)
+}
+
+/// Halts the cluster and leaves its packages running. The next start finds them where they are.
+pub fn detach_cluster(nodes: &ClusterNodes, say: Progress<'_>) -> Result<(), ControlError> {
+    if let Some((member, state)) = nodes.running() {
+        let engine = Engine::new(member);
+        check_detachable(&engine, &state.packages_on(None), &state)?;
+        say("Detaching all packages.");
+        // The next start resets this, because it begins with the applied configuration.
+        engine.set_cluster_maintenance(true)?;
+        engine.settle(SETTLE)?;
+    }
+    say("Halting the cluster on all nodes.");
+    nodes.tell_all(&Request::StopPacemaker)?;
+    Ok(nodes.tell_all(&Request::StopCorosync)?)
+}
+
+/// Returns the detached packages of a node that has joined to the cluster.
+pub fn reattach(engine: &Engine<'_>, node: &str) -> Result<(), ControlError> {
+    for (package, mode) in engine.flags()?.modes {
+        let Mode::Detached(mut nodes) = mode else { continue };
+        if nodes.iter().any(|other| other == node) {
+            // The probes must have found the package before Pacemaker may act on it.
+            engine.settle(SETTLE)?;
+            nodes.retain(|other| other != node);
+            engine.set_mode(&package, (!nodes.is_empty()).then_some(&Mode::Detached(nodes)))?;
+        }
+    }
+    Ok(())
+}
+
+/// The packages that run on a node although it is halted.
+pub fn detached_packages(info: &NodeInfo) -> &[String] {
+    if info.pacemaker { &[] } else { &info.packages }
+}
+
+/// Fails if a connected node runs a detached package for which `affected` is true.
+pub fn refuse_detached(nodes: &ClusterNodes, affected: impl Fn(&str) -> bool) -> Result<(), ControlError> {
+    for info in distribute::probe(nodes).into_iter().flatten() {
+        let names = detached_packages(&info).iter().map(String::as_str);
+        let packages: Vec<&str> = names.filter(|name| affected(name)).collect();
+        if !packages.is_empty() {
+            return Err(ControlError::Detached {
+                packages: packages.join(", "),
+                node: info.hostname.clone(),
+            });
+        }
+    }
+    Ok(())
+}

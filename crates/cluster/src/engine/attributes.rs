@@ -1,0 +1,36 @@
+//! The names of the node attributes through which commands and agents share state. They end with the node's membership.
+
+/// Set on nodes whose agents support starts in the background.
+pub const FEATURES: &str = "sg-features";
+/// Set on a node that has halted its packages and is leaving. Pacemaker does not wait for probes on it.
+pub const LEFT: &str = "sg-left";
+
+/// The package runs on this node.
+pub fn owner(package: &str) -> String {
+    format!("sg-own-{package}")
+}
+
+/// The package may start on this node although its switching is disabled.
+pub fn permit(package: &str) -> String {
+    format!("sg-run-{package}")
+}
+
+/// The package is disabled on this node.
+pub fn disabled(package: &str) -> String {
+    format!("sg-off-{package}")
+}
+
+/// Pacemaker counts the package as started, but its run script is still running.
+pub fn starting(package: &str) -> String {
+    format!("sg-starting-{package}")
+}
+
+/// Why the package has failed. `crm_resource --fail` cannot pass a reason.
+pub fn failure_reason(package: &str) -> String {
+    format!("sg-why-{package}")
+}
+
+/// Why the last change of the running package has failed.
+pub fn failed_modification(package: &str) -> String {
+    format!("sg-modfail-{package}")
+}

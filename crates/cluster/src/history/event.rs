@@ -1,0 +1,130 @@
+//! The events of the history. The names of the fields are part of the file format and of the protocol between nodes.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// What has happened.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    /// An administrator has run a command.
+    #[default]
+    Command,
+    /// A package is up.
+    Started,
+    /// A package is up on another node than before, without a command to start it there.
+    Moved,
+    /// A package is down.
+    Halted,
+    /// A package is down because its node has failed.
+    Lost,
+    /// The start of a package has failed.
+    StartFailed,
+    /// The halt of a package has failed.
+    HaltFailed,
+    /// A node is in the cluster.
+    NodeJoined,
+    /// A node has left the cluster cleanly.
+    NodeHalted,
+    /// A node has left the cluster without halting.
+    NodeFailed,
+}
+
+impl EventKind {
+    /// The word in tables and JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            EventKind::Command => "command",
+            EventKind::Started => "started",
+            EventKind::Moved => "moved",
+            EventKind::Halted => "halted",
+            EventKind::Lost => "lost",
+            EventKind::StartFailed => "start_failed",
+            EventKind::HaltFailed => "halt_failed",
+            EventKind::NodeJoined => "node_joined",
+            EventKind::NodeHalted => "node_halted",
+            EventKind::NodeFailed => "node_failed",
+        }
+    }
+}
+
+/// A command that may start or halt packages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Command {
+    /// The program and its arguments.
+    pub line: String,
+    /// `alice@n1`
+    pub user: String,
+    /// The packages that it names; for a command on nodes, the nodes.
+    pub targets: Vec<String>,
+}
+
+/// One entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// The time, or more if an earlier event has a later time: it orders causes before effects even if clocks differ.
+    pub order: u64,
+    /// The node that has recorded it. Together with `order`, it identifies the event.
+    pub origin: String,
+    /// Milliseconds since 1970.
+    pub time: u64,
+    /// What has happened.
+    pub kind: EventKind,
+    /// The package, unless the event is about a node or a command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub package: Option<String>,
+    /// The node that the package has left, or the node that has left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The node on which the package was started, or the node that has joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// Why; a command line if a command is the cause.
+    pub cause: String,
+    /// Who has run that command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// See [`Command::targets`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<String>,
+    /// The `order` of the halt that this start completes to a move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<u64>,
+    /// The `order` of the previous event of the same origin, by which other nodes notice a gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<u64>,
+}
+
+impl Event {
+    /// The program of a command, or of the command that has caused the event.
+    pub(super) fn program(&self) -> Option<&str> {
+        self.user.as_ref().and(self.cause.split(' ').next())
+    }
+
+    /// The time of the event.
+    pub fn timestamp(&self) -> jiff::Timestamp {
+        jiff::Timestamp::from_millisecond(self.time as i64).unwrap_or_default()
+    }
+}
+
+/// The line in the system log.
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [package, from, to] = [&self.package, &self.from, &self.to].map(|name| name.as_deref().unwrap_or_default());
+        match self.kind {
+            EventKind::Command => write!(f, "command"),
+            EventKind::Started => write!(f, "package {package} started on {to}"),
+            EventKind::Moved => write!(f, "package {package} moved from {from} to {to}"),
+            EventKind::Halted => write!(f, "package {package} halted on {from}"),
+            EventKind::Lost => write!(f, "package {package} lost on {from}"),
+            EventKind::StartFailed => write!(f, "package {package} failed to start on {to}"),
+            EventKind::HaltFailed => write!(f, "package {package} failed to halt on {from}"),
+            EventKind::NodeJoined => write!(f, "node {to} joined"),
+            EventKind::NodeHalted => write!(f, "node {from} halted"),
+            EventKind::NodeFailed => write!(f, "node {from} failed"),
+        }?;
+        write!(f, ": {}", self.cause)?;
+        self.user.iter().try_for_each(|user| write!(f, " (by {user})"))
+    }
+}

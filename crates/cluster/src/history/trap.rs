@@ -1,0 +1,73 @@
+//! Events as SNMP notifications of DSAU-CLUSTER-MIB, sent with snmptrap(1) of Net-SNMP.
+
+use std::process::{Command, Stdio};
+
+use super::{Event, EventKind};
+use dsau_base::rcconf::{RcFile, UnknownLines};
+use dsau_base::sys::Paths;
+
+/// dsauClusterMIB
+const MIB: &str = ".1.3.6.1.4.1.8072.9999.9999.1";
+/// The setting in [`SETTINGS`] that lists the receivers.
+const DESTINATIONS: &str = "SNMP_TRAP_DESTINATIONS";
+const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
+/// Version and credentials come from the snmp.conf(5) in this directory, so that they are not on a command line.
+const CREDENTIALS: &str = "/etc/cmcluster";
+
+/// The number of the notification in the MIB.
+fn notification(kind: EventKind) -> Option<u8> {
+    Some(match kind {
+        EventKind::Command => return None,
+        EventKind::Started => 1,
+        EventKind::Moved => 2,
+        EventKind::Halted => 3,
+        EventKind::Lost => 4,
+        EventKind::StartFailed => 5,
+        EventKind::HaltFailed => 6,
+        EventKind::NodeJoined => 7,
+        EventKind::NodeHalted => 8,
+        EventKind::NodeFailed => 9,
+    })
+}
+
+/// The arguments of snmptrap after the destination: uptime, notification and variables.
+pub(super) fn arguments(cluster: &str, event: &Event) -> Option<Vec<String>> {
+    let mut args = vec![String::new(), format!("{MIB}.0.{}", notification(event.kind)?)];
+    let cause = Some(event.cause.clone());
+    let fields = [&event.package, &event.from, &event.to, &cause, &event.user];
+    let values = fields.into_iter().map(|field| field.as_deref().unwrap_or_default());
+    for (index, value) in std::iter::once(cluster).chain(values).enumerate() {
+        // A DisplayString is ASCII.
+        let value = value.replace(|c: char| !c.is_ascii(), "?");
+        args.extend([format!("{MIB}.1.{}.0", index + 1), "s".to_string(), value]);
+    }
+    Some(args)
+}
+
+/// Sends an event to each destination. It does not wait: resolving a name can take long.
+pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
+    let log = |text: String| dsau_base::log::notice(c"cmcld", &format!("cannot send an SNMP trap: {text}"));
+    let file = paths.at(SETTINGS);
+    let Some(args) = arguments(cluster, event).filter(|_| file.exists()) else {
+        return;
+    };
+    let destinations = match RcFile::load(&file, UnknownLines::Keep) {
+        Ok(settings) => settings.get(DESTINATIONS).map(ToString::to_string).unwrap_or_default(),
+        Err(error) => return log(error.to_string()),
+    };
+    let credentials = paths.at(CREDENTIALS);
+    for destination in destinations.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {
+        let mut command = Command::new("snmptrap");
+        if credentials.join("snmp.conf").exists() {
+            command.env("SNMPCONFPATH", &credentials);
+        } else {
+            command.args(["-v", "2c", "-c", "public"]);
+        }
+        // No MIB is needed for numeric names. Errors go to the system log.
+        command.args(["-m", "", "-LS", "4", "d", "--", destination]).args(&args);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        if let Err(error) = command.spawn() {
+            log(format!("cannot run snmptrap (package snmp): {error}"));
+        }
+    }
+}

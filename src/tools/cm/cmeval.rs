@@ -1,0 +1,77 @@
+//! `cmeval`: predicts what the cluster would do after a change of its state.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::Site;
+use super::preview::{Prediction, errors};
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::text::{FileError, read_file, read_lines};
+use dsau_cluster::control::scenario::{self, Change};
+use dsau_cluster::status::{self, Selection};
+
+/// See cmeval(8).
+pub static TOOL: Tool = Tool {
+    name: "cmeval",
+    section: 8,
+    place: InstallDir::Sbin,
+    command,
+    main,
+};
+
+#[derive(clap::Args)]
+struct Options {
+    /// Assume that this node fails
+    #[arg(long, value_name = "NODE")]
+    fail: Vec<String>,
+    /// Also print the changes that are evaluated
+    #[arg(short)]
+    verbose: bool,
+    /// Lines of 'cmviewcl -f line' with the assumed state
+    #[arg(required_unless_present = "fail")]
+    file: Option<PathBuf>,
+}
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base(
+        "cmeval",
+        "Predict which packages would halt and start after a change of state",
+    ))
+}
+
+fn main(args: &super::Args) -> Result<Exit, Fail> {
+    let options: Options = crate::tools::options(&TOOL, args)?;
+    let site = Site::open(None)?;
+    options.fail.iter().try_for_each(|node| site.check_node(node))?;
+    let member = site.running_member()?;
+    let mut changes: Vec<Change> = options.fail.into_iter().map(Change::NodeFails).collect();
+    if let Some(path) = &options.file {
+        let failed = |error| Fail::new(Exit::Failed, error);
+        let bytes = read_file(path).map_err(failed)?;
+        let text = read_lines(&bytes).map_err(|error| failed(FileError::new(path, error.line(), &error)))?;
+        let view = super::view::View::of(&site, true)?;
+        let current = status::lines(&view.status, &Selection::default(), &view.details);
+        let parsed = scenario::parse(&String::from_utf8_lossy(&text), &current);
+        let parsed = parsed.map_err(|error| failed(FileError::new(path, error.line, &error)))?;
+        for line in &parsed.ignored {
+            super::warner(&TOOL)(&format!(
+                "{}:{line}: this attribute does not affect placement",
+                path.display()
+            ));
+        }
+        changes.extend(parsed.changes);
+    }
+    if options.verbose {
+        changes
+            .iter()
+            .for_each(|change| stderr_line(&format!("{}: assuming that {change}", TOOL.name)));
+    }
+    let votes = dsau_cluster::engine::Engine::new(&member).votes();
+    let votes = votes.map_err(|error| super::fail(error.into()))?;
+    Prediction::of(&site, &member, |simulation, packages| {
+        errors([scenario::evaluate(simulation, packages, &votes, &changes)])
+    })?
+    .print(&TOOL)
+}

@@ -1,0 +1,173 @@
+//! Trying a command on a copy of the cluster: for `-t`, and to see whether the command would end its own caller.
+
+use std::collections::BTreeMap;
+
+use super::Site;
+use crate::tools::Tool;
+use dsau_base::diag::{Exit, Fail};
+use dsau_base::sys::Paths;
+use dsau_cluster::control::{Caller, ControlError, Packages, Proposal, preview_start};
+use dsau_cluster::engine::{Engine, Simulation, Step, StepKind};
+use dsau_cluster::node::{Member, this_node};
+use dsau_cluster::package;
+
+// A doc comment would replace the one of the tool.
+#[derive(clap::Args)]
+pub(super) struct Preview {
+    /// Print which packages would halt and start, and change nothing
+    #[arg(short = 't')]
+    pub test: bool,
+}
+
+/// What a command would do.
+pub(super) struct Prediction {
+    steps: Vec<Step>,
+    /// What it would report; it may continue after an error.
+    errors: Vec<ControlError>,
+}
+
+impl Prediction {
+    /// Runs `command` on a copy of this CIB.
+    fn of_cib(
+        site: &Site,
+        cib: &str,
+        command: impl FnOnce(&Simulation, &Packages<'_>) -> Vec<ControlError>,
+    ) -> Result<Prediction, ControlError> {
+        let simulation = Simulation::new(cib, &site.paths)?;
+        let errors = command(&simulation, &site.running_packages(&simulation));
+        let steps = simulation.finish()?;
+        Ok(Prediction { steps, errors })
+    }
+
+    /// Runs `command` on a copy of the running cluster.
+    pub fn of(
+        site: &Site,
+        member: &Member,
+        command: impl FnOnce(&Simulation, &Packages<'_>) -> Vec<ControlError>,
+    ) -> Result<Prediction, ControlError> {
+        Prediction::of_cib(site, &Engine::new(member).cib()?, command)
+    }
+
+    /// The actions on packages, in order.
+    pub fn into_steps(self) -> Vec<Step> {
+        self.steps
+    }
+
+    /// Prints it as the result of `-t`.
+    pub fn print(self, tool: &Tool) -> Result<Exit, Fail> {
+        self.steps.iter().for_each(|step| super::print(&step.to_string()));
+        if !self.errors.is_empty() {
+            self.errors.iter().for_each(super::report);
+            return Err(Fail::new(Exit::Failed, "the command would fail"));
+        }
+        super::print(&format!("{}: Command preview completed successfully", tool.name));
+        Ok(Exit::Done)
+    }
+}
+
+/// What a halted cluster would do if these nodes started.
+pub(super) fn cold_start(site: &Site, nodes: &[&str]) -> Result<Prediction, ControlError> {
+    let cib = dsau_cluster::plan::cib(&site.cluster, &site.packages, &site.applied);
+    Prediction::of_cib(site, &cib, |simulation, _| errors([preview_start(simulation, nodes)]))
+}
+
+/// The errors among results.
+pub(super) fn errors<T>(results: impl IntoIterator<Item = Result<T, ControlError>>) -> Vec<ControlError> {
+    results.into_iter().filter_map(Result::err).collect()
+}
+
+/// Refuses a command that would halt a package on which its caller depends. `predict` runs only if the caller depends on any.
+pub(super) fn protect_caller(
+    paths: &Paths,
+    predict: impl FnOnce() -> Result<Vec<Step>, ControlError>,
+) -> Result<(), Fail> {
+    let packages = package::running_services(paths).into_keys();
+    let caller = std::cell::LazyCell::new(Caller::current);
+    let dependency = |name: String| {
+        let holdings = package::holdings(paths, &name);
+        Some((name, caller.dependency(&holdings.mount_points, &holdings.addresses)?))
+    };
+    let used: BTreeMap<_, _> = packages.filter_map(dependency).collect();
+    if used.is_empty() {
+        return Ok(());
+    }
+    let here = this_node();
+    let steps = predict()?;
+    let mut halted = steps
+        .iter()
+        .filter(|step| step.kind == StepKind::Halting && step.node == here);
+    match halted.find_map(|step| used.get_key_value(&step.package)) {
+        None => Ok(()),
+        Some((package, dependency)) => {
+            let what = format!("nothing was changed, because halting package {package} would end this session");
+            Err(Fail::new(Exit::Failed, what)
+                .because(dependency)
+                .hint(dependency.hint(&here)))
+        }
+    }
+}
+
+/// Prints which packages a change of the configuration would halt or start, and returns these steps.
+pub(super) fn announce(tool: &'static Tool, proposal: &Proposal, paths: &Paths) -> Vec<Step> {
+    let steps = proposal.change.preview(&proposal.nodes, paths).unwrap_or_else(|error| {
+        super::warner(tool)(&format!("cannot predict whether packages will move: {error}"));
+        Vec::new()
+    });
+    describe(&steps).iter().for_each(|sentence| super::print(sentence));
+    steps
+}
+
+/// One sentence for each package that the steps affect.
+fn describe(steps: &[Step]) -> Vec<String> {
+    let mut packages: BTreeMap<&str, (Vec<&str>, Vec<&str>)> = BTreeMap::new();
+    for step in steps {
+        let (halted, started) = packages.entry(&step.package).or_default();
+        if step.kind == StepKind::Starting {
+            started.push(&step.node);
+        } else if let Some(position) = started.iter().position(|node| *node == step.node && !halted.is_empty()) {
+            started.remove(position);
+        } else {
+            halted.push(&step.node);
+        }
+    }
+    let sentence = |(package, (halted, started)): (&str, (Vec<&str>, Vec<&str>))| {
+        let (from, to) = (halted.join(", "), started.join(", "));
+        match (halted.is_empty(), started.is_empty()) {
+            (true, _) => format!("Package {package} will start on {to}."),
+            (_, true) => format!("Package {package} will halt on {from}."),
+            _ if from == to => format!("Package {package} will restart on {to}."),
+            _ => format!("Package {package} will move from {from} to {to}."),
+        }
+    };
+    packages.into_iter().map(sentence).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_are_summarized_by_package() {
+        use StepKind::{Halting, Starting};
+        let steps = [
+            ("web", "n1", Halting),
+            ("db", "n2", Halting),
+            ("old", "n3", Halting),
+            ("db", "n2", Starting),
+            ("web", "n3", Starting),
+            ("new", "n1", Starting),
+        ];
+        let steps = steps.map(|(package, node, kind)| Step {
+            package: package.into(),
+            node: node.into(),
+            kind,
+        });
+        let expected = [
+            "Package db will restart on n2.",
+            "Package new will start on n1.",
+            "Package old will halt on n3.",
+            "Package web will move from n1 to n3.",
+        ];
+        assert_eq!(describe(&steps), expected);
+    }
+}
