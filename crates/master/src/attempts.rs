@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::calls::{CallResult, FailureKind};
 use dsau_base::hosts::CfrunHost;
 use dsau_transfer::state::Store;
 
@@ -37,6 +38,32 @@ pub struct Attempt {
     pub reason: String,
     /// The number of the push; 0 if it is not in the history.
     pub push: u64,
+}
+
+impl Attempt {
+    /// The attempt that has just ended with this result.
+    pub fn of(result: &CallResult, push: u64) -> Attempt {
+        let now = jiff::Timestamp::now();
+        let failed = result.report.as_ref().map(|report| report.failed);
+        let failed = failed
+            .or(result.ran.as_ref().map(|ran| ran.failed.into()))
+            .unwrap_or_default();
+        Attempt {
+            at: now.as_second(),
+            at_millis: u16::try_from(now.subsec_millisecond()).unwrap_or_default(),
+            result: match &result.failure {
+                Some((FailureKind::Unreachable, _)) => AttemptResult::Unreachable,
+                None if failed == 0 => AttemptResult::Done,
+                _ => AttemptResult::Failed,
+            },
+            reason: result
+                .failure
+                .as_ref()
+                .map(|(_, text)| text.clone())
+                .unwrap_or_default(),
+            push,
+        }
+    }
 }
 
 /// The last attempts, by [`key`].

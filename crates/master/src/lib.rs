@@ -3,11 +3,13 @@
 #![forbid(unsafe_code)]
 
 pub mod attempts;
+pub mod calls;
 pub mod fleet;
 pub mod groups;
 mod lock;
 pub mod pushes;
 mod records;
+pub mod rollout;
 pub mod staging;
 #[cfg(test)]
 mod testing;

@@ -8,8 +8,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use crate::PushLock;
 use crate::pushes::{PushLog, Retention};
+use crate::{PushLock, attempts};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
@@ -110,6 +110,7 @@ impl Master {
         Store::open(&self.records)?;
         let log = PushLog::open(&self.records, &self.tree)?;
         log.import(&self.paths.state())?;
+        attempts::import(&self.paths.state(), &self.records)?;
         Ok(log)
     }
 

@@ -1,11 +1,12 @@
 //! `cfrun`: asks many cfservds to run their agent now.
 
-mod calls;
+mod call;
 mod history;
-mod last_failed;
 mod outcome;
 mod output;
 mod own_host;
+mod push;
+mod results;
 pub mod role;
 mod select;
 
@@ -19,16 +20,15 @@ use clap::Args;
 
 use crate::tools::cf::policy_check;
 use crate::tools::{InstallDir, Tool};
-use calls::{DEFAULT_PARALLEL, FailureKind, MAX_PARALLEL, Run};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
+use dsau_master::calls::{self, MAX_PARALLEL};
+use dsau_master::rollout::BatchSizes;
 use dsau_server::changes_task;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::sync;
 use history::HistoryOptions;
-use outcome::Outcome;
-use output::{Form, Printer};
 
 pub(super) use select::folded;
 
@@ -81,6 +81,21 @@ struct Options {
     /// On a master: push without checking the policy there
     #[arg(long)]
     no_check: bool,
+    /// With staging: push to this many hosts at a time, such as 1,25%, and take the change back if one fails
+    #[arg(long, value_name = "SIZES", conflicts_with_all = ["preview", "retry", "no_freeze", "history"])]
+    batch: Option<BatchSizes>,
+    /// With --batch: a host that the master cannot reach for this long after its run reverts by itself
+    #[arg(long, value_name = "SECONDS", requires = "batch", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    confirm_timeout: u64,
+    /// With staging: have the hosts run their current revisions, and leave the working tree unpushed
+    #[arg(long, conflicts_with = "rollback")]
+    no_freeze: bool,
+    /// With staging: push even if most golden files are deleted
+    #[arg(long)]
+    allow_deletions: bool,
+    /// Print the content of files that are not world-readable
+    #[arg(long)]
+    show_private: bool,
     #[command(flatten)]
     pushes: HistoryOptions,
     /// Call only these hosts of the file: names, lists such as web[1-9], @groups, @classes of the policy
@@ -101,9 +116,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let bytes = |word: &OsString| BString::from(word.clone().into_encoded_bytes());
         part.unwrap_or_default().iter().map(bytes).collect()
     };
-    let (mut options, classes) = (words(parts.next()), words(parts.next()));
+    let (options, classes) = (words(parts.next()), words(parts.next()));
     if parts.next().is_some() {
-        return Err(Fail::usage("there are more than two '--'"));
+        return Err(Fail::usage("too many '--' separators"));
     }
     if let Some(option) = options.iter().find(|option| changes_task(option)) {
         return Err(Fail::usage(format!(
@@ -118,116 +133,23 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     dsau_base::log::init(c"cfrun", level);
     let paths = Paths::from_env();
-    if let Some(answered) = history::answer(&given.pushes, given.json, &paths) {
+    if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {
         return answered;
     }
-    let file = hosts_file(given.file.as_ref(), &paths)?;
-    let mut list = CfrunHosts::read(&file).map_err(|e| Fail::new(Exit::Policy, e))?;
-    permitted(&list)?;
-    let own_address = match given.file {
-        Some(_) => None,
-        None => own_host::add(&mut list, &paths),
+    let master = push::find_master(&paths)?;
+    let is_dry = given.preview || options.iter().any(history::is_dry_run);
+    let lock = match &master {
+        Some(master) => push::lock(master, if is_dry { "preview" } else { "push" })?,
+        None => None,
     };
-    let output_dir = output_dir(given.output_dir.as_ref(), &list)?;
-    let mut selection = select::select(&given.hosts, &list, &file, &paths)?;
-    if given.retry {
-        let failed = last_failed::failed(&paths.state())?;
-        selection.hosts.retain(|host| failed.contains(&last_failed::key(host)));
-        if selection.hosts.is_empty() {
-            stderr_line("cfrun: no host failed last time; nothing to retry");
-            return Ok(Exit::Done);
-        }
-    }
-    let (hosts, missing) = (selection.hosts, selection.missing);
-    if !given.trust && given.file.is_none() {
-        refuse_on_client(&hosts, &paths)?;
-    }
-    let restores = history::roll_back(&given.pushes, &paths)?;
-    if !given.no_check {
-        let hint = "nothing was pushed; --no-check pushes all the same";
-        policy_check::check(&paths).map_err(|fail| fail.hint(hint))?;
-    }
-    let preview = given.preview;
-    if preview {
-        options.extend(["--dry-run", "--diff"].map(BString::from));
-    }
-    let json = given.json || options.iter().any(|option| option == "--json");
-    if json && !options.iter().any(|option| option == "--json") {
-        options.push("--json".into());
-    }
-    let at_once = given
-        .parallel
-        .or_else(|| u16::try_from(list.max_child?).ok())
-        .unwrap_or(DEFAULT_PARALLEL);
-    let soft_classes = !selection.classes.is_empty() || select::policy_classes(&classes, &paths);
-    let run = Run {
-        trusted: trusted(&hosts, given.trust, &paths),
-        options,
-        classes: [selection.classes, classes].concat(),
-        soft_classes,
-        preview,
-        list: &list,
-        own_address,
-        at_once: usize::from(at_once.min(MAX_PARALLEL)),
+    let call = call::Call {
+        records: master.as_ref().map_or(paths.state(), |master| master.records().into()),
+        master: master.as_ref().zip(lock.as_ref()),
+        given,
         paths,
+        is_dry,
     };
-    let form = match output_dir {
-        Some(dir) => Form::Files(dir),
-        None if json => Form::Json,
-        None if given.silent => Form::Bare,
-        None if preview => Form::Preview,
-        None => Form::Text,
-    };
-    // A dry run is no push.
-    let is_dry = run.options.iter().any(history::is_dry_run);
-    let push = if is_dry {
-        None
-    } else {
-        history::begin(&run.paths, restores)
-    };
-    let (mut outcome, mut printer) = (Outcome::default(), Printer::new(form, &hosts));
-    run.all(&hosts, &mut |number, mut result| {
-        if let Err(error) = printer.add(number, &mut result)
-            && result.failure.is_none()
-        {
-            let text = format!("the output of {} cannot be written: {error}", hosts[number].name);
-            result.failure = Some((FailureKind::Failed, text));
-        }
-        outcome.add(number, hosts[number], &result)
-    });
-    let _ = printer.finish();
-    outcome.finish();
-    if preview {
-        outcome.failures(&hosts).iter().for_each(|line| stderr_line(line));
-        stderr_line(&format!("cfrun: {}", outcome.preview(hosts.len() + missing.len())));
-        let all_well = outcome.failed.is_empty() && missing.is_empty();
-        return Ok(if given.exit_status && !all_well {
-            Exit::Failed
-        } else {
-            Exit::Done
-        });
-    }
-    // A user without write access there can still use everything but `--retry`.
-    if let Err(error) = last_failed::note(&run.paths.state(), &hosts, &outcome.failed) {
-        ::log::info!("--retry will not know of this run: {error}");
-    }
-    history::end(&run.paths, push, &outcome.summary(missing.len()));
-    let total = hosts.len() + missing.len();
-    if given.summary || (total > 1 && io::stderr().is_terminal()) {
-        stderr_line(&format!("cfrun: {}", outcome.summary(missing.len())));
-        if let Some(policies) = outcome.policies(&hosts) {
-            stderr_line(&format!("cfrun: {policies}"));
-        }
-    }
-    outcome.failures(&hosts).iter().for_each(|line| stderr_line(line));
-    let failed = outcome.failed.iter().map(|number| hosts[*number].name.as_str());
-    let failed: Vec<&str> = failed.chain(missing.iter().map(String::as_str)).collect();
-    if failed.is_empty() {
-        return Ok(Exit::Done);
-    }
-    let names = folded(&failed);
-    stderr_line(&format!("cfrun: {} of {total} hosts failed: {names}", failed.len()));
-    Ok(if given.exit_status { Exit::Failed } else { Exit::Done })
+    call.run(options, classes)
 }
 
 /// Fails on a client of another master, which has the file of hosts but knows none of their keys.
@@ -267,7 +189,7 @@ fn hosts_file(given: Option<&PathBuf>, paths: &Paths) -> Result<PathBuf, Fail> {
     }
     let master = paths.master().join("inputs/cfrun.hosts");
     Err(Fail::new(Exit::Policy, format!("Unable to open {}", file.display()))
-        .because("there is no such file")
+        .because("no such file")
         .hint(format!(
             "{} does not exist either; -f names another file",
             master.display()
@@ -280,7 +202,7 @@ fn output_dir(given: Option<&PathBuf>, list: &CfrunHosts) -> Result<Option<PathB
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
         return match made {
             Ok(()) => Ok(Some(dir.clone())),
-            Err(error) => Err(Fail::new(Exit::Failed, format!("cannot make {}", dir.display())).because(error)),
+            Err(error) => Err(Fail::new(Exit::Failed, format!("cannot create {}", dir.display())).because(error)),
         };
     }
     match &list.output_dir {

@@ -8,10 +8,12 @@
 //! | `content` | the contents of files, each kept once |
 //! | `diff` | the changes of a push as text |
 //! | `restore` | making the tree what it was |
+//! | `git` | the commit of a working tree |
 //! | `import` | the history of earlier versions |
 
 mod content;
 mod diff;
+mod git;
 mod import;
 mod log;
 mod restore;
@@ -24,5 +26,6 @@ pub(crate) use log::file_of;
 pub(crate) use tree::{MAX_POLICY, ObjectKind, path_of};
 
 pub use content::Retention;
+pub use git::git_commit;
 pub use log::{Push, PushLog};
 pub use tree::{Change, TreeState, WORK_FILES, is_work_file};

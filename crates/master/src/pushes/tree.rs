@@ -262,6 +262,31 @@ impl TreeState {
         Ok(())
     }
 
+    /// The objects below a directory, as a tree of their own.
+    pub fn below(&self, dir: &str) -> TreeState {
+        let inside = |(key, object): (&String, &TreeObject)| {
+            Some((key.strip_prefix(dir)?.strip_prefix('/')?.to_string(), object.clone()))
+        };
+        TreeState {
+            objects: self.objects.iter().filter_map(inside).collect(),
+        }
+    }
+
+    /// The golden files that `newer` lacks, and that no file for all hosts replaces. Without staging, a copy removes them from
+    /// clients only with `purge=true`.
+    pub fn left_on_clients(&self, newer: &TreeState) -> Vec<BString> {
+        let is_replaced = |key: &str| {
+            key.splitn(3, '/')
+                .nth(2)
+                .is_some_and(|file| newer.objects.contains_key(&format!("master_files/all/{file}")))
+        };
+        let golden = self.objects.keys().filter(|key| key.starts_with("master_files/"));
+        golden
+            .filter(|key| !newer.objects.contains_key(*key) && !is_replaced(key))
+            .map(|key| path_of(key))
+            .collect()
+    }
+
     /// A digest of all that a client can see of the tree except times, in hexadecimal.
     pub fn id(&self) -> String {
         let mut hasher = blake3::Hasher::new();

@@ -48,6 +48,10 @@ impl<'a> Staging<'a> {
         }
     }
 
+    pub fn master(&self) -> &Master {
+        self.master
+    }
+
     pub fn targets(&self) -> &Targets {
         &self.targets
     }

@@ -1,6 +1,6 @@
 //! The master among the hosts of `cfrun.hosts`: it is a client of itself, and a push reaches it like the others.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use bstr::BString;
 
@@ -20,7 +20,13 @@ pub fn add(list: &mut CfrunHosts, paths: &Paths) -> Option<IpAddr> {
     }
     let names = SystemNameService;
     let own = names::find(&names, &names.own()?, true).ok()?;
-    if is_listed(list, &own, &names.interfaces()) {
+    let interfaces = names.interfaces();
+    let is_loopback = |host: &CfrunHost| host.name.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    if list
+        .hosts
+        .iter()
+        .any(|host| is_own(host, &own.name, &interfaces) || is_loopback(host))
+    {
         return None;
     }
     let address = trusted_address(&own, paths)?;
@@ -35,12 +41,22 @@ pub fn add(list: &mut CfrunHosts, paths: &Paths) -> Option<IpAddr> {
     Some(address)
 }
 
-fn is_listed(list: &CfrunHosts, own: &ResolvedHost, interfaces: &[IpAddr]) -> bool {
+/// The position of this machine among some hosts.
+pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
+    let names = SystemNameService;
+    let (own, interfaces) = (names.own()?, names.interfaces());
+    let added = hosts.iter().position(|host| host.line == 0);
+    added.or_else(|| hosts.iter().position(|host| is_own(host, &own, &interfaces)))
+}
+
+fn is_own(host: &CfrunHost, own: &str, interfaces: &[IpAddr]) -> bool {
     let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
-    list.hosts.iter().any(|host| match host.name.parse() {
-        Ok(address) => interfaces.contains(&address) || address.is_loopback(),
-        Err(_) => short(&host.name) == short(&own.name) || host.name.eq_ignore_ascii_case("localhost"),
-    })
+    match host.name.parse() {
+        Ok(address) => {
+            interfaces.contains(&address) || address == IpAddr::from([127, 0, 0, 1]) || address == Ipv6Addr::LOCALHOST
+        }
+        Err(_) => short(&host.name) == short(own) || host.name.eq_ignore_ascii_case("localhost"),
+    }
 }
 
 /// Where its own key is trusted.

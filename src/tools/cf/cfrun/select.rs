@@ -1,5 +1,6 @@
 //! Which hosts of `cfrun.hosts` are called: all, or those of host lists, groups and classes of the policy.
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
@@ -9,6 +10,8 @@ use crate::tools::fan::targets::{SystemSources, unusable_list, without_domain};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, CfrunHost, CfrunHosts, Host, HostSet, ListError};
 use dsau_base::sys::Paths;
+use dsau_base::text::{normalized_host_name, same_host};
+use dsau_master::groups::Groups;
 
 /// What the arguments select.
 pub struct Selection<'a> {
@@ -22,12 +25,12 @@ pub struct Selection<'a> {
 /// The hosts for these arguments, each a host list of hostlist(7) with short or full names.
 pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &Paths) -> Result<Selection<'a>, Fail> {
     let mut all: Vec<&CfrunHost> = Vec::new();
-    for host in &list.hosts {
-        let same = |known: &&CfrunHost| (&known.name, known.port) == (&host.name, host.port);
-        if !all.iter().any(same) {
-            all.push(host);
-        }
-    }
+    let mut seen = HashSet::new();
+    all.extend(
+        list.hosts
+            .iter()
+            .filter(|host| seen.insert((normalized_host_name(&host.name), host.port))),
+    );
     if all.is_empty() {
         return Err(Fail::new(Exit::Policy, format!("{} lists no host", file.display())));
     }
@@ -40,7 +43,7 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
         return Ok(selection);
     }
     if words.iter().all(|word| word.trim().is_empty()) {
-        let fail = Fail::usage("an empty name is no host");
+        let fail = Fail::usage("empty host name");
         return Err(fail.hint("without any name, all hosts are called"));
     }
     let mut source = SystemSources::default();
@@ -72,8 +75,7 @@ fn named(text: &str, all: &[&CfrunHost], source: &mut SystemSources) -> Result<H
 
 /// Keeps the hosts of the file that are named. A name without its domain is enough if only one host has it.
 fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
-    let written =
-        |host: &CfrunHost, name: &str| host.name.eq_ignore_ascii_case(name) || host.written.eq_ignore_ascii_case(name);
+    let written = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
     let begins = |host: &CfrunHost, name: &str| {
         let first = host.name.split('.').next().unwrap_or_default();
         first.eq_ignore_ascii_case(name)
@@ -90,7 +92,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
                 stderr_line(&format!("cfrun: {name} is not in {}: it is not called", file.display()));
                 if !found.is_empty() {
                     let several: Vec<&str> = found.iter().map(|at| all[*at].name.as_str()).collect();
-                    stderr_line(&format!("  hint: several names begin so: {}", several.join(" ")));
+                    stderr_line(&format!("  hint: it is ambiguous: {}", several.join(" ")));
                 }
                 selection.missing.push(name.to_string());
                 continue;
@@ -100,6 +102,28 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     }
     let wanted = all.into_iter().zip(wanted).filter(|(_, wanted)| *wanted);
     selection.hosts = wanted.map(|(host, _)| host).collect();
+}
+
+/// Keeps the hosts that have one of these classes in the policy of the master. With staging the hosts cannot decide that: their
+/// revisions are set before they are called.
+pub fn keep_members(hosts: &mut Vec<&CfrunHost>, classes: &[BString], paths: &Paths) -> Result<(), Fail> {
+    let groups = Groups::read(&paths.edited_inputs());
+    let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
+    let mut members = HashSet::new();
+    for class in classes {
+        let found = groups.members(&class.to_str_lossy(), &names);
+        members.extend(found.map_err(|error| {
+            Fail::usage(error.to_string()).hint("with staging, name the hosts or a group of host names")
+        })?);
+    }
+    hosts.retain(|host| members.contains(&host.name));
+    if hosts.is_empty() {
+        return Err(Fail::usage(format!(
+            "no host of cfrun.hosts has the class {}",
+            bstr::join(" or ", classes).as_bstr()
+        )));
+    }
+    Ok(())
 }
 
 /// Whether the policy of this master sets one of the classes after the second `--`. If so, the clients evaluate them once they

@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use bstr::BString;
 
-use crate::tools::fan::output::progress::ProgressLine;
-use dsau_base::diag::stderr_line;
+use crate::fleet::RunReport;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
-use dsau_master::fleet::RunReport;
 use dsau_transfer::fsx::SourceError;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::RunCounts;
@@ -30,7 +28,10 @@ pub const MAX_PARALLEL: u16 = 1000;
 /// Stack size of the thread for each host.
 const THREAD_STACK: usize = 512 << 10;
 
+/// The calls of one `cfrun`. Hosts are named by their index.
 pub struct Run<'a> {
+    pub hosts: &'a [&'a CfrunHost],
+    /// For each host: whether an unknown key is accepted.
     pub trusted: Vec<bool>,
     pub options: Vec<BString>,
     pub classes: Vec<BString>,
@@ -38,11 +39,15 @@ pub struct Run<'a> {
     pub soft_classes: bool,
     /// Only hosts whose agent evaluates the policy of the master are asked.
     pub preview: bool,
+    /// With staging: the ID of the tree that dry runs read.
+    pub candidate: Option<String>,
     pub paths: Paths,
     pub list: &'a CfrunHosts,
     /// The address of the master, for the host that has no line in the file.
     pub own_address: Option<IpAddr>,
     pub at_once: usize,
+    /// Gets messages for the user about a host.
+    pub note: &'a (dyn Fn(&CfrunHost, &str) + Sync),
 }
 
 /// The result of one call.
@@ -67,60 +72,48 @@ pub enum FailureKind {
     Unable,
 }
 
-enum CallEvent {
+/// What the work on one host is doing.
+pub enum Progress<T> {
     Began(usize),
-    Ended(usize, Box<CallResult>),
+    Ended(usize, T),
 }
 
 impl Run<'_> {
-    /// Calls all hosts with the given parallelism, and hands over each result as it arrives; `true` means that the host did
-    /// what was asked.
-    pub fn all(&self, hosts: &[&CfrunHost], each: &mut dyn FnMut(usize, CallResult) -> bool) {
+    /// Does `work` for some hosts in parallel, and hands over each result as it arrives.
+    pub fn each<T: Send>(
+        &self,
+        hosts: &[usize],
+        work: &(dyn Fn(usize) -> T + Sync),
+        observe: &mut dyn FnMut(Progress<T>),
+    ) {
         let next = AtomicUsize::new(0);
         let (sender, events) = mpsc::channel();
-        let labels: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
-        let mut gauge = ProgressLine::new("cfrun", hosts.len(), true, false);
         thread::scope(|scope| {
             for started in 0..self.at_once.min(hosts.len()) {
                 let (sender, next) = (sender.clone(), &next);
-                let work = move || loop {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(host) = hosts.get(number) else { return };
-                    let began = sender.send(CallEvent::Began(number));
-                    let result = began.map(|()| Box::new(self.call(number, host)));
-                    if result.is_err()
-                        || result.is_ok_and(|result| sender.send(CallEvent::Ended(number, result)).is_err())
-                    {
-                        return;
-                    }
+                let worker = move || {
+                    while let Some(&number) = hosts.get(next.fetch_add(1, Ordering::Relaxed))
+                        && sender.send(Progress::Began(number)).is_ok()
+                        && sender.send(Progress::Ended(number, work(number))).is_ok()
+                    {}
                 };
                 let thread = thread::Builder::new().stack_size(THREAD_STACK);
-                if let Err(error) = thread.spawn_scoped(scope, work.clone()) {
+                if let Err(error) = thread.spawn_scoped(scope, worker.clone()) {
                     // Fewer threads only take longer. Without any, this thread does the work.
                     ::log::info!("only {started} hosts are called at once: {error}");
                     if started == 0 {
-                        work();
+                        worker();
                     }
                     break;
                 }
             }
             drop(sender);
-            for event in events {
-                match event {
-                    CallEvent::Began(number) => gauge.started(number),
-                    CallEvent::Ended(number, result) => {
-                        gauge.clear();
-                        let ok = each(number, *result);
-                        gauge.done(number, ok);
-                    }
-                }
-                gauge.draw(&labels);
-            }
+            events.into_iter().for_each(observe);
         });
-        gauge.clear();
     }
 
-    fn call(&self, number: usize, host: &CfrunHost) -> CallResult {
+    fn connect(&self, number: usize) -> Result<Remote, SourceError> {
+        let host = self.hosts[number];
         let options = Options {
             paths: self.paths.clone(),
             port: host.port.unwrap_or_else(sync::port),
@@ -135,16 +128,34 @@ impl Run<'_> {
             ipv4_only: false,
             program: concat!("cfrun ", env!("CARGO_PKG_VERSION")).to_string(),
         };
+        let own_address = self.own_address.filter(|_| host.line == 0);
+        let mut remote = sync::connect(&own_address.map_or(host.name.clone(), |own| own.to_string()), &options)?;
+        remote.take_notes().iter().for_each(|note| (self.note)(host, note));
+        Ok(remote)
+    }
+
+    /// Only connects to a host.
+    pub fn probe(&self, number: usize) -> CallResult {
+        let host = self.hosts[number];
+        let connected = self.connect(number);
+        if connected.as_ref().is_ok_and(|remote| !remote.supports_revisions()) {
+            (self.note)(
+                host,
+                "its version of dsau cannot revert by itself if the change cuts it off",
+            );
+        }
+        CallResult {
+            failure: connected.err().map(|error| failure(&host.name, &error)),
+            ..CallResult::default()
+        }
+    }
+
+    /// Runs the agent of a host.
+    pub fn call(&self, number: usize) -> CallResult {
+        let host = self.hosts[number];
         let mut result = CallResult::default();
-        let own_address = self
-            .own_address
-            .filter(|_| host.line == 0)
-            .map(|address| address.to_string());
-        let done = sync::connect(own_address.as_ref().unwrap_or(&host.name), &options).and_then(|mut remote| {
-            for note in remote.take_notes() {
-                stderr_line(&format!("cfrun:{}: {note}", host.name));
-            }
-            if self.preview && !remote.reports() {
+        let done = self.connect(number).and_then(|mut remote| {
+            if self.preview && !remote.reports() || self.candidate.is_some() && !remote.supports_revisions() {
                 return Ok(None);
             }
             self.exec(host, &mut remote, &mut result).map(Some)
@@ -159,20 +170,37 @@ impl Run<'_> {
                 FailureKind::Unable,
                 format!("{} has a version of dsau that cannot preview", host.name),
             )),
-            Err(error) => {
-                let why = match error {
-                    SourceError::Unreachable(_) => FailureKind::Unreachable,
-                    _ => FailureKind::Failed,
-                };
-                Some((why, failure(&host.name, &error)))
-            }
+            Err(error) => Some(failure(&host.name, &error)),
         };
         result
+    }
+
+    /// Confirms a revision on a new connection, so that the host keeps it. Returns the failure, if any. Of an older version of dsau
+    /// only the connection is tested.
+    pub fn confirm(&self, number: usize, revision: u64) -> Option<(FailureKind, String)> {
+        let name = &self.hosts[number].name;
+        let mut last = BString::default();
+        let status = self.connect(number).and_then(|mut remote| {
+            if !remote.supports_revisions() {
+                return Ok(0);
+            }
+            let args = ["--confirm".into(), revision.to_string().into()];
+            remote.exec(&args, &[], &mut |line| line.clone_into(&mut last))
+        });
+        let (kind, why) = match status {
+            Ok(0) => return None,
+            Ok(_) => (FailureKind::Failed, dsau_base::log::clean(&last.to_string())),
+            Err(error) => failure(name, &error),
+        };
+        Some((kind, format!("{name} did not confirm revision {revision}: {why}")))
     }
 
     /// Runs the agent of a host; gives its exit status.
     fn exec(&self, host: &CfrunHost, remote: &mut Remote, result: &mut CallResult) -> Result<i32, SourceError> {
         let mut args = self.options.clone();
+        if let Some(candidate) = &self.candidate {
+            args.extend(["--candidate", candidate].map(BString::from));
+        }
         // Options of the hosts file follow those of the command line.
         args.extend(dsau_base::sys::process::split(&host.options));
         if self.list.output_level == OutputLevel::Error {
@@ -204,7 +232,7 @@ impl Run<'_> {
 }
 
 /// The wording of cfengine 2 with the cause.
-fn failure(host: &str, error: &SourceError) -> String {
+fn failure(host: &str, error: &SourceError) -> (FailureKind, String) {
     let said = match error {
         SourceError::Unreachable(_) => format!("No response hailing {host}"),
         SourceError::Authentication(_) => format!("Key-authentication for {host} failed"),
@@ -213,5 +241,9 @@ fn failure(host: &str, error: &SourceError) -> String {
     };
     let cause = error.to_string();
     let cause = cause.strip_prefix(&format!("{host}: ")).unwrap_or(&cause);
-    format!("{said}: {cause}")
+    let kind = match error {
+        SourceError::Unreachable(_) => FailureKind::Unreachable,
+        _ => FailureKind::Failed,
+    };
+    (kind, format!("{said}: {cause}"))
 }

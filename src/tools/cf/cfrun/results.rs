@@ -1,0 +1,201 @@
+//! Takes the result of each call: prints it, counts it, and records it.
+
+use std::io::{self, IsTerminal};
+use std::path::Path;
+
+use super::calls::{CallResult, FailureKind, Progress};
+use super::outcome::{Outcome, names};
+use super::output::Printer;
+use super::{Options, folded};
+use crate::tools::fan::output::progress::ProgressLine;
+use dsau_base::diag::{Exit, stderr_line};
+use dsau_base::hosts::CfrunHost;
+use dsau_master::attempts::{self, Attempt, Attempts};
+use dsau_master::rollout::{Event, Stopped};
+
+pub struct Results<'a> {
+    hosts: &'a [&'a CfrunHost],
+    /// Named hosts that are not in the file.
+    missing: &'a [String],
+    labels: Vec<String>,
+    printer: Printer<'a>,
+    outcome: Outcome,
+    gauge: ProgressLine,
+    /// Where attempts are recorded; nowhere in a preview.
+    records: Option<&'a Path>,
+    /// The number of the push in the history.
+    push: u64,
+    unsaved: Attempts,
+    skipped: Vec<usize>,
+}
+
+impl<'a> Results<'a> {
+    pub fn new(
+        hosts: &'a [&'a CfrunHost],
+        missing: &'a [String],
+        printer: Printer<'a>,
+        records: Option<&'a Path>,
+        push: u64,
+    ) -> Self {
+        Results {
+            hosts,
+            missing,
+            labels: hosts.iter().map(|host| host.name.clone()).collect(),
+            printer,
+            outcome: Outcome::default(),
+            gauge: ProgressLine::new("cfrun", hosts.len(), true, false),
+            records,
+            push,
+            unsaved: Attempts::new(),
+            skipped: Vec::new(),
+        }
+    }
+
+    pub fn call(&mut self, progress: Progress<CallResult>) {
+        match progress {
+            Progress::Began(number) => self.gauge.started(number),
+            Progress::Ended(number, mut result) => {
+                self.gauge.clear();
+                let host = self.hosts[number];
+                if let Err(error) = self.printer.add(number, &mut result)
+                    && result.failure.is_none()
+                {
+                    let text = format!("cannot write the output of {}: {error}", host.name);
+                    result.failure = Some((FailureKind::Failed, text));
+                }
+                self.record(number, &result);
+                let is_done = self.outcome.add(number, host, &result);
+                self.gauge.done(number, is_done);
+            }
+        }
+        self.gauge.draw(&self.labels);
+    }
+
+    fn record(&mut self, number: usize, result: &CallResult) {
+        let host = self.hosts[number];
+        self.unsaved.insert(attempts::key(host), Attempt::of(result, self.push));
+    }
+
+    pub fn rollout(&mut self, event: Event<'_>) {
+        match event {
+            Event::Call(progress) => self.call(progress),
+            Event::Skipped(number, result) => {
+                self.skipped.push(number);
+                self.record(number, &result);
+                self.outcome.add(number, self.hosts[number], &result);
+                self.gauge.done(number, false);
+            }
+            Event::Batch(number, count, hosts) => {
+                self.flush();
+                if number == 1 && !self.skipped.is_empty() {
+                    self.skipped.sort_unstable();
+                    stderr_line(&format!(
+                        "cfrun: skipping {}: no answer",
+                        names(self.hosts, &self.skipped)
+                    ));
+                }
+                stderr_line(&format!(
+                    "cfrun: batch {number} of {count}: {}",
+                    names(self.hosts, hosts)
+                ));
+            }
+            Event::Stopping(bad) => {
+                self.flush();
+                stderr_line(&format!(
+                    "cfrun: {} failed; taking the revision back",
+                    names(self.hosts, bad)
+                ));
+            }
+            Event::Waiting(hosts, time) => stderr_line(&format!(
+                "cfrun: waiting up to {} seconds for {} to revert and answer",
+                time.as_secs(),
+                names(self.hosts, hosts)
+            )),
+            Event::Returned(number, result) => {
+                self.record(number, &result);
+                let name = &self.hosts[number].name;
+                for note in result.report.iter().flat_map(|report| &report.failures) {
+                    let note = dsau_base::log::clean(&note.to_string());
+                    stderr_line(&format!("cfrun: {name} also fails with its previous revision: {note}"));
+                }
+            }
+        }
+    }
+
+    /// Prints the output that is held, and writes the attempts.
+    pub fn flush(&mut self) {
+        self.gauge.clear();
+        let _ = self.printer.finish();
+        self.outcome.finish();
+        let unsaved = std::mem::take(&mut self.unsaved);
+        // A user without write access there can still use everything but `--retry`.
+        if let Some(records) = self.records.filter(|_| !unsaved.is_empty())
+            && let Err(error) = attempts::record(records, unsaved)
+        {
+            ::log::info!("--retry will not know of this run: {error}");
+        }
+    }
+
+    /// `5 hosts: 4 done, 1 failed, 0 unreachable`
+    pub fn summary(&self) -> String {
+        self.outcome.summary(self.missing.len())
+    }
+
+    /// Prints the failures and the summary.
+    pub fn conclude(&self, options: &Options, stopped: Option<&Stopped>) -> Exit {
+        let total = self.hosts.len() + self.missing.len();
+        if !options.preview && (options.summary || (total > 1 && io::stderr().is_terminal())) {
+            stderr_line(&format!("cfrun: {}", self.summary()));
+            if let Some(policies) = self.outcome.policies(self.hosts) {
+                stderr_line(&format!("cfrun: {policies}"));
+            }
+        }
+        self.outcome
+            .failures(self.hosts)
+            .iter()
+            .for_each(|line| stderr_line(line));
+        let failed = self
+            .outcome
+            .failed
+            .iter()
+            .map(|number| self.hosts[*number].name.as_str());
+        let failed: Vec<&str> = failed.chain(self.missing.iter().map(String::as_str)).collect();
+        if let Some(stopped) = stopped {
+            self.print_stop(stopped);
+            return Exit::Failed;
+        } else if options.preview {
+            stderr_line(&format!("cfrun: {}", self.outcome.preview(total)));
+        } else if !failed.is_empty() {
+            stderr_line(&format!(
+                "cfrun: {} of {total} hosts failed: {}",
+                failed.len(),
+                folded(&failed)
+            ));
+        }
+        if options.exit_status && !failed.is_empty() {
+            Exit::Failed
+        } else {
+            Exit::Done
+        }
+    }
+
+    fn print_stop(&self, stopped: &Stopped) {
+        let untouched = match stopped.untouched {
+            1 => "1 host was".to_string(),
+            count => format!("{count} hosts were"),
+        };
+        stderr_line(&format!("cfrun: rollout stopped; {untouched} not touched"));
+        for (hosts, state) in [
+            (&stopped.returned, "back on the previous revision"),
+            (&stopped.pending, "not back yet; 'cfrun --retry' calls them again"),
+        ] {
+            if !hosts.is_empty() {
+                stderr_line(&format!("  {}: {state}", names(self.hosts, hosts)));
+            }
+        }
+        for promise in &stopped.irreversible {
+            stderr_line(&format!("  not undone: {}", dsau_base::log::clean(promise)));
+        }
+        stderr_line("  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'");
+    }
+}
