@@ -11,7 +11,7 @@ use bstr::BString;
 use crate::fleet::RunReport;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
-use dsau_transfer::fsx::SourceError;
+use dsau_transfer::fsx::{Revision, SourceError};
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::RunCounts;
 
@@ -46,6 +46,8 @@ pub struct Run<'a> {
     /// The address of the master, for the host that has no line in the file.
     pub own_address: Option<IpAddr>,
     pub at_once: usize,
+    /// Called before the agent of a host with an earlier version of dsau is started.
+    pub on_old_host: &'a (dyn Fn(&CfrunHost) + Sync),
     /// Gets messages for the user about a host.
     pub note: &'a (dyn Fn(&CfrunHost, &str) + Sync),
 }
@@ -60,6 +62,21 @@ pub struct CallResult {
     pub ran: Option<RunCounts>,
     /// What the run did, from a cfservd that sends reports.
     pub report: Option<RunReport>,
+}
+
+impl CallResult {
+    /// Makes it a failure if the host reports another revision than the one that was pushed to it.
+    pub fn expecting(mut self, host: &CfrunHost, pushed: &Revision) -> Self {
+        let reported = self.report.as_ref().and_then(|report| report.revision.as_ref());
+        if let Some(other) = reported.filter(|reported| reported.id != pushed.id && self.failure.is_none()) {
+            let text = format!(
+                "{} ran revision {}, not {}: it has another master, or connects with a key that is not trusted for its name",
+                host.name, other.number, pushed.number
+            );
+            self.failure = Some((FailureKind::Failed, text));
+        }
+        self
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,6 +174,9 @@ impl Run<'_> {
         let done = self.connect(number).and_then(|mut remote| {
             if self.preview && !remote.reports() || self.candidate.is_some() && !remote.supports_revisions() {
                 return Ok(None);
+            }
+            if !remote.supports_revisions() {
+                (self.on_old_host)(host);
             }
             self.exec(host, &mut remote, &mut result).map(Some)
         });

@@ -179,7 +179,7 @@ impl Rollout<'_> {
             .iter()
             .flat_map(|dir| Archive::below(dir).all().unwrap_or_default())
             .collect();
-        reports.sort_by_key(|stored| stored.received);
+        reports.sort_by_key(StoredReport::arrival);
         let names = reports
             .iter()
             .flat_map(|stored| [(&stored.name, stored), (&stored.address, stored)]);
@@ -188,7 +188,8 @@ impl Rollout<'_> {
             .collect();
         let failing = self.run.hosts.iter().enumerate().filter_map(|(number, host)| {
             let report = &newest.get(&host.name.to_ascii_lowercase())?.report;
-            let has_revision = staging.targets().revision_of(&host.name).id == self.revision.id;
+            let has_revision = staging.targets().revision_of(&host.name).id == self.revision.id
+                || report.revision.as_ref().is_some_and(|had| had.id == self.revision.id);
             (report.has_failed() && !has_revision).then(|| (number, report.clone()))
         });
         failing.collect()
@@ -203,7 +204,7 @@ impl Rollout<'_> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Vec<usize> {
         let work = |host: usize| {
-            let mut result = self.run.call(host);
+            let mut result = self.run.call(host).expecting(self.run.hosts[host], &self.revision);
             if result.failure.is_some() || has_new_failure(&result, before.get(&host)) {
                 return (false, result);
             }

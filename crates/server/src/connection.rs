@@ -27,7 +27,7 @@ use super::rules::{Peer, grants};
 use super::session::{Refusal, Session, SessionAction};
 use super::timeouts::{LINGER, REJECT};
 use dsau_base::sys::Paths;
-use dsau_master::fleet::{Archive, RunReport};
+use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
 use dsau_transfer::keys::PublicKey;
 use dsau_transfer::tls::{Deadline, TlsError, refuse};
 use dsau_transfer::wire::{self, Code, Reply, Request};
@@ -288,9 +288,14 @@ impl Connection<'_> {
         if !is_agent_user(user) {
             return ::log::debug!("{}: the report of {user} does not count", self.client);
         }
-        let Some(report) = RunReport::decode(report) else {
+        let Some(mut report) = RunReport::decode(report) else {
             return ::log::warn!("{}: sent a report that cannot be read", self.client);
         };
+        // Older agents do not know which revision they were served.
+        if let Some(served) = self.served.revision().filter(|_| !self.session.revisions()) {
+            let (number, id) = (served.number, served.id.clone());
+            report.revision = Some(ReportedRevision { number, id });
+        }
         let name = self.peer.names.first().map(String::as_str).unwrap_or_default();
         let archive = Archive::below(&Paths::from_env().state());
         let address = self.peer.address.to_string();

@@ -17,6 +17,7 @@ use super::config::Config;
 use super::connection::{self, IncomingConnection};
 use super::context::ServerContext;
 use super::descriptors;
+use super::exec;
 use super::privsep::{self, NetworkProcess, UnprivilegedUser};
 use super::threads;
 use super::timeouts::Timeouts;
@@ -90,6 +91,16 @@ impl Server {
             frontend: Frontend::NetworkProcess(process, Arc::default()),
         };
         Ok((server, missing))
+    }
+
+    /// Starts the agent with an option, as for cfrun(8), and does not wait for it.
+    pub fn start_agent(&self, option: &str) -> io::Result<()> {
+        let config = self.context.config();
+        if config.command.is_empty() {
+            return Err(io::Error::other("cfrunCommand is not set"));
+        }
+        let argv = exec::command_line(&config.command, &[option.into()]);
+        exec::start(exec::with_launcher(&config.launcher, &config.env, argv), &config.env).map(drop)
     }
 
     /// Warns in the log when the limit of open files is too low for MaxConnections.

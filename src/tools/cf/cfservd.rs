@@ -237,6 +237,12 @@ impl Daemon {
         self.server.warn_about_limits();
         info!("listening on {address}");
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+        // The watchdog of a revision on trial does not survive a reboot.
+        if self.policy.paths.state().join(dsau_agent::confirm::STATE).exists()
+            && let Err(error) = self.server.start_agent("--await-confirm")
+        {
+            warn!("cannot start the agent to await a pending confirmation: {error}");
+        }
         let mut wait = POLICY_POLL;
         loop {
             let mut waited = [

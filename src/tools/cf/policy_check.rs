@@ -49,6 +49,16 @@ pub fn check(paths: &Paths) -> Result<(), Fail> {
     Ok(())
 }
 
+/// The place of the first rule in the policy of this master that agents of earlier versions refuse.
+pub fn rule_for_new_agents(paths: &Paths) -> Option<String> {
+    let pos = PolicyReader::new(paths).rule_for_new_agents(&paths.edited_inputs())?;
+    Some(format!(
+        "{}:{}",
+        pos.file.rsplit('/').next().unwrap_or_default(),
+        pos.line
+    ))
+}
+
 /// Whether the policy of this machine sets a class with this name.
 pub fn sets_class(paths: &Paths, class: &str) -> bool {
     let programs = PolicyReader::new(paths)

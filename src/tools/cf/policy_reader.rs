@@ -7,7 +7,7 @@ use bstr::ByteSlice;
 
 use dsau_base::sys::Paths;
 use dsau_policy::facts::{self, HostFacts, Machine};
-use dsau_policy::{self as policy, Context, Phase, PolicyError, Program};
+use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program};
 use dsau_server::Config;
 
 /// The facts of this machine, read once for all files.
@@ -35,7 +35,21 @@ impl<'a> PolicyReader<'a> {
 
     /// The programs of update.conf and cfagent.conf.
     pub fn policy(&self, inputs: &Path) -> Result<Vec<Program>, Vec<PolicyError>> {
-        let mut before = facts::initial_context(&self.host, &facts::now());
+        self.policy_with(inputs, facts::initial_context(&self.host, &facts::now()))
+    }
+
+    /// The first rule that agents of earlier versions read, and refuse.
+    pub fn rule_for_new_agents(&self, inputs: &Path) -> Option<Pos> {
+        let mut old = facts::initial_context(&self.host, &facts::now());
+        old.undefine(facts::SERVICES_CLASS);
+        self.policy_with(inputs, old)
+            .ok()?
+            .iter()
+            .find_map(Program::needs_new_agent)
+            .cloned()
+    }
+
+    fn policy_with(&self, inputs: &Path, mut before: Context) -> Result<Vec<Program>, Vec<PolicyError>> {
         let env = std::env::vars_os().map(|(name, value)| (name.into_vec().into(), value.into_vec().into()));
         before.set_env(env.collect());
         let mut machine = Machine::new(self.paths, self.host.clone()).with_inputs(inputs);

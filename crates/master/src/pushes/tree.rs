@@ -109,7 +109,9 @@ pub(crate) fn path_of(key: &str) -> BString {
 
 /// Whether a name is that of a version control directory, or of an editor's backup, swap or lock file.
 pub fn is_work_file(name: &[u8]) -> bool {
-    WORK_FILES.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name))
+    // Most names are ruled out at once: clients call this for every entry of a manifest.
+    matches!(name, [b'.' | b'#', ..] | [.., b'~'] | b"CVS")
+        && WORK_FILES.iter().any(|pattern| fsx::matches(pattern.as_bytes(), name))
 }
 
 fn in_path(path: &BStr, error: &io::Error) -> io::Error {

@@ -1,6 +1,7 @@
 //! One call from its options to its exit status: which hosts, which revision, all at once or in batches.
 
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bstr::BString;
@@ -9,11 +10,13 @@ use super::output::{Form, Printer};
 use super::results::Results;
 use super::select::{self, Selection, folded};
 use super::{Options, history, hosts_file, output_dir, own_host, permitted, push, refuse_on_client, trusted};
+use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{DEFAULT_PARALLEL, MAX_PARALLEL, Run};
+use dsau_master::fleet::Archive;
 use dsau_master::rollout::Rollout;
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
@@ -34,8 +37,8 @@ pub struct Call<'a> {
 struct Prepared {
     /// The number in the history.
     push: Option<u64>,
-    /// The revision that `--batch` is to roll out.
-    rollout: Option<Revision>,
+    /// The revision that is pushed.
+    revision: Option<Revision>,
     candidate: Option<String>,
 }
 
@@ -75,11 +78,27 @@ impl Call<'_> {
             options.extend(["--dry-run", "--diff"].map(BString::from));
         }
         let json = given.json || options.iter().any(|option| option == "--json");
-        if json && !options.iter().any(|option| option == "--json") {
+        // The display of a preview is made of the agents' events.
+        let needs_events = json || given.preview && !given.silent && output_dir.is_none();
+        if needs_events && !options.iter().any(|option| option == "--json") {
             options.push("--json".into());
         }
         let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
+        let new_rule = OnceLock::new();
+        let warn_of_old_host = |host: &CfrunHost| {
+            let find = || self.master.and_then(|_| policy_check::rule_for_new_agents(paths));
+            if let Some(rule) = new_rule.get_or_init(find) {
+                stderr_line(&format!(
+                    "cfrun: warning: the dsau of {} is too old for the rule at {rule}, and will refuse this policy",
+                    host.name
+                ));
+                stderr_line(
+                    "  hint: upgrade it, or move the rule to a file that is imported under the class dsau_services",
+                );
+            }
+        };
         let run = Run {
+            on_old_host: &warn_of_old_host,
             hosts: &hosts,
             trusted: trusted(&hosts, given.trust, paths),
             options,
@@ -101,8 +120,9 @@ impl Call<'_> {
             None => Form::Text,
         };
         let records = Some(self.records.as_path()).filter(|_| !given.preview);
-        let printer = Printer::new(form, &hosts);
-        let results = Results::new(&hosts, &missing, printer, records, prepared.push.unwrap_or_default());
+        let printer = Printer::new(form, &hosts).show_private(given.show_private);
+        let mut results = Results::new(&hosts, &missing, printer, records, prepared.push.unwrap_or_default());
+        results.archive = self.master.map(|(master, _)| Archive::below(master.records()));
         self.call(&run, results, staging, prepared, is_for_all)
     }
 
@@ -208,7 +228,7 @@ impl Call<'_> {
         };
         stderr_line(&format!("cfrun: pushing revision {} to {whom}", revision.number));
         prepared.push = Some(number);
-        prepared.rollout = Some(revision);
+        prepared.revision = Some(revision);
         Ok(prepared)
     }
 
@@ -220,7 +240,7 @@ impl Call<'_> {
         prepared: Prepared,
         is_for_all: bool,
     ) -> Result<Exit, Fail> {
-        let ended = match (&self.given.batch, prepared.rollout, staging.as_mut()) {
+        let ended = match (&self.given.batch, prepared.revision.clone(), staging.as_mut()) {
             (Some(sizes), Some(revision), Some(staging)) => {
                 let rollout = Rollout {
                     run,
@@ -234,7 +254,11 @@ impl Call<'_> {
             }
             _ => {
                 let all: Vec<usize> = (0..run.hosts.len()).collect();
-                run.each(&all, &|host| run.call(host), &mut |progress| results.call(progress));
+                let work = |host| match &prepared.revision {
+                    Some(revision) => run.call(host).expecting(run.hosts[host], revision),
+                    None => run.call(host),
+                };
+                run.each(&all, &work, &mut |progress| results.call(progress));
                 Ok(None)
             }
         };

@@ -11,6 +11,7 @@ use crate::tools::fan::output::progress::ProgressLine;
 use dsau_base::diag::{Exit, stderr_line};
 use dsau_base::hosts::CfrunHost;
 use dsau_master::attempts::{self, Attempt, Attempts};
+use dsau_master::fleet::Archive;
 use dsau_master::rollout::{Event, Stopped};
 
 pub struct Results<'a> {
@@ -23,6 +24,8 @@ pub struct Results<'a> {
     gauge: ProgressLine,
     /// Where attempts are recorded; nowhere in a preview.
     records: Option<&'a Path>,
+    /// Where a master files the reports.
+    pub archive: Option<Archive>,
     /// The number of the push in the history.
     push: u64,
     unsaved: Attempts,
@@ -45,6 +48,7 @@ impl<'a> Results<'a> {
             outcome: Outcome::default(),
             gauge: ProgressLine::new("cfrun", hosts.len(), true, false),
             records,
+            archive: None,
             push,
             unsaved: Attempts::new(),
             skipped: Vec::new(),
@@ -73,6 +77,11 @@ impl<'a> Results<'a> {
 
     fn record(&mut self, number: usize, result: &CallResult) {
         let host = self.hosts[number];
+        if let (Some(archive), Some(report)) = (&self.archive, &result.report)
+            && let Err(error) = archive.file_pushed(&host.name, report.clone())
+        {
+            ::log::info!("cannot keep the report of {}: {error}", host.name);
+        }
         self.unsaved.insert(attempts::key(host), Attempt::of(result, self.push));
     }
 
