@@ -1,6 +1,7 @@
 //! `services:` with a start script, `validate=` on copy, and triggered commands. systemd is in tests/lab/services.rs.
 
 mod commands;
+mod revisions;
 mod validate;
 
 use std::fs;

@@ -50,7 +50,7 @@ fn sshd_and_nginx_survive_bad_changes() {
     let sshd = |line: &str| golden(&lab, "/etc/ssh/sshd_config.d/site.conf", line);
     lab.ok(
         "host",
-        "systemctl disable --now pacemaker corosync; rm -f /etc/nginx/sites-enabled/*",
+        "systemctl disable --now pacemaker corosync; rm -f /etc/nginx/sites-enabled/*; mkdir -p /var/log/nginx /var/lib/nginx",
     );
     lab.write("host", "/root/p.cf", POLICY);
     site(&lab, "200 one");

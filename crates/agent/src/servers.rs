@@ -33,7 +33,13 @@ pub struct Servers {
     policy: Option<CurrentPolicy>,
     /// `--candidate`
     candidate: Option<String>,
+    /// Opens the revision of this machine, if it is a master with staging.
+    open_own: Option<OpenRevision>,
+    /// Kept for the whole run, which pins it.
+    own_revision: Option<Box<dyn Source>>,
 }
+
+type OpenRevision = Box<dyn Fn() -> Result<Option<Box<dyn Source>>, SourceError>>;
 
 impl Servers {
     /// `own`: the addresses of this machine. Copies from a server with one of them are local, unless `force_net` is set
@@ -50,12 +56,33 @@ impl Servers {
             seen: Vec::new(),
             policy: None,
             candidate: None,
+            open_own: None,
+            own_revision: None,
         }
     }
 
     /// Asks the master for this unpushed tree instead of the revision of this host.
     pub fn with_candidate(self, candidate: Option<String>) -> Self {
         Servers { candidate, ..self }
+    }
+
+    /// Where a server is this machine, copies read what `open` returns instead of the working tree. `None`: no staging.
+    pub fn with_own_revision(self, open: impl Fn() -> Result<Option<Box<dyn Source>>, SourceError> + 'static) -> Self {
+        Servers {
+            open_own: Some(Box::new(open)),
+            ..self
+        }
+    }
+
+    fn this_machine(&mut self, options: &OpenOptions) -> Result<Box<dyn Source + '_>, SourceError> {
+        if let Some(open) = &self.open_own {
+            self.own_revision = open()?;
+            self.open_own = None;
+        }
+        Ok(match &mut self.own_revision {
+            Some(revision) => Box::new(revision.as_mut()),
+            None => Box::new(Local::new(options.stealth)),
+        })
     }
 
     /// Sends the report of the run to the servers that it was connected to, or otherwise to those of `known` that answer at
@@ -92,7 +119,7 @@ impl Sources for Servers {
         }
         let name = server
             .to_str()
-            .map_err(|_| SourceError::Unreachable(format!("Unknown host {server}: it is not a host name")))?;
+            .map_err(|_| SourceError::Unreachable(format!("invalid host name {server}")))?;
         // Each name is resolved once a run.
         if let Some(why) = self.away.get(name) {
             return Err(SourceError::Unreachable(why.clone()));
@@ -104,7 +131,7 @@ impl Sources for Servers {
                     .iter()
                     .all(|a| a.ip().is_loopback() || self.own.contains(&a.ip()))
             {
-                return Ok(Box::new(Local::new(options.stealth)));
+                return self.this_machine(options);
             }
             let mut how = sync::Options {
                 paths: self.paths.clone(),

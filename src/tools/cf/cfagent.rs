@@ -22,7 +22,9 @@ use dsau_agent::{self as agent, Levels, RunOptions, Servers, Setup};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
+use dsau_master::staging::LocalRevision;
 use dsau_policy::facts::{HostFacts, Machine};
+use dsau_transfer::fsx::Local;
 
 pub static TOOL: Tool = Tool {
     name: "cfagent",
@@ -240,7 +242,13 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         machine = machine.with_inputs(paths.edited_inputs());
     }
     let own = host.interfaces.iter().map(|interface| interface.address).collect();
-    let mut servers = Servers::new(&paths, own, options.force_net_copy).with_candidate(given.candidate.clone());
+    let (master_paths, candidate) = (paths.clone(), given.candidate.clone());
+    let mut servers = Servers::new(&paths, own, options.force_net_copy)
+        .with_candidate(given.candidate.clone())
+        .with_own_revision(move || {
+            let revision = LocalRevision::open(&master_paths, candidate.as_deref(), Local::new(false))?;
+            Ok(revision.map(|revision| Box::new(revision) as _))
+        });
     let reports = !(options.looks_only() || options.method.is_some());
     let recorder = reports.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
     let terminal = Terminal::new(given.json, recorder.clone());

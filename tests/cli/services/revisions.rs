@@ -1,0 +1,167 @@
+//! The agent under staging, on the master itself: dropped files, and revisions on trial.
+
+use std::time::Duration;
+
+use dsau::master::staging::{self, Staging};
+use dsau::master::{Master, PushLock};
+use dsau::sys::Paths;
+
+use super::*;
+
+const TREE: &str = "var/opt/dsau/cfengine_master";
+
+fn master(client: &Client) -> Master {
+    Master::single(&Paths::under(client.root()))
+}
+
+fn golden(client: &Client, name: &str, content: Option<&str>) {
+    let path = client.root().join(TREE).join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    match content {
+        Some(content) => fs::write(path, content).unwrap(),
+        None if path.is_dir() => fs::remove_dir_all(path).unwrap(),
+        None => fs::remove_file(path).unwrap(),
+    }
+}
+
+/// A master that copies its class directories to W/etc; a.conf is as it was.
+fn staged(rules: &str) -> Client {
+    let client = client("");
+    let files = client.root().join(TREE).join("master_files");
+    policy(
+        &client,
+        &format!(
+            "copy: any:: {} dest=W/etc classdirs=true server=127.0.0.2\n{rules}",
+            files.display()
+        ),
+    );
+    golden(
+        &client,
+        "inputs/cfagent.conf",
+        Some("control: actionsequence = ( copy )\n"),
+    );
+    golden(&client, "inputs/cfrun.hosts", Some("localhost\n"));
+    golden(&client, "master_files/all/a.conf", Some("old\n"));
+    staging::enable(&master(&client)).unwrap();
+    client
+}
+
+/// Freezes the tree, and runs the agent with it. Returns the number of the revision.
+fn push(client: &Client, trial: Option<Duration>, run: impl FnOnce()) -> String {
+    let master = master(client);
+    let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
+    let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
+    let frozen = staging.freeze().unwrap();
+    let log = master.push_log().unwrap();
+    let revision = log
+        .revision(log.record(lock.entry(), &frozen).unwrap(), &frozen)
+        .unwrap();
+    match trial {
+        Some(timeout) => staging.try_out(&revision, &["localhost"], timeout).unwrap(),
+        None => staging.assign(&revision, None).unwrap(),
+    }
+    run();
+    revision.number.to_string()
+}
+
+fn is_pending(client: &Client) -> bool {
+    client.work().join("state").join(dsau::agent::confirm::STATE).exists()
+}
+
+#[test]
+fn dropped_files_are_removed_within_the_safeguards() {
+    let client = staged("shellcommands: any:: \"/bin/true\"");
+    for name in ["job", "edited", "moved", "dir/deep", "template.cftemplate"] {
+        golden(&client, &format!("master_files/all/{name}"), Some("x\n"));
+    }
+    assert_ran(&run(&client), 0, "");
+    assert!(!client.w().join("etc/job").exists(), "the working tree was read");
+    push(&client, None, || assert_ran(&run(&client), 0, "all/job"));
+    client.file("etc/edited", "by hand\n", 0o644);
+    for name in ["a.conf", "job", "edited", "moved", "dir"] {
+        golden(&client, &format!("master_files/all/{name}"), None);
+    }
+    golden(&client, "master_files/linux/moved", Some("x\n"));
+    golden(&client, "master_files/all/template.cftemplate", Some("{{nobody}}\n"));
+    let before = client.snapshot();
+    push(&client, None, || assert_ran(&run(&client), 1, "nobody"));
+    assert_eq!(client.snapshot(), before);
+
+    golden(&client, "master_files/all/template.cftemplate", Some("x\n"));
+    push(&client, None, || {
+        assert_ran(&client.run(&["-n"]), 0, "Need to remove W/etc/job")
+    });
+    assert_eq!(client.snapshot(), before);
+    let ran = run(&client);
+    assert_ran(
+        &ran,
+        0,
+        "W/etc/a.conf is no longer on the master, but stays here: it existed before",
+    );
+    assert_ran(
+        &ran,
+        0,
+        "W/etc/edited is no longer on the master, but stays here: it was changed",
+    );
+    let left = fs::read_dir(client.w().join("etc")).unwrap();
+    let mut left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();
+    left.sort();
+    assert_eq!(left, ["a.conf", "edited", "moved", "template"]);
+    assert!(!run(&client).out.contains("W/etc"));
+}
+
+#[test]
+fn confirmed_revision_stays() {
+    let client = staged(SERVICE);
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    let revision = push(&client, Some(Duration::from_secs(600)), || {
+        assert_ran(&run(&client), 0, "Reloaded")
+    });
+    let other = client.run(&["--confirm", "99"]);
+    assert!(other.status == 1 && other.err.contains(&format!("has revision {revision}, not 99")));
+    assert!(is_pending(&client));
+    assert_eq!(client.run(&["--confirm", &revision]).status, 0);
+    assert_eq!(client.run(&["--await-confirm"]).status, 0);
+    assert_eq!(client.read("loaded"), "new\n");
+}
+
+#[test]
+fn unconfirmed_revision_is_reverted() {
+    // Without `-Dcrash` the run ends; with it, the watchdog finds no deadline.
+    for (class, reloads) in [("-Dfine", "reload reload"), ("-Dcrash", "reload")] {
+        let client = staged(&format!(
+            "control: UndoDays = ( 0 )\n{SERVICE}\ncopy: any:: W/etc/a.conf dest=W/seen type=checksum define=changed
+             shellcommands: changed:: \"/bin/cat W/etc/a.conf >>W/triggered\" crash:: \"/bin/kill -9 $PPID\""
+        ));
+        golden(&client, "master_files/all/a.conf", Some("new\n"));
+        golden(&client, "master_files/all/b.conf", Some("more\n"));
+        let agent = || drop(client.command(&["-K", class]).output().unwrap());
+        let revision = push(&client, Some(Duration::from_secs(1)), agent);
+        support::wait_for("the watchdog", || !is_pending(&client));
+        assert_eq!(
+            [client.read("loaded"), client.read("triggered"), calls(&client)],
+            ["old\n", "new\nold\n", reloads]
+        );
+        assert!(!client.w().join("seen").exists());
+        let late = client.run(&["--confirm", &revision]);
+        assert!(
+            late.status == 1 && late.err.contains("has been reverted"),
+            "{}",
+            late.err
+        );
+    }
+}
+
+#[test]
+fn candidate_needs_a_dry_run() {
+    let client = staged("");
+    golden(&client, "master_files/all/a.conf", Some("draft\n"));
+    let master = master(&client);
+    let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
+    let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
+    let frozen = staging.freeze().unwrap();
+    let id = staging.offer(&frozen).unwrap();
+    assert_ran(&client.run(&["-n", "--diff", "--candidate", &id]), 0, "+draft");
+    assert_eq!(client.run(&["-K", "--candidate", &id]).status, 1);
+    assert_eq!(client.read("etc/a.conf"), "old\n");
+}
