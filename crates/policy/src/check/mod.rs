@@ -114,7 +114,7 @@ fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
     }
 }
 
-/// More old copies than this get a warning: nearly three years of daily ones.
+/// This many old copies get a warning: nearly three years of daily ones.
 const MAX_SENSIBLE_ROTATE: u64 = 1000;
 
 /// Warnings about a rule.
@@ -142,7 +142,7 @@ pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
     let copies = rule.attrs.get("rotate").filter(|_| rule.section == Section::Disable);
     if let Some(attr) = copies
         && let Some(value) = known(context, attr.value.as_ref())
-        && values::number(&value).is_some_and(|count| count == 0 || count > MAX_SENSIBLE_ROTATE)
+        && values::number(&value).is_some_and(|count| count == 0 || count >= MAX_SENSIBLE_ROTATE)
     {
         let hint = "rotate=N keeps N old copies, rotate=empty none";
         report(attr.pos.clone(), "rotate value looks silly", Some(hint));

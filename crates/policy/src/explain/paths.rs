@@ -214,6 +214,17 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Section::ShellCommands => objects()
             .find(|text| names_path(text, path))
             .and_then(|text| reads(format!("runs {}", uses::shown(&text)))),
+        Section::Services => {
+            let mut watched = rule
+                .attrs
+                .all("watch")
+                .flat_map(|attr| context.iterate(attr.value.as_bstr()));
+            let top = watched.find(|top| reach(top, path).is_some())?;
+            reads(format!(
+                "watches {top} for the service {}",
+                context.expand(rule.promiser.as_bstr())
+            ))
+        }
         Section::Processes => match &rule.body {
             Body::Restart(command) => {
                 let text = context.expand(command.as_bstr());

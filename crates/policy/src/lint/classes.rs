@@ -300,8 +300,10 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             let how = &definer.how;
             how.contains("action sequence") || how.starts_with("SetState") || how.starts_with("the method")
         });
-        if !elsewhere && first.how != "autodefine" {
-            let message = if first.how.starts_with(&format!("{name} = (")) {
+        let is_group = first.how.starts_with(&format!("{name} = ("));
+        // With `classdirs=true` a group may be the name of a directory.
+        if !(elsewhere || first.how == "autodefine" || is_group && lint.definers.changed_files) {
+            let message = if is_group {
                 format!("the class '{name}' is defined here and nobody asks for it")
             } else {
                 format!("nobody asks for the class '{name}' ({})", first.how)

@@ -11,6 +11,7 @@
 //! | `dangers` | world-writable files, rules that clear system directories or give all in them one mode |
 //! | `no_effect` | rules that can choose no file |
 //! | `settings` | settings of `control:` with a value that they do not have |
+//! | `surprises` | a group that is also a host, a URL that is a list |
 //! | `tokens` | tokens of a template without a value |
 //! | `values` | values that an attribute does not have, filters that do not exist |
 //! | `golden_files` | the tree of golden files, `master_files` |
@@ -23,6 +24,7 @@ mod no_effect;
 mod overrides;
 mod sequence;
 mod settings;
+mod surprises;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -104,6 +106,11 @@ pub static CHECKS: &[Check] = &[
         "a value that a setting or an attribute does not have, or a filter that does not exist",
     ),
     ("chooses-nothing", "a rule that can choose no file"),
+    (
+        "group-is-host",
+        "a group that has the name of a host which is not its member",
+    ),
+    ("split-url", "a URL in a variable that a rule splits at its colons"),
     ("unfilled-token", "a token of a template that has no value"),
     ("golden-directory", "a directory of golden files that no host gets"),
     ("golden-class", "a class of a changed file that names no golden file"),
@@ -155,6 +162,7 @@ pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
     settings::check(&mut lint);
     values::check(&mut lint);
     tokens::check(&mut lint);
+    surprises::check(&mut lint, hosts);
     let order: HashMap<&str, usize> = program
         .text
         .iter()

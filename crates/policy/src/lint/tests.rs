@@ -452,3 +452,30 @@ fn unfilled_token_is_found() {
         "editfiles:\n { /x\n AppendIfNoSuchLine \"<%NAME%>\"\n }\nshellcommands:\n \"/bin/echo '<%= name %>' <%\"\n";
     assert_eq!(in_sequence(fine), NOTHING);
 }
+
+#[test]
+fn group_with_the_name_of_a_host_is_found() {
+    let checks = |members: &str| -> Vec<&str> {
+        let policy =
+            format!("control: actionsequence = ( files )\nclasses: db = ( {members} )\nfiles: db:: /x mode=600\n");
+        let hosts = ["db.example.org", "sql1.example.org"].map(String::from);
+        judge_with_hosts(&policy, Phase::Main, &hosts)
+            .iter()
+            .map(|finding| finding.check)
+            .collect()
+    };
+    assert_eq!(checks("sql1"), ["group-is-host"]);
+    assert_eq!(checks("sql1 db"), NOTHING);
+}
+
+#[test]
+fn url_that_becomes_a_list_is_found() {
+    let found = |value: &str| {
+        in_sequence(&format!(
+            "control: url = ( \"{value}\" )\nshellcommands: \"/bin/echo $(url)\"\n"
+        ))
+    };
+    assert_eq!(found("http://example.org/x"), ["3:16 split-url"]);
+    assert_eq!(found("http\\://example.org/x"), NOTHING);
+    assert_eq!(found("/bin:/sbin"), NOTHING);
+}
