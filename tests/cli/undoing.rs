@@ -322,7 +322,7 @@ fn while_an_agent_is_at_work_nothing_is_undone() {
         .unwrap();
     let ran = lab.run(&["--undo", "1"]);
     assert_eq!(ran.status, 1);
-    assert!(ran.err.contains("is at work here: nothing was undone"), "{}", ran.err);
+    assert!(ran.err.contains("is running: nothing was undone"), "{}", ran.err);
     drop(held);
     assert_eq!(lab.run(&["--undo", "1"]).status, 0);
 }

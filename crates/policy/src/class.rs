@@ -8,8 +8,17 @@ use bstr::{BStr, BString, ByteSlice};
 /// Limit of nested parentheses; the parser is recursive.
 const MAX_DEPTH: usize = 64;
 
-/// The error of [`ClassExpr::parse`] beyond this limit.
-pub(super) const TOO_DEEP: &str = "a class predicate nests more than 64 deep";
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClassExprError {
+    #[error("a class predicate nests more than {MAX_DEPTH} deep")]
+    TooDeep,
+    #[error("Bracket mismatch, in [class={0}]")]
+    Brackets(BString),
+    #[error("'{0}' is not a class operator, in [class={1}]")]
+    Operator(char, BString),
+    #[error("Illegal character ({0}) in [class={1}]")]
+    Character(BString, BString),
+}
 
 /// A class predicate as written and as parsed. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -60,8 +69,8 @@ impl ClassExpr {
         }))
     }
 
-    /// Parses a predicate without its `::`. The error is one sentence.
-    pub fn parse(text: impl AsRef<[u8]>) -> Result<Self, String> {
+    /// Parses a predicate without its `::`.
+    pub fn parse(text: impl AsRef<[u8]>) -> Result<Self, ClassExprError> {
         let text = text.as_ref();
         let mut parser = Parser { text, at: 0 };
         let node = parser.or(0)?;
@@ -70,7 +79,7 @@ impl ClassExpr {
                 text: text.into(),
                 node,
             }))),
-            Some(b')') => Err(format!("Bracket mismatch, in [class={}]", text.as_bstr())),
+            Some(b')') => Err(ClassExprError::Brackets(text.into())),
             Some(byte) => Err(illegal(byte, text)),
         }
     }
@@ -134,14 +143,10 @@ fn could(node: &Node, maybe: &dyn Fn(&BStr) -> bool) -> bool {
     }
 }
 
-fn illegal(byte: u8, text: &[u8]) -> String {
+fn illegal(byte: u8, text: &[u8]) -> ClassExprError {
     match byte {
-        b',' | b';' => format!(
-            "'{}' is no operator of a class predicate, in [class={}]",
-            byte as char,
-            text.as_bstr()
-        ),
-        _ => format!("Illegal character ({}) in [class={}]", [byte].as_bstr(), text.as_bstr()),
+        b',' | b';' => ClassExprError::Operator(byte.into(), text.into()),
+        _ => ClassExprError::Character([byte].into(), text.into()),
     }
 }
 
@@ -155,7 +160,7 @@ impl Parser<'_> {
         self.text.get(self.at).copied()
     }
 
-    fn or(&mut self, depth: usize) -> Result<Node, String> {
+    fn or(&mut self, depth: usize) -> Result<Node, ClassExprError> {
         let mut terms = vec![self.and(depth)?];
         while self.peek() == Some(b'|') {
             self.at += 1;
@@ -164,7 +169,7 @@ impl Parser<'_> {
         Ok(one(terms, Node::Or))
     }
 
-    fn and(&mut self, depth: usize) -> Result<Node, String> {
+    fn and(&mut self, depth: usize) -> Result<Node, ClassExprError> {
         let mut terms = vec![self.term(depth)?];
         while matches!(self.peek(), Some(b'.' | b'&')) {
             self.at += 1;
@@ -173,21 +178,21 @@ impl Parser<'_> {
         Ok(one(terms, Node::And))
     }
 
-    fn term(&mut self, depth: usize) -> Result<Node, String> {
+    fn term(&mut self, depth: usize) -> Result<Node, ClassExprError> {
         let mut negated = false;
         while self.peek() == Some(b'!') {
             self.at += 1;
             negated = !negated;
         }
         let node = match self.peek() {
-            Some(b'(') if depth == MAX_DEPTH => return Err(TOO_DEEP.into()),
+            Some(b'(') if depth == MAX_DEPTH => return Err(ClassExprError::TooDeep),
             Some(b'(') => {
                 self.at += 1;
                 let inner = self.or(depth + 1)?;
                 if self.peek() != Some(b')') {
                     return Err(match self.peek() {
                         Some(byte) => illegal(byte, self.text),
-                        None => format!("Bracket mismatch, in [class={}]", self.text.as_bstr()),
+                        None => ClassExprError::Brackets(self.text.into()),
                     });
                 }
                 self.at += 1;

@@ -5,10 +5,9 @@ use std::cell::RefCell;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::ast::{Call, Expression, Value};
-use super::class::TOO_DEEP;
 use super::evaluate::Evaluation;
 use super::functions::{self, FunctionKind};
-use super::{ClassExpr, Pos, names};
+use super::{ClassExpr, ClassExprError, Pos, names};
 
 /// What a member does with its class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,8 +151,8 @@ impl Evaluation<'_> {
         // Each host has its name as a class, where '_' stands for '-'.
         match ClassExpr::parse(word.replace("-", "_")) {
             Ok(class) => context.holds(&class),
-            Err(why) if why == TOO_DEEP => {
-                self.error(pos.clone(), why, None);
+            Err(why @ ClassExprError::TooDeep) => {
+                self.error(pos.clone(), why.to_string(), None);
                 false
             }
             // Of a variable that is not set, the reference is left.

@@ -4,7 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `source` | positions and errors |
-//! | `section`, `attr`, `edit`, `names` | tables: section keywords, attributes, editfiles commands, control variables |
+//! | `section`, `attr`, `edit`, `criterion`, `names` | tables: section keywords, attributes, editfiles commands, filter criteria, control variables |
 //! | `lexer`, `call`, `parse`, `parse_entries`, `parse_braces`, `parse_member` | bytes to statements (`ast`) |
 //! | `print` | rules back to policy text |
 //! | `rule` | rules with attributes and bodies, as the agent gets them |
@@ -32,6 +32,7 @@ mod class;
 mod class_functions;
 mod context;
 mod control;
+mod criterion;
 mod definers;
 mod edit;
 mod ere;
@@ -66,8 +67,9 @@ mod values;
 mod world;
 
 pub use arguments::inert;
-pub use class::{ClassExpr, canonify};
+pub use class::{ClassExpr, ClassExprError, canonify};
 pub use context::{Context, Scope, class_list};
+pub use criterion::Criterion;
 pub use ere::{Ere, EreError};
 pub use expand::{MAX_PRODUCTS, TooMany, split_list};
 pub use explain::{About, Explained, Mention, class_dirs, explain};

@@ -237,7 +237,7 @@ impl<'a> Parser<'a> {
                             let hint = text
                                 .find_byteset(b",;")
                                 .map(|_| "'.' means and, '|' means or".to_string());
-                            self.error(start.clone(), message, hint);
+                            self.error(start.clone(), message.to_string(), hint);
                         }
                     },
                 }

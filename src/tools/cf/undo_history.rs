@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-use bstr::{ByteSlice, ByteVec};
+use bstr::ByteVec;
 use jiff::{Timestamp, Zoned};
 use serde_json::{Value, json};
 
 use crate::tools::cf::policy_check;
 use dsau_agent::lastgood::{MAIN, PolicySnapshot};
-use dsau_agent::owner;
-use dsau_agent::undo::{
-    After, ObjectChange, ObjectState, OldContent, Perms, Restore, Restored, RunRecord, Undo, UndoStore, Verdict,
-};
+use dsau_agent::undo::describe::{changed_properties, counts, described, json_of, name, shown};
+use dsau_agent::undo::{ObjectChange, Progress, Refusal, UndoError, UndoStore, undo_run};
 use dsau_base::diag::{Exit, Fail, Out, harmless, plain, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_transfer::state::{AgentLock, CurrentPolicy, Store};
+use dsau_transfer::state::{CurrentPolicy, Store};
 
 #[derive(clap::Args)]
 pub struct UndoOptions {
@@ -173,97 +171,37 @@ impl UndoHistory {
 
     fn undo(mut self, which: &str, dry: bool, force: bool) -> Result<Exit, Fail> {
         let run = self.number(which)?;
-        let now = self.now.timestamp().as_second();
-        // Keeps other agents from changing anything until the undo is done.
-        let _alone = if dry { None } else { Some(self.alone(now)?) };
-        let undo = if dry {
-            Undo::default()
-        } else {
-            Undo::below(&self.state, now)
-        };
-        let back = Restore::open(&self.state, run, undo.clone()).map_err(|error| self.trouble(&error))?;
-        let Some(back) = back else {
-            return Err(Fail::new(
-                Exit::Code(1),
-                format!("nothing is kept of run {run} any more"),
-            ));
-        };
-        let mut wanted = Vec::new();
-        let mut refused = 0;
-        for change in back.changes() {
+        let (state, now) = (self.state.clone(), self.now.timestamp().as_second());
+        let mut printed = Ok(());
+        let undone = undo_run(&state, run, now, (dry, force), &mut |change, progress| {
             let path = shown(change);
-            match back.look(change) {
-                Ok(Verdict::Already) => {}
-                Ok(Verdict::Can) => wanted.push(change),
-                Ok(Verdict::Changed(_)) if force => wanted.push(change),
-                Ok(Verdict::Changed(how)) => {
-                    refused += 1;
-                    self.refuse(change, &format!("{path} was changed since: {how}"));
-                }
-                Ok(Verdict::Lost(why)) => {
-                    refused += 1;
-                    self.refuse(change, &format!("{path} cannot be put back: {why}"));
-                }
-                Err(error) => {
-                    refused += 1;
-                    self.refuse(
-                        change,
-                        &format!("{path} cannot be looked at: {}", plain(&error.to_string())),
-                    );
-                }
-            }
-        }
-        if refused > 0 && !force {
-            let fail = Fail::new(Exit::Code(1), format!("run {run} is not undone: nothing was changed"));
-            return Err(
-                fail.hint("--force-undo puts back what can be, over what was changed since; an undo can be undone")
-            );
-        }
-        let mut failed = refused;
-        for change in wanted {
-            let path = shown(change);
-            if dry {
-                self.done(
+            let (event, text) = match progress {
+                Progress::Refused(why) => return self.refuse(change, &refusal(&path, &why)),
+                Progress::WouldRestore => (
                     "would-put-back",
-                    change,
-                    &format!("Would put back {path}: {}", changed_properties(change).join(", ")),
-                )?;
-                continue;
+                    format!("Would put back {path}: {}", changed_properties(change).join(", ")),
+                ),
+                Progress::Restored => ("put-back", format!("Put back {path}")),
+                Progress::NotEmpty => ("stays", format!("Left {path}: it is not empty")),
+            };
+            if printed.is_ok() {
+                printed = self.done(event, change, &text);
             }
-            match back.put(change, force) {
-                Ok(Restored::Back) => self.done("put-back", change, &format!("Put back {path}"))?,
-                Ok(Restored::Already) => {}
-                Ok(Restored::Stays) => {
-                    self.done("stays", change, &format!("Left {path}: it holds what came since"))?;
-                }
-                Err(error) => {
-                    failed += 1;
-                    self.refuse(
-                        change,
-                        &format!("{path} cannot be put back: {}", plain(&error.to_string())),
-                    );
-                }
-            }
-        }
-        undo.close();
-        if let Some(why) = undo.take_failure() {
+        });
+        let undone = undone.map_err(|error| match &error {
+            UndoError::Io(error) => self.trouble(error),
+            UndoError::Refused(_) => Fail::new(Exit::Code(1), error.to_string())
+                .hint("--force-undo restores what it can and overwrites later changes; an undo can be undone"),
+            UndoError::Busy(_) | UndoError::NoRecord(_) => Fail::new(Exit::Code(1), error.to_string()),
+        })?;
+        printed?;
+        if let Some(why) = undone.log_failure {
             stderr_line(&format!("cfagent: this undo cannot be undone later: {}", plain(&why)));
         }
         if !dry {
             warn_of_master(&Paths::from_env());
         }
-        Ok(Exit::Code(u8::from(failed > 0)))
-    }
-
-    fn alone(&self, now: i64) -> Result<AgentLock, Fail> {
-        match AgentLock::take(&self.state, now) {
-            Ok(Ok(single)) => Ok(single),
-            Ok(Err(holder)) => {
-                let what = format!("a cfagent (process number {}) is at work here", holder.pid);
-                Err(Fail::new(Exit::Code(1), what).because("nothing was undone"))
-            }
-            Err(error) => Err(self.trouble(&error)),
-        }
+        Ok(Exit::Code(u8::from(undone.failed > 0)))
     }
 
     fn done(&mut self, event: &str, change: &ObjectChange, text: &str) -> Result<(), Fail> {
@@ -337,138 +275,19 @@ fn warn_of_master(paths: &Paths) {
         None => return,
     };
     stderr_line("cfagent: if the master still has this change, the next run applies it again");
-    stderr_line(&format!("  hint: 'cfagent -n' shows whether it would; 'cfrun --history' {place} lists the pushes"));
+    stderr_line(&format!(
+        "  hint: 'cfagent -n' shows whether it would; 'cfrun --history' {place} lists the pushes"
+    ));
+}
+
+fn refusal(path: &str, why: &Refusal) -> String {
+    plain(&match why {
+        Refusal::Changed(how) => format!("{path} was changed since: {how}"),
+        Refusal::Lost(why) => format!("{path} cannot be put back: {why}"),
+        Refusal::Io(error) => format!("{path} cannot be put back: {error}"),
+    })
 }
 
 fn iso(at: i64) -> String {
     Timestamp::from_second(at).unwrap_or_default().to_string()
-}
-
-fn shown(change: &ObjectChange) -> String {
-    change.path.to_str_lossy().into_owned()
-}
-
-/// A path for JSON; bytes that are not UTF-8 are escaped.
-fn name(change: &ObjectChange) -> String {
-    change
-        .path
-        .to_str()
-        .map_or_else(|_| dsau_transfer::state::key_of(&change.path), str::to_string)
-}
-
-/// The changed properties of an object.
-fn changed_properties(change: &ObjectChange) -> Vec<&'static str> {
-    let is = match &change.after {
-        After::Unknown => return vec!["unfinished"],
-        After::Is(is) => Some(is),
-        After::Expected(_) => None,
-    };
-    match (&change.was, is) {
-        (ObjectState::Nothing, Some(ObjectState::Nothing)) => return vec!["nothing"],
-        (ObjectState::Nothing, _) => return vec!["created"],
-        (_, Some(ObjectState::Nothing)) => return vec!["removed"],
-        (ObjectState::Link { .. }, Some(ObjectState::Link { .. })) if !change.rights => return vec!["link"],
-        (was, Some(is)) if was.word() != is.word() => return vec!["replaced"],
-        (ObjectState::File(_), None) | (_, Some(_)) => {}
-        _ => return vec!["replaced"],
-    }
-    let mut what = Vec::new();
-    if !change.rights && matches!(change.was, ObjectState::File(_)) {
-        what.push("content");
-    }
-    if let (Some(was), Some(is)) = (change.was.rights(), rights_after(change)) {
-        if was.mode != is.mode {
-            what.push("mode");
-        }
-        if (was.uid, was.gid) != (is.uid, is.gid) {
-            what.push("owner");
-        }
-    }
-    if what.is_empty() {
-        what.push("nothing");
-    }
-    what
-}
-
-/// Mode and owner after the run, if they were recorded.
-fn rights_after(change: &ObjectChange) -> Option<Perms> {
-    let was = change.was.rights();
-    match &change.after {
-        After::Is(is) => is.rights(),
-        After::Expected(will) => was.map(|was| Perms {
-            mode: will.mode.unwrap_or(was.mode),
-            uid: will.uid.unwrap_or(was.uid),
-            gid: will.gid.unwrap_or(was.gid),
-        }),
-        After::Unknown => None,
-    }
-}
-
-/// Number of changed objects by property.
-fn counts(record: &RunRecord) -> BTreeMap<&'static str, usize> {
-    let mut counts = BTreeMap::new();
-    for word in record.changes.iter().flat_map(changed_properties) {
-        *counts.entry(word).or_default() += 1;
-    }
-    counts
-}
-
-/// `content, mode  /etc/motd: mode 644 -> 600`
-fn described(change: &ObjectChange) -> String {
-    let mut notes = Vec::new();
-    if let (Some(was), Some(is)) = (change.was.rights(), rights_after(change)) {
-        if was.mode != is.mode && !matches!(change.was, ObjectState::Link { .. }) {
-            notes.push(format!("mode {:o} -> {:o}", was.mode, is.mode));
-        }
-        if (was.uid, was.gid) != (is.uid, is.gid) {
-            notes.push(format!("owner {} -> {}", owners(was), owners(is)));
-        }
-    }
-    if !change.rights
-        && let (ObjectState::Link { target: was, .. }, After::Is(ObjectState::Link { target: is, .. })) =
-            (&change.was, &change.after)
-    {
-        notes.push(format!("{was} -> {is}"));
-    }
-    match &change.keep {
-        OldContent::Lost(why) => notes.push(format!("what was there is not kept: {}", plain(why))),
-        OldContent::Moved(to) => notes.push(format!("moved to {to}")),
-        OldContent::Whole | OldContent::Content(_) => {}
-    }
-    let text = format!("{:<8} {}", changed_properties(change).join(", "), shown(change));
-    if notes.is_empty() {
-        text
-    } else {
-        format!("{text}: {}", notes.join(", "))
-    }
-}
-
-fn owners(rights: Perms) -> String {
-    format!("{}:{}", owner::user_name(rights.uid), owner::group_name(rights.gid))
-}
-
-fn json_of(run: u32, change: &ObjectChange) -> Value {
-    let state = |state: &ObjectState| {
-        let mut value = json!({"kind": state.word()});
-        if let Some(rights) = state.rights() {
-            value["mode"] = json!(format!("{:04o}", rights.mode));
-            value["uid"] = json!(rights.uid);
-            value["gid"] = json!(rights.gid);
-        }
-        match state {
-            ObjectState::File(plain) => value["size"] = json!(plain.size),
-            ObjectState::Link { target, .. } if !change.rights => value["target"] = json!(target),
-            _ => {}
-        }
-        value
-    };
-    let after = match &change.after {
-        After::Is(is) => state(is),
-        After::Expected(will) => json!({"kind": "file", "mode": will.mode.map(|mode| format!("{mode:04o}")),
-            "uid": will.uid, "gid": will.gid, "digest": will.digest}),
-        After::Unknown => Value::Null,
-    };
-    let kept = !matches!(change.keep, OldContent::Lost(_));
-    json!({"run": run, "path": name(change), "what": changed_properties(change), "before": state(&change.was), "after": after,
-        "kept": kept})
 }

@@ -12,7 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::mode::ModeChange;
 use crate::{Job, Query, Run, owner};
-use dsau_policy::{Body, ClassExpr, Ere, Section};
+use dsau_policy::{Body, ClassExpr, Criterion, Ere, Section};
 use dsau_transfer::fsx::{Dir, Entry, Kind, Meta};
 use facts::{Facts, file};
 
@@ -82,72 +82,38 @@ pub fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, String> 
     Ok(Filters(filters))
 }
 
-/// Criteria with two ends: the name in `Result`, then the names of both.
-const RANGES: &[(&str, &str, &str)] = &[
-    ("Size", "FromSize", "ToSize"),
-    ("Ctime", "FromCtime", "ToCtime"),
-    ("Mtime", "FromMtime", "ToMtime"),
-    ("Atime", "FromAtime", "ToAtime"),
-    ("TTime", "FromTTime", "ToTTime"),
-    ("STime", "FromSTime", "ToSTime"),
-];
-
-/// Criteria whose regular expression must match the whole value.
-const REGEXES: &[&str] = &[
-    "NameRegex",
-    "IsSymLinkTo",
-    "PID",
-    "PPID",
-    "PGID",
-    "RSize",
-    "VSize",
-    "Status",
-    "Command",
-    "TTY",
-    "Priority",
-    "Threads",
-];
-
 fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned) -> Result<Filter, String> {
     let mut criteria: Vec<(&'static str, Test)> = Vec::new();
     let mut result = None;
     let (mut define, mut else_define) = (Vec::new(), Vec::new());
     for (key, value) in pairs {
-        let key = key.trim_end_with(|c| c == ':').to_str_lossy();
-        let is = |name: &str| key.eq_ignore_ascii_case(name);
-        if let Some((name, from, _)) = RANGES.iter().find(|(_, from, to)| is(from) || is(to)) {
-            let bound = bound::read(name, value.as_bstr(), now)?;
-            let at = criteria.iter().position(|(known, _)| known == name);
-            let at = at.unwrap_or_else(|| {
-                criteria.push((name, Test::Range(i128::MIN, i128::MAX)));
-                criteria.len() - 1
-            });
-            if let Some((_, Test::Range(low, high))) = criteria.get_mut(at) {
-                *(if is(from) { low } else { high }) = bound;
+        let key = key.trim_end_with(|c| c == ':');
+        let (name, criterion) = Criterion::find(key).ok_or_else(|| format!("unknown criterion {}", key.as_bstr()))?;
+        match criterion {
+            Criterion::From(range) | Criterion::To(range) => {
+                let bound = bound::read(range, value.as_bstr(), now)?;
+                let at = criteria.iter().position(|(known, _)| *known == range);
+                let at = at.unwrap_or_else(|| {
+                    criteria.push((range, Test::Range(i128::MIN, i128::MAX)));
+                    criteria.len() - 1
+                });
+                if let Some((_, Test::Range(low, high))) = criteria.get_mut(at) {
+                    *(if criterion == Criterion::From(range) { low } else { high }) = bound;
+                }
             }
-        } else if let Some(name) = REGEXES.iter().find(|name| is(name)) {
-            criteria.push((name, Test::Regex(Ere::new(&value).map_err(|e| e.to_string())?)));
-        } else if is("Owner") {
-            criteria.push(("Owner", Test::Ids(ids(&value, owner::uid)?)));
-        } else if is("Group") {
-            criteria.push(("Group", Test::Ids(ids(&value, owner::gid)?)));
-        } else if is("Mode") {
-            criteria.push(("Mode", Test::Mode(ModeChange::parse(&value)?)));
-        } else if is("Type") {
-            criteria.push(("Type", Test::Kinds(words(&value))));
-        } else if is("ExecProgram") {
-            criteria.push(("ExecProgram", Test::Program(value)));
-        } else if is("ExecRegex") {
-            let (command, regex) = exec_regex(&value)?;
-            criteria.push(("ExecRegex", Test::Output(command, regex)));
-        } else if is("Result") {
-            result = Some(ClassExpr::parse(&value)?);
-        } else if is("DefineClasses") {
-            define = classes(&value);
-        } else if is("ElseDefineClasses") {
-            else_define = classes(&value);
-        } else {
-            return Err(format!("there is no criterion {key}"));
+            Criterion::Regex => criteria.push((name, Test::Regex(Ere::new(&value).map_err(|e| e.to_string())?))),
+            Criterion::Owner => criteria.push((name, Test::Ids(ids(&value, owner::uid)?))),
+            Criterion::Group => criteria.push((name, Test::Ids(ids(&value, owner::gid)?))),
+            Criterion::Mode => criteria.push((name, Test::Mode(ModeChange::parse(&value)?))),
+            Criterion::Type => criteria.push((name, Test::Kinds(words(&value)))),
+            Criterion::ExecProgram => criteria.push((name, Test::Program(value))),
+            Criterion::ExecRegex => {
+                let (command, regex) = exec_regex(&value)?;
+                criteria.push((name, Test::Output(command, regex)));
+            }
+            Criterion::Result => result = Some(ClassExpr::parse(&value).map_err(|e| e.to_string())?),
+            Criterion::DefineClasses => define = classes(&value),
+            Criterion::ElseDefineClasses => else_define = classes(&value),
         }
     }
     Ok(Filter {
@@ -315,7 +281,7 @@ mod tests {
         assert_eq!(filter(&[("Owner", "root")]).unwrap_err(), "it has no Result");
         assert_eq!(
             filter(&[("Colour", "red"), ("Result", "Colour")]).unwrap_err(),
-            "there is no criterion Colour"
+            "unknown criterion Colour"
         );
     }
 

@@ -10,10 +10,13 @@
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `content` | saving and restoring content |
 //! | `compare` | whether an object is as a run left it |
-//! | `restore` | undoing a run: [`Restore`] |
+//! | `describe` | the changes of a run as text and JSON |
+//! | `restore`, `command` | restoring one object: [`Restore`]; a whole run: [`undo_run`] |
 
+mod command;
 mod compare;
 mod content;
+pub mod describe;
 mod journal;
 mod log;
 mod record;
@@ -33,6 +36,7 @@ use dsau_transfer::state::key_of;
 use log::OpenLog;
 use record::LogLine;
 
+pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
 pub use journal::{Journal, Reverted, Scope};
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use restore::{Restore, Restored, Verdict};

@@ -186,7 +186,7 @@ fn illegal_predicate_characters_are_refused() {
     assert_eq!(
         errors("files:\n a,b::\n  /x\n foo-bar::\n  /y\n (a.b::\n  /z\n"),
         [
-            "2:2: ',' is no operator of a class predicate, in [class=a,b]",
+            "2:2: ',' is not a class operator, in [class=a,b]",
             "4:5: Illegal character (-) in a class predicate",
             "6:2: Bracket mismatch, in [class=(a.b]"
         ]

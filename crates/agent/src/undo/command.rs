@@ -1,0 +1,98 @@
+//! `cfagent --undo`: checks every object of a run, and then restores all of them or none.
+
+use std::io;
+use std::path::Path;
+
+use super::{ObjectChange, Restore, Restored, Undo, Verdict};
+use dsau_transfer::state::AgentLock;
+
+/// What became of one object.
+#[derive(Debug)]
+pub enum Progress {
+    WouldRestore,
+    Restored,
+    /// A directory that the run created has other files by now, and stays.
+    NotEmpty,
+    Refused(Refusal),
+}
+
+#[derive(Debug)]
+pub enum Refusal {
+    /// See [`Verdict`].
+    Changed(String),
+    Lost(String),
+    Io(io::Error),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum UndoError {
+    #[error("another cfagent (process {0}) is running: nothing was undone")]
+    Busy(i32),
+    #[error("no record of run {0}")]
+    NoRecord(u32),
+    #[error("run {0} is not undone: nothing was changed")]
+    Refused(u32),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+#[derive(Debug)]
+pub struct Undone {
+    /// Objects that were not restored.
+    pub failed: usize,
+    /// Why this undo has no log of its own.
+    pub log_failure: Option<String>,
+}
+
+/// With `force`, objects that were changed since are overwritten, and those that cannot be restored do not stop the others.
+pub fn undo_run(
+    state: &Path,
+    run: u32,
+    now: i64,
+    (dry, force): (bool, bool),
+    report: &mut dyn FnMut(&ObjectChange, Progress),
+) -> Result<Undone, UndoError> {
+    let (undo, _lock) = if dry {
+        (Undo::default(), None)
+    } else {
+        let lock = AgentLock::take(state, now)?.map_err(|holder| UndoError::Busy(holder.pid))?;
+        (Undo::below(state, now), Some(lock))
+    };
+    let restore = Restore::open(state, run, undo.clone())?.ok_or(UndoError::NoRecord(run))?;
+    let (mut wanted, mut failed) = (Vec::new(), 0);
+    for change in restore.changes() {
+        let refusal = match restore.look(change) {
+            Ok(Verdict::Already) => continue,
+            Ok(Verdict::Changed(how)) if !force => Refusal::Changed(how),
+            Ok(Verdict::Can | Verdict::Changed(_)) => {
+                wanted.push(change);
+                continue;
+            }
+            Ok(Verdict::Lost(why)) => Refusal::Lost(why),
+            Err(error) => Refusal::Io(error),
+        };
+        failed += 1;
+        report(change, Progress::Refused(refusal));
+    }
+    if failed > 0 && !force {
+        return Err(UndoError::Refused(run));
+    }
+    for change in wanted {
+        let progress = match (!dry).then(|| restore.put(change, force)) {
+            None => Progress::WouldRestore,
+            Some(Ok(Restored::Already)) => continue,
+            Some(Ok(Restored::Back)) => Progress::Restored,
+            Some(Ok(Restored::Stays)) => Progress::NotEmpty,
+            Some(Err(error)) => {
+                failed += 1;
+                Progress::Refused(Refusal::Io(error))
+            }
+        };
+        report(change, progress);
+    }
+    undo.close();
+    Ok(Undone {
+        failed,
+        log_failure: undo.take_failure(),
+    })
+}
