@@ -251,6 +251,7 @@ pub static ACTIONS: &[&str] = &[
     "rename",
     "processes",
     "packages",
+    "users",
     "methods",
     "required",
     "disks",

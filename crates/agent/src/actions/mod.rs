@@ -18,6 +18,7 @@ mod resolve;
 mod services;
 mod shellcommands;
 mod tidy;
+mod users;
 
 use super::action::{Action, ActionTable};
 
@@ -34,6 +35,7 @@ pub static ACTIONS: &[&Action] = &[
     &disable::RENAME,
     &processes::ACTION,
     &packages::ACTION,
+    &users::ACTION,
     &methods::ACTION,
     &required::REQUIRED,
     &required::DISKS,
