@@ -1,1 +1,256 @@
-//! preview
+//! A dry run reports the changes that the real run makes.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::Path;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use serde_json::Value;
+
+use support::agent::Client;
+
+const PLACES: &[&str] = &[
+    "a", "b", "d", "d/a", "d/e", "d/e/a", "t", "t/a", "t/sub", "l", "l/a", "n/e/w",
+];
+const SOURCES: &[&str] = &["src/one", "src/two", "src/tree", "src/tree/sub"];
+const ACTIONS: [&str; 7] = ["directories", "copy", "editfiles", "links", "files", "disable", "tidy"];
+
+/// The changes and failed rules of a run, sorted.
+fn run(client: &Client, options: &[&str]) -> Vec<String> {
+    let ran = client.run(&[&["-K", "--json", "--diff"], options].concat());
+    let line = |line: &str| {
+        let event: Value = serde_json::from_str(line).unwrap();
+        let text = |name: &str| event[name].as_str().unwrap_or_default();
+        match text("event") {
+            "change" if event["may_follow"] == true => Some(format!("{}: {}?", text("object"), text("text"))),
+            "change" => Some(format!("{}: {}", text("object"), text("text"))),
+            "promise" if text("outcome") == "failed" => Some(format!("failed: line {}", event["line"])),
+            "error" => panic!("{event}"),
+            _ => None,
+        }
+    };
+    // The names of backups have the time of the run.
+    let variable = regex::Regex::new(r"W/|_[0-9]{10}_[A-Za-z0-9_]*").unwrap();
+    let lines = ran.out.lines().filter_map(line);
+    let mut lines: Vec<String> = lines.map(|line| variable.replace_all(&line, "").into_owned()).collect();
+    lines.sort();
+    lines
+}
+
+/// Mode, and content or target, of everything below a directory.
+fn state(dir: &Path, all: &mut BTreeMap<String, (u32, Vec<u8>)>) {
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        let (path, meta) = (entry.path(), entry.metadata().unwrap());
+        let content = match fs::read_link(&path) {
+            Ok(target) => target.into_os_string().into_encoded_bytes(),
+            Err(_) => fs::read(&path).unwrap_or_default(),
+        };
+        all.insert(path.display().to_string(), (meta.mode(), content));
+        if meta.is_dir() {
+            state(&path, all);
+        }
+    }
+}
+
+fn snapshot(client: &Client) -> BTreeMap<String, (u32, Vec<u8>)> {
+    let mut all = BTreeMap::new();
+    state(&client.w(), &mut all);
+    all
+}
+
+/// A machine with the sources, and with those of the other objects whose bit is set.
+fn machine(present: u8) -> Client {
+    let client = Client::new();
+    for (name, mode) in [("one", 0o644), ("two", 0o640), ("tree/a", 0o644), ("tree/sub/b", 0o604)] {
+        client.file(&format!("src/{name}"), &format!("{name}\nkey=1\n"), mode);
+    }
+    symlink("./a", client.w().join("src/tree/link")).unwrap();
+    for (bit, name) in ["a", "d/a", "d/e/a", "t/a", "t/old", "t/sub/old"].iter().enumerate() {
+        if present >> bit & 1 == 1 {
+            client.file(name, "old\nkey=0\n", 0o664);
+        }
+    }
+    if present & 0x40 != 0 {
+        symlink(client.w().join("d"), client.w().join("l")).unwrap();
+    }
+    client
+}
+
+/// A rule of any action about any place, so that rules meet, and some undo the work of others.
+fn rule() -> impl Strategy<Value = String> {
+    let place = || select(PLACES);
+    let mode = || select(&["600", "644", "755", "o-r"][..]);
+    let source = prop_oneof![3 => select(SOURCES), 1 => place()];
+    let copy_options = select(
+        &[
+            "",
+            "purge=true",
+            "mode=600",
+            "backup=false",
+            "typecheck=false forcedirs=true",
+        ][..],
+    );
+    let edits = select(
+        &[
+            "AppendIfNoSuchLine \"new\"",
+            "AutoCreate AppendIfNoSuchLine \"x\"",
+            "DeleteLinesStarting \"key\"",
+        ][..],
+    );
+    let checks = select(
+        &[
+            "action=fixall",
+            "action=fixplain recurse=inf",
+            "action=create",
+            "action=fixall recurse=1 links=tidy",
+        ][..],
+    );
+    let tidying = select(
+        &[
+            "pattern=a",
+            "pattern=* recurse=inf",
+            "pattern=* recurse=inf rmdirs=true",
+            "pattern=*.cf* recurse=1",
+        ][..],
+    );
+    let disposal = prop_oneof![
+        select(&["", "rotate=2", "rotate=empty"][..]).prop_map(String::from),
+        Just("dest=W/moved".to_string()),
+    ];
+    let rule = prop_oneof![
+        1 => (place(), mode()).prop_map(|(path, mode)| format!("directories: CLASS W/{path} mode={mode} DEFINE")),
+        3 => (source, place(), copy_options).prop_map(|(from, to, options)| {
+            format!("copy: CLASS W/{from} dest=W/{to} type=checksum recurse=inf {options} DEFINE")
+        }),
+        2 => (place(), edits).prop_map(|(path, edit)| format!("editfiles: CLASS {{ W/{path} {edit} }}")),
+        2 => (place(), select(&["->", "->!"][..]), place())
+            .prop_map(|(path, arrow, to)| format!("links: CLASS W/{path} {arrow} W/{to} DEFINE")),
+        2 => (prop_oneof![4 => place(), 1 => Just("d/*")], mode(), checks)
+            .prop_map(|(path, mode, check)| format!("files: CLASS W/{path} mode={mode} {check} DEFINE")),
+        1 => (place(), disposal).prop_map(|(path, how)| format!("disable: CLASS W/{path} {how} DEFINE")),
+        1 => (place(), tidying).prop_map(|(path, how)| format!("tidy: CLASS W/{path} age=0 {how} DEFINE")),
+    ];
+    let class = select(&["any::", "any::", "any::", "done::"][..]);
+    (rule, class, select(&["", "define=done"][..]))
+        .prop_map(|(rule, class, define)| rule.replace("CLASS", class).replace("DEFINE", define))
+}
+
+fn write_policy(client: &Client, sequence: &[&str], rules: &[String]) -> String {
+    let (sequence, rules) = (sequence.join(" "), rules.join("\n"));
+    let policy = format!("control: actionsequence = ( {sequence} ) AddInstallable = ( done )\n{rules}\n");
+    client.policy("cfagent.conf", &policy);
+    policy
+}
+
+/// Rules that build on each other without a conflict, in an order of actions that needs one run.
+const COMPATIBLE: &[&str] = &[
+    "disable: W/a",
+    "disable: W/d/e dest=W/moved",
+    "directories: W/n/e/w mode=750",
+    "copy: W/src/tree dest=W/t type=checksum recurse=inf purge=true",
+    "copy: W/src/two dest=W/n/e/two type=checksum",
+    "copy: W/t/sub dest=W/n/again type=checksum recurse=inf",
+    "copy: W/src/one dest=W/b",
+    "editfiles: { W/b AppendIfNoSuchLine \"new\" }",
+    "editfiles: { W/d/a DeleteLinesStarting \"key\" }",
+    "editfiles: { W/c AutoCreate AppendIfNoSuchLine \"x\" }",
+    "links: W/n/link -> W/src/one",
+    "links: W/l ->! W/src/tree",
+    "files: W/d/new mode=600 action=create",
+    "files: W/[bc] mode=644 action=fixall",
+    "tidy: W/d pattern=*.cfsaved age=0",
+];
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: std::env::var("PROPTEST_CASES").map_or(32, |cases| cases.parse().unwrap()),
+        max_shrink_iters: 100,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn preview_equals_the_run(
+        present in any::<u8>(),
+        sequence in Just(ACTIONS.to_vec()).prop_shuffle(),
+        rules in prop::collection::vec(rule(), 3..12),
+    ) {
+        let client = machine(present);
+        let policy = write_policy(&client, &sequence, &rules);
+        for _ in 0..2 {
+            let before = snapshot(&client);
+            let preview = run(&client, &["-n"]);
+            prop_assert_eq!(&snapshot(&client), &before, "{}", policy);
+            prop_assert_eq!(&preview, &run(&client, &[]), "{}", policy);
+            let has_changes = preview.iter().any(|line| !line.starts_with("failed"));
+            prop_assert!(has_changes || snapshot(&client) == before, "{}", policy);
+        }
+    }
+
+    #[test]
+    fn second_preview_is_empty(present in any::<u8>(), rules in prop::sample::subsequence(COMPATIBLE, 3..COMPATIBLE.len())) {
+        let client = machine(present);
+        let rules: Vec<String> = rules.iter().map(ToString::to_string).collect();
+        let sequence = ["disable", "directories", "copy", "editfiles", "links", "files", "tidy"];
+        let policy = write_policy(&client, &sequence, &rules);
+        prop_assert_eq!(run(&client, &["-n"]), run(&client, &[]), "{}", policy);
+        let mut second = run(&client, &["-n"]);
+        second.retain(|line| !line.starts_with("failed"));
+        prop_assert_eq!(second, [] as [&str; 0], "{}", policy);
+    }
+}
+
+#[test]
+fn later_rules_see_what_earlier_ones_would_do() {
+    let client = machine(1);
+    let rules = [
+        "disable: W/a",
+        "copy: W/src/one dest=W/a\n W/src/two dest=W/n/two",
+        "editfiles: { W/a AppendIfNoSuchLine \"new\" }",
+        "files: W/n mode=700 action=fixall recurse=inf",
+    ];
+    write_policy(
+        &client,
+        &["disable", "copy", "editfiles", "files"],
+        &rules.map(String::from),
+    );
+    let expected = [
+        "a: content updated",
+        "a: created (file, mode 644)",
+        "a: renamed to a.cfdisabled",
+        "n/two: created (file, mode 640)",
+        "n/two: mode changed from 640 to 700",
+        "n: created (directory, mode 755)",
+        "n: mode changed from 755 to 700",
+    ];
+    assert_eq!(run(&client, &["-n"]), expected);
+    assert_eq!(run(&client, &[]), expected);
+}
+
+#[test]
+fn what_depends_on_a_command_may_follow() {
+    let client = machine(1);
+    let rules = [
+        "shellcommands: \"/bin/true --password=x\" define=done elsedefine=broken",
+        "copy: done:: W/src/one dest=W/b define=copied",
+        "links: copied:: W/c -> W/src/one\n any:: W/e -> W/made",
+        "files: broken:: W/alarm action=create\n any:: W/made mode=600 action=fixall\n done|!done:: W/a mode=600 action=fixall",
+    ];
+    write_policy(
+        &client,
+        &["shellcommands", "copy", "links", "files"],
+        &rules.map(String::from),
+    );
+    let expected = [
+        "/bin/true: executed",
+        "a: mode changed from 664 to 600",
+        "alarm: created (file, mode 644)?",
+        "b: created (file, mode 644)?",
+        "c: created (link to src/one)?",
+        "e: created (link to made)?",
+        "made: mode or owner changed?",
+    ];
+    assert_eq!(run(&client, &["-n"]), expected);
+}

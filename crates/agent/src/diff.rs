@@ -1,6 +1,5 @@
 //! What `--diff` prints.
 
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
@@ -44,8 +43,13 @@ pub fn too_large(path: &Path) -> Vec<BString> {
     vec![format!("{} is too large to be shown", path.display()).into()]
 }
 
+/// Stands for the diff of a file that not everybody may read.
+pub fn private(path: &Path) -> Vec<BString> {
+    vec![format!("Content of {} differs (not shown: the file is private)", path.display()).into()]
+}
+
 /// As [`unified`], with the content of the old file, if there is one.
-pub fn with_file(path: &Path, old: Option<File>, new: &[u8]) -> Vec<BString> {
+pub fn with_file(path: &Path, old: Option<impl Read>, new: &[u8]) -> Vec<BString> {
     let mut content = Vec::new();
     if let Some(file) = old {
         // An unreadable file is shown as empty; replacing it fails with the reason.

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::job::BytesPath;
-use super::mount_table::{Mount, Mounts};
 use super::path_text::is_pattern;
-use super::run::Query;
+use super::run::{Planned, Query};
+use dsau_base::sys::mount_table::{Mount, Mounts};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, any_matches, matches};
 
@@ -69,7 +69,7 @@ impl Query<'_> {
         let mounts = Mounts::read().unwrap_or_default();
         let local = |path: &Path| !mounts.holding(path).is_some_and(Mount::is_remote);
         let places = self.list("MountPattern").into_iter();
-        let places = places.flat_map(|place| expand(self.expand(place.as_bstr()).as_bstr()));
+        let places = places.flat_map(|place| expand(&Planned::default(), self.expand(place.as_bstr()).as_bstr()));
         let mut disks: Vec<PathBuf> = places
             .filter(|place| place.is_absolute() && local(place))
             .flat_map(|place| subdirectories(&place))
@@ -106,7 +106,7 @@ fn subdirectories(path: &Path) -> Vec<PathBuf> {
 
 /// The existing paths that a pattern matches, sorted as bytes. A path without wildcards is given as it is. A name that begins
 /// with a dot needs a pattern that does.
-pub fn expand(path: &BStr) -> Vec<PathBuf> {
+pub fn expand(files: &Planned, path: &BStr) -> Vec<PathBuf> {
     if !is_pattern(path) {
         return vec![path.as_path().to_path_buf()];
     }
@@ -117,12 +117,12 @@ pub fn expand(path: &BStr) -> Vec<PathBuf> {
         for base in found {
             if !is_pattern(part) {
                 let path = base.join(part.as_path());
-                if path.symlink_metadata().is_ok() {
+                if files.node(&path).is_ok_and(|node| node.is_some()) {
                     next.push(path);
                 }
                 continue;
             }
-            let Ok(names) = Dir::open(&base).and_then(|dir| dir.names()) else {
+            let Ok(names) = files.open(&base).and_then(|dir| files.names(&dir, &base)) else {
                 continue;
             };
             next.extend(
@@ -175,9 +175,12 @@ mod tests {
             std::fs::write(path, "").unwrap();
         }
         let pattern = format!("{}/d*/f", top.path().display());
-        let found = expand(pattern.as_bytes().as_bstr());
+        let found = expand(&Planned::default(), pattern.as_bytes().as_bstr());
         assert_eq!(found, [top.path().join("d1/f"), top.path().join("d2/f")]);
-        assert_eq!(expand("/no/such".into()), [PathBuf::from("/no/such")]);
+        assert_eq!(
+            expand(&Planned::default(), "/no/such".into()),
+            [PathBuf::from("/no/such")]
+        );
     }
 
     #[test]

@@ -165,7 +165,7 @@ fn verbose_ends_with_the_summary_and_other_runs_do_not_change_their_words() {
         lab.run(&["-n", "-q", "-v"])
             .out
             .lines()
-            .any(|line| { line.starts_with("Summary: 9 promises: 1 kept, 5 repaired, 2 failed, 1 skipped, in 0.") })
+            .any(|line| { line.starts_with("Summary: 9 promises: 1 kept, 6 repaired, 1 failed, 1 skipped, in ") })
     );
     assert!(!lab.run(&["-n", "-q", "-I"]).out.contains("Summary"));
 }
@@ -180,10 +180,11 @@ fn a_dry_run_tells_what_would_come_of_each_promise() {
         .iter()
         .map(|event| event["outcome"].as_str().unwrap_or(""))
         .collect();
+    // The target of the last rule is missing, but the command before it may create it.
     assert_eq!(
         outcomes,
         [
-            "kept", "repaired", "repaired", "repaired", "failed", "repaired", "skipped", "repaired", "failed", ""
+            "kept", "repaired", "repaired", "repaired", "failed", "repaired", "skipped", "repaired", "repaired", ""
         ]
     );
     assert!(told.iter().all(|event| event["dry"] == true));

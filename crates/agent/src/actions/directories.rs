@@ -7,9 +7,10 @@ use bstr::{BString, ByteSlice};
 
 use crate::mode::ModeChange;
 use crate::perms::{DesiredPerms, Enforcement};
+use crate::run::{NewObject, Planned};
 use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work, owner};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Dir, Meta, Place};
+use dsau_transfer::fsx::Dir;
 
 pub static ACTION: Action = Action {
     name: "directories",
@@ -23,13 +24,13 @@ fn run(run: &mut Run<'_>, job: &Job) {
     if !run.is_absolute(job) {
         return;
     }
-    for path in crate::objects::expand(job.object.as_bstr()) {
+    for path in crate::objects::expand(&run.effects.files, job.object.as_bstr()) {
         let outcome = match desired(run, job, &path) {
-            Ok(desired) if is_changed(&path, &desired) && run.is_widened(job) => return,
+            Ok(desired) if is_changed(&run.effects.files, &path, &desired) && run.is_widened(job) => return,
             Ok(desired) => match ensure_directory(run, &path, &desired) {
                 Ok(outcome) => outcome,
                 Err(error) => {
-                    match in_the_way(&path) {
+                    match in_the_way(&run.effects.files, &path) {
                         Some(other) if other == path.as_path() => run.effects.report.error(format_args!(
                             "A non-directory object prevents directory {} from being created",
                             path.display()
@@ -57,15 +58,15 @@ fn run(run: &mut Run<'_>, job: &Job) {
 }
 
 /// Whether the directory is there with another mode or owner.
-fn is_changed(path: &Path, desired: &DesiredPerms) -> bool {
-    Meta::following(path).is_ok_and(|meta| !desired.is_met_by(&meta))
+fn is_changed(files: &Planned, path: &Path, desired: &DesiredPerms) -> bool {
+    files.meta(path).is_ok_and(|meta| !desired.is_met_by(&meta))
 }
 
 /// The path or a parent of it that is something else than a directory.
-fn in_the_way(path: &Path) -> Option<&Path> {
+fn in_the_way<'p>(files: &Planned, path: &'p Path) -> Option<&'p Path> {
     let mut above = path.ancestors();
-    let there = above.find(|path| path.symlink_metadata().is_ok())?;
-    (!there.is_dir()).then_some(there)
+    let there = above.find(|path| files.node(path).is_ok_and(|node| node.is_some()))?;
+    (!files.meta(there).is_ok_and(|meta| meta.is_dir())).then_some(there)
 }
 
 /// What the rule asks for. With `owner=LastNode` the last component of the path names the owner.
@@ -92,10 +93,10 @@ fn desired(run: &mut Run<'_>, job: &Job, path: &Path) -> Result<DesiredPerms, Ba
 
 fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> io::Result<Outcome> {
     // Follows a link to a directory.
-    let dir = match Dir::open(path) {
+    let dir = match run.effects.files.open(path) {
         Ok(dir) => dir,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-            return Err(io::Error::new(io::ErrorKind::NotADirectory, "something else is there"));
+            return Err(io::Error::new(io::ErrorKind::NotADirectory, "not a directory"));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => return create_directory(run, path, desired),
         Err(error) => return Err(error),
@@ -112,24 +113,24 @@ fn ensure_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
 fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> io::Result<Outcome> {
     let shown = path.display();
     let wanted = desired.mode_for(0o755, true);
-    if run.effects.dry {
+    let tidy: PathBuf = path.components().collect();
+    let place = run.effects.place_with_parents(&tidy)?;
+    if !run.effects.dry {
+        run.effects.sweep(&place.dir);
+        run.effects.with_undo((&place.dir, place.name(), &tidy), || {
+            place.dir.mkdir(place.name(), wanted)
+        })?;
+    } else if run.effects.files.look_at(&place)?.is_some() {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    } else {
         run.effects.report.say(
             Level::Silent,
             format_args!("Directory {shown} is to be made, permission {wanted:o}"),
         );
-        run.effects.show(path, [format!("new directory mode {wanted:o}")]);
-        run.effects.plan(path, None);
-        return Ok(Outcome::Repaired);
+        run.effects.plan_object(&tidy, NewObject::directory(wanted))?;
     }
-    let tidy: PathBuf = path.components().collect();
-    let (place, made) = Place::with_parents(&tidy, 0o755)?;
-    run.effects.sweep(&place.dir);
-    run.effects.undo().record_new_dirs(&made);
-    run.effects.with_undo((&place.dir, place.name(), &tidy), || {
-        place.dir.mkdir(place.name(), wanted)
-    })?;
     run.effects.show(path, [format!("new directory mode {wanted:o}")]);
-    let meta = place.dir.meta(place.name())?;
+    let meta = run.effects.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
     let owners = DesiredPerms {
         mode: Some(ModeChange::exactly(wanted)),
         rxdirs: false,
@@ -143,6 +144,9 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
         &owners,
         Enforcement::Fix("Directory"),
     )?;
+    if run.effects.dry {
+        return Ok(Outcome::Repaired);
+    }
     run.effects.report.inform(if wanted == 0o755 {
         format!("Directory {shown} was made, permission 755")
     } else {

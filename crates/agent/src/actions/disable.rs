@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::run::NewObject;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, diff, filters};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted};
@@ -67,16 +68,16 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             number => {
                 let number = number.to_str().ok().and_then(|text| text.parse().ok());
                 let number = number.filter(|n| (1..=MAX_ROTATED).contains(n));
-                Disposal::Rotate(number.ok_or_else(|| wrong(&format!("rotate cannot be {word}")))?)
+                Disposal::Rotate(number.ok_or_else(|| wrong(&format!("invalid value for rotate: {word}")))?)
             }
         },
     };
-    let place = match Place::of(job.path()) {
+    let place = match run.effects.files.place(job.path()) {
         Ok(place) => place,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Kept),
         Err(error) => return Err(sys(error)),
     };
-    let Some(meta) = place.look().map_err(sys)? else {
+    let Some(meta) = run.effects.files.look_at(&place).map_err(sys)? else {
         run.effects
             .report
             .verbose(format_args!("Filename {shown} is not there"));
@@ -100,7 +101,7 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         return Ok(Outcome::Kept);
     }
     if meta.is_link() && way == Disposal::Rename && dest.is_none() {
-        let target = place.dir.read_link(place.name()).map_err(sys)?;
+        let target = run.effects.files.read_link(&place).map_err(sys)?;
         let done = format!("Deleting link {shown} -> {target}");
         let needed = format!("delete link {shown} -> {target}");
         run.effects
@@ -125,7 +126,9 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
                 &place.path,
                 diff::old_and_new("size", Some((meta.size().to_string(), "0".into()))),
             );
-            if !run.effects.dry {
+            if run.effects.dry {
+                plan_rotation(run, &place, &meta, 0).map_err(sys)?;
+            } else {
                 run.effects
                     .with_undo_of_rewrite((&place.dir, place.name(), &place.path), || empty(&place, &meta))
                     .map_err(sys)?;
@@ -141,7 +144,9 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             let emptied = diff::old_and_new("size", Some((meta.size().to_string(), "0".into())));
             run.effects
                 .show(&place.path, [format!("copy to {shown}.1")].into_iter().chain(emptied));
-            if !run.effects.dry {
+            if run.effects.dry {
+                plan_rotation(run, &place, &meta, count).map_err(sys)?;
+            } else {
                 run.effects.sweep(&place.dir);
                 run.effects
                     .with_undo_of_rewrite((&place.dir, place.name(), &place.path), || rotate(&place, &meta, count))
@@ -150,6 +155,17 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             Ok(Outcome::Repaired)
         }
     }
+}
+
+/// In a dry run: what [`rotate`] would leave; with a count of 0, [`empty`].
+fn plan_rotation(run: &mut Run<'_>, place: &Place, meta: &Meta, count: u32) -> io::Result<()> {
+    let numbered = |n: u32| place.path.with_file_name(format!("{}.{n}", place.name));
+    for n in (1..=count).rev() {
+        let from = if n == 1 { place.path.clone() } else { numbered(n - 1) };
+        run.effects.files.duplicate(&from, &numbered(n));
+    }
+    let emptied = NewObject::file(meta.mode(), Vec::new()).owned_by(Some(meta.uid()), Some(meta.gid()));
+    run.effects.plan_object(&place.path, emptied)
 }
 
 fn plain(meta: &Meta, shown: &str) -> Result<(), String> {
@@ -167,7 +183,7 @@ fn fits(query: &Query<'_>, job: &Job, meta: &Meta) -> Result<bool, String> {
             b"file" | b"plain" => meta.is_file(),
             b"link" => meta.is_link(),
             b"dir" | b"directory" => meta.is_dir(),
-            _ => return Err(format!("type cannot be {kind}")),
+            _ => return Err(format!("invalid value for type: {kind}")),
         };
         if !right {
             return Ok(false);
@@ -180,7 +196,7 @@ fn fits(query: &Query<'_>, job: &Job, meta: &Meta) -> Result<bool, String> {
         Some(sign @ (b'<' | b'>')) => (Some(*sign), &text[1..]),
         _ => (None, text.as_slice()),
     };
-    let limit = crate::job::size(number, 1).ok_or_else(|| format!("size cannot be {text}"))?;
+    let limit = crate::job::size(number, 1).ok_or_else(|| format!("invalid value for size: {text}"))?;
     Ok(match sign {
         Some(b'<') => meta.size() < limit,
         Some(_) => meta.size() > limit,
@@ -209,7 +225,7 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
     if shown.ends_with(".cfdisabled") || target == place.path {
         return Ok(Outcome::Kept);
     }
-    let to = Place::of(&target).map_err(sys)?;
+    let to = run.effects.files.place(&target).map_err(sys)?;
     let to_name = target.display();
     run.effects.say_change(
         format_args!("Disabling/renaming file {shown} to {to_name} (pending repository move)"),
@@ -218,7 +234,17 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
     run.effects
         .show(&place.path, [format!("rename to {}", target.display())]);
     if run.effects.dry {
-        run.effects.plan_removal(&place.path);
+        run.effects.plan_move(&place.path, &target).map_err(sys)?;
+        if !meta.is_link() {
+            run.effects.files.set_attributes(meta, 0o600, meta.uid(), meta.gid());
+        }
+        let own = run.query.value(job, "repository");
+        if let Some((repository, rep_char)) = run.query.repository(own.as_ref()).filter(|_| meta.is_file()) {
+            let saved = repository.join(dsau_transfer::fsx::canonical(&target, rep_char).as_path());
+            run.effects.plan(&repository, None);
+            run.effects.plan_hard_link(&saved, &target).map_err(sys)?;
+            run.effects.plan_removal(&target);
+        }
         return Ok(Outcome::Repaired);
     }
     let held = place.dir.object(place.name()).map_err(sys)?;
@@ -231,6 +257,7 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
     let renamed = run
         .effects
         .with_undo_of_move((&place.dir, place.name(), &place.path), &target, || {
+            aside.iter().try_for_each(|aside| aside.check())?;
             place.dir.rename(place.name(), &to.dir, to.name())?;
             if now.is_link() { Ok(()) } else { held.chmod(0o600) }
         });
@@ -301,7 +328,7 @@ fn empty(place: &Place, meta: &Meta) -> io::Result<()> {
 fn planted() -> io::Error {
     io::Error::new(
         io::ErrorKind::PermissionDenied,
-        "it has other hard links and lies in a directory that others can write to: it may be any file of the system",
+        "it has other hard links, and other users can write to its directory",
     )
 }
 

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::mounts::servers::LINK_CHILDREN;
+use crate::event::ChangeKind;
 use crate::mode::ModeChange;
 use crate::perms::{DesiredPerms, Enforcement};
+use crate::run::NewObject;
 use crate::suspicious::Suspicion;
-use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Query, Run, Work, checksums, filters, objects};
+use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work, checksums, filters, objects};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, any_matches};
 
@@ -139,7 +141,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
     }
     let word = run.query.value(job, "action").unwrap_or_default();
     if word.eq_ignore_ascii_case(LINK_CHILDREN.as_bytes()) {
-        for path in places(&run.query, &job.object) {
+        for path in places(run, &job.object) {
             let clean: PathBuf = path.components().collect();
             super::links::from_servers(run, job, &clean);
         }
@@ -153,7 +155,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         }
     };
     let mut missing = false;
-    for path in places(&run.query, &job.object) {
+    for path in places(run, &job.object) {
         match top(run, job, &path, &mut sweep) {
             Ok(true) => {}
             Ok(false) => {
@@ -178,12 +180,12 @@ fn run(run: &mut Run<'_>, job: &Job) {
 }
 
 /// The paths of a rule: its own, what a wildcard matches, or one in each home directory.
-fn places(query: &Query<'_>, object: &BString) -> Vec<PathBuf> {
+fn places(run: &Run<'_>, object: &BString) -> Vec<PathBuf> {
     let rest = match object.strip_prefix(b"home") {
         Some(rest) if rest.is_empty() || rest.starts_with(b"/") => rest,
-        _ => return objects::expand(object.as_bstr()),
+        _ => return objects::expand(&run.effects.files, object.as_bstr()),
     };
-    let homes = query.homes();
+    let homes = run.query.homes();
     homes
         .into_iter()
         .map(|home| {
@@ -236,13 +238,13 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, sweep: &mut FileCheck<'_>) -> 
         inside(run, &dir, &clean, sweep, 0);
         return Ok(true);
     }
-    let place = match Place::of(&clean) {
+    let place = match run.effects.files.place(&clean) {
         Ok(place) => Some(place),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
     let meta = match &place {
-        Some(place) => place.look()?,
+        Some(place) => run.effects.files.look_at(place)?,
         None => None,
     };
     let (Some(place), Some(meta)) = (place, meta) else {
@@ -252,7 +254,7 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, sweep: &mut FileCheck<'_>) -> 
         sweep.device = Some(meta.inode().0);
     }
     if as_dir && meta.is_link() {
-        let dir = Dir::open(path)?;
+        let dir = run.effects.files.open(path)?;
         inside(run, &dir, &clean, sweep, 0);
         return Ok(true);
     }
@@ -265,6 +267,9 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, sweep: &mut FileCheck<'_>) -> 
 /// Makes an object that does not exist, if the rule says so.
 fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut FileCheck<'_>) -> io::Result<bool> {
     let shown = path.display();
+    if !sweep.act.create && sweep.act.fix && run.may_follow(job, &shown, "mode or owner changed") {
+        return Ok(true);
+    }
     run.effects
         .report
         .inform(format_args!("Cannot access file/directory {shown}"));
@@ -291,35 +296,39 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
     );
     run.effects.show(path, [format!("new {what} mode {mode:o}")]);
     sweep.repaired(run);
+    let place = run.effects.place_with_parents(path)?;
+    let (uid, gid) = (
+        sweep.desired.owners.first().copied(),
+        sweep.desired.groups.first().copied(),
+    );
     if run.effects.dry {
-        return Ok(true);
+        let new = if as_dir {
+            NewObject::directory(mode)
+        } else {
+            NewObject::file(mode, Vec::new())
+        };
+        run.effects.plan_object(path, new.owned_by(uid, gid))?;
+        return listed(run, &place, path, sweep).map(|()| true);
     }
-    let (place, made) = Place::with_parents(path, 0o755)?;
     run.effects.sweep(&place.dir);
-    run.effects.undo().record_new_dirs(&made);
-    if as_dir {
-        run.effects
-            .with_undo((&place.dir, place.name(), path), || place.dir.mkdir(place.name(), mode))?;
-        if !sweep.desired.owners.is_empty() || !sweep.desired.groups.is_empty() {
-            let (uid, gid) = (
-                sweep.desired.owners.first().copied(),
-                sweep.desired.groups.first().copied(),
-            );
-            place.dir.object(place.name())?.chown(uid, gid)?;
-        }
-        listed(run, &place, path, sweep)?;
-        place.dir.sync()?;
-        return Ok(true);
-    }
-    let wanted = Wanted {
-        mode,
-        uid: sweep.desired.owners.first().copied(),
-        gid: sweep.desired.groups.first().copied(),
-        carry: false,
-        ..Wanted::default()
-    };
     run.effects.with_undo((&place.dir, place.name(), path), || {
-        StagedFile::new(&place.dir)?.commit(place.name(), &wanted, None)
+        if as_dir {
+            place.dir.mkdir(place.name(), mode)?;
+            if uid.is_some() || gid.is_some() {
+                place.dir.object(place.name())?.chown(uid, gid)?;
+            }
+            return place.dir.sync();
+        }
+        let wanted = Wanted {
+            mode,
+            uid,
+            gid,
+            carry: false,
+            ..Wanted::default()
+        };
+        StagedFile::new(&place.dir)?
+            .commit(place.name(), &wanted, None)
+            .map(drop)
     })?;
     listed(run, &place, path, sweep)?;
     Ok(true)
@@ -328,7 +337,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
 /// Sets the access list of a new object.
 fn listed(run: &mut Run<'_>, place: &Place, path: &Path, sweep: &FileCheck) -> io::Result<()> {
     if sweep.desired.acl.is_some() {
-        let meta = place.dir.meta(place.name())?;
+        let meta = run.effects.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
         run.effects.check_object(
             &place.dir,
             place.name(),
@@ -382,7 +391,7 @@ fn object(
             if depth >= MAX_DEPTH {
                 return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
             }
-            let below = dir.dir(name)?;
+            let below = run.effects.files.enter(dir, name, path)?;
             inside(run, &below, path, sweep, depth);
         }
         return Ok(());
@@ -396,7 +405,7 @@ fn object(
     if sweep.act.touch {
         touch(run, dir, name, path, sweep)?;
     }
-    if meta.is_file() && !sweep.algorithms.is_empty() {
+    if meta.is_file() && !sweep.algorithms.is_empty() && !run.effects.is_planned(path) {
         let algorithms = sweep.algorithms.clone();
         checksums::check(run, dir, name, path, &algorithms)?;
     }
@@ -428,7 +437,7 @@ fn selected(sweep: &FileCheck<'_>, path: &Path) -> bool {
 
 /// Checks everything in a directory. An error does not stop the others.
 fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>, depth: u32) {
-    let names = match dir.names() {
+    let names = match run.effects.files.names(dir, path) {
         Ok(names) => names,
         Err(error) => {
             run.effects
@@ -443,7 +452,7 @@ fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>, 
         if sweep.ignore.covers(&below) || any_matches(&sweep.exclude, name.as_bstr()) {
             continue;
         }
-        let result = match dir.look(name.as_bstr()) {
+        let result = match run.effects.files.look(dir, name.as_bstr(), &below) {
             Ok(Some(meta)) => {
                 sweep.suspicion.look(run, &below, name.as_bstr(), meta.is_dir());
                 object(run, dir, name.as_bstr(), &below, &meta, sweep, depth + 1)
@@ -466,7 +475,7 @@ fn link(
     sweep: &mut FileCheck<'_>,
     depth: u32,
 ) -> io::Result<()> {
-    let behind = dir.look_through(name)?;
+    let behind = run.effects.files.look_through(dir, name, path)?;
     if behind.is_none() && sweep.tidy {
         let shown = path.display();
         sweep.repaired(run);
@@ -485,17 +494,22 @@ fn link(
         return Ok(());
     }
     // Anybody else's link could lead root anywhere.
-    let owner = dir.meta(name)?.uid();
+    let owner = run
+        .effects
+        .files
+        .look(dir, name, path)?
+        .ok_or(io::ErrorKind::NotFound)?
+        .uid();
     if owner != 0 && owner != nix::unistd::geteuid().as_raw() {
         return Ok(());
     }
     if behind.is_some_and(|behind| behind.is_dir()) {
-        let target = std::fs::canonicalize(path)?;
+        let target = run.effects.files.follow(path)?.0;
         // A link to a parent directory is an endless loop.
         if path.starts_with(&target) {
             return Ok(());
         }
-        let below = dir.dir_following(name)?;
+        let below = run.effects.files.enter_following(dir, name, path)?;
         inside(run, &below, path, sweep, depth);
     }
     Ok(())
@@ -503,6 +517,8 @@ fn link(
 
 fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, sweep: &mut FileCheck<'_>) -> io::Result<()> {
     sweep.repaired(run);
+    run.effects
+        .changed(path.display(), ChangeKind::Changed, "times updated");
     if run.effects.dry {
         run.effects
             .report
@@ -533,6 +549,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>
     );
     sweep.repaired(run);
     if run.effects.dry {
+        run.effects.changed(shown, ChangeKind::Changed, "compressed");
         return Ok(());
     }
     let mut said = Vec::new();
@@ -540,10 +557,11 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>
     command.chdir = Some(dir.proc_path());
     let outcome = dsau_base::sys::process::run(&command, &mut |line| said.push(BString::from(line)))?;
     if outcome.success() {
+        run.effects.changed(shown, ChangeKind::Changed, "compressed");
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "the compressor ended with status {}: {}",
+        "the compressor exited with status {}: {}",
         outcome.status,
         bstr::join(" ", said).to_str_lossy()
     )))

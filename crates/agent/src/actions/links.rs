@@ -8,9 +8,10 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::mounts::servers;
 use crate::path_text::{normalize, relative};
+use crate::run::{NewObject, Planned};
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Query, Run, Work, filters, objects};
 use dsau_policy::{Body, Rule, Section};
-use dsau_transfer::fsx::{self, Backup, Dir, Meta, Place, any_matches};
+use dsau_transfer::fsx::{self, Backup, Meta, Place, any_matches};
 
 pub static ACTION: Action = Action {
     name: "links",
@@ -193,14 +194,22 @@ fn link_tree(
     filter: &ChildFilter,
     recurse: u32,
 ) -> io::Result<bool> {
-    let source = Dir::open(to)?;
+    let files = run.effects.files.clone();
+    let source = match files.open(to) {
+        Err(error)
+            if error.kind() == io::ErrorKind::NotFound && run.may_follow(job, from.display(), "links created") =>
+        {
+            return Ok(false);
+        }
+        source => source?,
+    };
     let mut changed = false;
-    for name in source.names()? {
+    for name in files.names(&source, to)? {
         let (from, to) = (from.join(name.as_path()), to.join(name.as_path()));
         if filter.ignore.covers(&to) {
             continue;
         }
-        let Some(meta) = source.look(name.as_bstr())? else {
+        let Some(meta) = files.look(&source, name.as_bstr(), &to)? else {
             continue;
         };
         if meta.is_dir() && recurse > 0 {
@@ -239,16 +248,17 @@ fn link_tree(
 
 /// Makes one link; false: nothing was done.
 fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &LinkOptions) -> io::Result<bool> {
-    let target = target(from, to, options.kind)?;
+    let files = run.effects.files.clone();
+    let target = target(&files, from, to, options.kind);
     let arrow = format!("{} -> {}", from.display(), target.to_str_lossy());
-    let there = exists(from, target.as_bstr()) || run.effects.is_planned(&from.with_file_name("").join(to));
-    let place = match Place::of(from) {
+    let there = exists(&files, from, target.as_bstr());
+    let place = match files.place(from) {
         Ok(place) => Some(place),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
     let old = match &place {
-        Some(place) => place.look()?,
+        Some(place) => files.look_at(place)?,
         None => None,
     };
     if !there && !options.allow_dangling {
@@ -257,11 +267,11 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
     }
     if let (Some(place), Some(old)) = (&place, &old) {
         if options.kind == LinkKind::Hard {
-            let same = Meta::following(to).is_ok_and(|target| target.is_same_file(old));
+            let same = files.meta(to).is_ok_and(|target| target.is_same_file(old));
             if same {
                 return Ok(false);
             }
-        } else if old.is_link() && place.dir.read_link(place.name())? == target {
+        } else if old.is_link() && files.read_link(place)? == target {
             return Ok(false);
         }
         if !clear_name(run, job, place, old, &target, &arrow, options)? {
@@ -270,7 +280,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
     }
     if run.query.options.diff {
         let old = match (&place, old) {
-            (Some(place), Some(old)) if old.is_link() => Some(place.dir.read_link(place.name())?),
+            (Some(place), Some(old)) if old.is_link() => Some(run.effects.files.read_link(place)?),
             _ => None,
         };
         let kind = if options.kind == LinkKind::Hard {
@@ -287,7 +297,11 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
             Level::Silent,
             dsau_base::log::clean(&format!("Need to link {arrow}")).as_bytes(),
         );
-        run.effects.plan(from, None);
+        run.effects.place_with_parents(from)?;
+        match options.kind {
+            LinkKind::Hard => run.effects.plan_hard_link(from, to)?,
+            _ => run.effects.plan_object(from, NewObject::link(target.as_bstr()))?,
+        }
         return Ok(true);
     }
     let hard = options.kind == LinkKind::Hard;
@@ -297,9 +311,8 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         if moved { Level::Verbose } else { Level::Inform },
         format_args!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" }),
     );
-    let (place, made) = Place::with_parents(from, 0o755)?;
+    let place = run.effects.place_with_parents(from)?;
     run.effects.sweep(&place.dir);
-    run.effects.undo().record_new_dirs(&made);
     run.effects.with_undo((&place.dir, place.name(), from), || {
         if hard {
             fsx::place_hard_link(&Place::of(to)?, &place)
@@ -319,7 +332,7 @@ fn no_target(
     options: &LinkOptions,
 ) -> io::Result<bool> {
     let old_target = match old_link {
-        Some(place) => Some(place.dir.read_link(place.name())?),
+        Some(place) => Some(run.effects.files.read_link(place)?),
         None => None,
     };
     if let (true, Some(place), Some(old_target)) = (options.remove_dangling, old_link, &old_target) {
@@ -335,7 +348,8 @@ fn no_target(
         )?;
         return Ok(true);
     }
-    if old_target.as_ref() != Some(target) && !options.silent {
+    let is_wrong = old_target.as_ref() != Some(target);
+    if is_wrong && !run.may_follow(job, from.display(), format_args!("created (link to {target})")) && !options.silent {
         run.effects.report.error(format_args!(
             "Error while trying to link {} -> {}",
             from.display(),
@@ -363,7 +377,7 @@ fn clear_name(
             if options.silent {
                 return Ok(false);
             }
-            let is = place.dir.read_link(place.name())?;
+            let is = run.effects.files.read_link(place)?;
             run.effects
                 .report
                 .inform(format_args!("Old link {shown} points somewhere else. Doing nothing!"));
@@ -408,39 +422,40 @@ fn clear_name(
     keep.made = run.effects.backups_made.clone();
     let saved = keep.name_of(place.name());
     run.effects.report.verbose(format_args!("It is called {saved} now"));
-    if !run.effects.dry {
-        if old.is_dir() {
-            let aside = place.path.with_file_name(saved.as_path());
-            run.effects
-                .with_undo_of_move((&place.dir, place.name(), &place.path), &aside, || {
-                    place.dir.rename(place.name(), &place.dir, saved.as_bstr())
-                })?;
-        } else {
-            // Only a second name: the link is renamed over the first one.
-            fsx::save(&place.dir, place.name(), &keep)?;
-        }
+    let aside = place.path.with_file_name(saved.as_path());
+    match (old.is_dir(), run.effects.dry) {
+        (true, true) => run.effects.plan_move(&place.path, &aside)?,
+        (true, false) => run
+            .effects
+            .with_undo_of_move((&place.dir, place.name(), &place.path), &aside, || {
+                place.dir.rename(place.name(), &place.dir, saved.as_bstr())
+            })?,
+        // A service would read a backup beside its files, and has the old one in its journal.
+        (false, _) if run.effects.state.undo().is_watched(&place.path) => {}
+        (false, true) => run.effects.files.back_up(&place.path, &keep),
+        // Only a second name: the link is renamed over the first one.
+        (false, false) => drop(fsx::save(&place.dir, place.name(), &keep)?),
     }
     Ok(true)
 }
 
 /// Whether a target exists, as seen from the link.
-fn exists(from: &Path, target: &BStr) -> bool {
+fn exists(files: &Planned, from: &Path, target: &BStr) -> bool {
     let whole = from.parent().unwrap_or(Path::new("/")).join(target.as_path());
     // Without the directory of the link, `./../a` can only be resolved as text.
-    whole.metadata().is_ok() || normalize(&whole).metadata().is_ok()
+    files.meta(&whole).is_ok() || files.meta(&normalize(&whole)).is_ok()
 }
 
 /// The text of the link.
-fn target(from: &Path, to: &Path, kind: LinkKind) -> io::Result<BString> {
+fn target(files: &Planned, from: &Path, to: &Path, kind: LinkKind) -> BString {
     let bytes = |path: &Path| BString::from(path.as_os_str().as_bytes());
     match kind {
-        LinkKind::Symbolic => Ok(bytes(to)),
-        LinkKind::Hard => Ok(bytes(to)),
+        LinkKind::Symbolic | LinkKind::Hard => bytes(to),
         LinkKind::Absolute => {
             let base = from.parent().unwrap_or(Path::new("/")).join(to);
             // A missing target cannot be resolved, and is used as written.
-            Ok(bytes(&std::fs::canonicalize(&base).unwrap_or(base)))
+            bytes(&files.follow(&base).map_or(base, |(real, _)| real))
         }
-        LinkKind::Relative => Ok(relative(from, to)),
+        LinkKind::Relative => relative(from, to),
     }
 }

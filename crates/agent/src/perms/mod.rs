@@ -88,6 +88,10 @@ impl Run<'_> {
     fn known_ids(&mut self, job: &Job, attribute: &str, one: fn(&BStr) -> Result<u32, String>) -> Vec<u32> {
         let names = self.query.value(job, attribute).unwrap_or_default();
         let (ids, unknown) = owner::known(names.as_bstr(), one);
+        let object = if job.other.is_empty() { &job.object } else { &job.other };
+        if !unknown.is_empty() && self.may_follow(job, object, format_args!("{attribute} changed to {names}")) {
+            return ids;
+        }
         for why in &unknown {
             let pos = job.place_of(attribute);
             let text = format_args!("{}:{}: {why}, the {attribute} stays as it is", pos.file, pos.line);
@@ -111,22 +115,30 @@ impl Effects<'_> {
         desired: &DesiredPerms,
         enforcement: Enforcement,
     ) -> io::Result<bool> {
-        if desired.is_met_by(meta) {
+        let planned = if self.files.is_empty() {
+            None
+        } else {
+            self.files.node(path)?
+        };
+        if desired.is_met_by(planned.as_ref().map_or(meta, |node| &node.meta)) {
             return Ok(false);
+        }
+        if let Some(node) = self.files.changed(path) {
+            return self.check(None, &node.meta, path, desired, enforcement);
         }
         // The descriptor refers to the same object from here on, even if another one gets its name.
         let held = dir.object(name)?;
         if enforcement != Enforcement::Warn && dir.may_be_planted(&held.meta()?)? {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "it has other hard links and lies in a directory that others can write to: it may be any file of \
-                 the system; its mode and owner are left alone",
+                "refusing to change mode or owner: it has other hard links, and other users can write to its directory",
             ));
         }
-        self.check_held(&held, path, desired, enforcement)
+        let meta = planned.map_or_else(|| held.meta(), |node| Ok(node.meta))?;
+        self.check(Some(&held), &meta, path, desired, enforcement)
     }
 
-    /// As [`Effects::check_object`], of an object that is held.
+    /// As [`Effects::check_object`], of a directory that is held.
     pub fn check_held(
         &mut self,
         held: &Object,
@@ -134,7 +146,26 @@ impl Effects<'_> {
         desired: &DesiredPerms,
         enforcement: Enforcement,
     ) -> io::Result<bool> {
-        let meta = &held.meta()?;
+        let on_disk = held.meta()?;
+        let meta = if self.files.is_empty() {
+            on_disk
+        } else {
+            self.files.meta(path)?
+        };
+        let held = Some(held).filter(|_| meta.inode() == on_disk.inode());
+        self.check(held, &meta, path, desired, enforcement)
+    }
+
+    /// Nothing is held of an object that a dry run only plans.
+    fn check(
+        &mut self,
+        held: Option<&Object>,
+        meta: &Meta,
+        path: &Path,
+        desired: &DesiredPerms,
+        enforcement: Enforcement,
+    ) -> io::Result<bool> {
+        let changed = held.filter(|_| enforcement != Enforcement::Warn && !self.dry);
         // `/dir/.` in messages is `/dir` everywhere else.
         let whole: PathBuf = path.components().collect();
         let (shown, path) = (path.display(), whole.as_path());
@@ -149,14 +180,18 @@ impl Effects<'_> {
                 lines.extend(diff::old_and_new("group", pair(meta.gid(), gid, owner::group_name)));
                 self.show(path, lines);
             }
-            if enforcement != Enforcement::Warn && !self.dry {
+            if let Some(held) = changed {
                 let begun = noted.insert(self.undo().record_perms(meta, path));
-                let done = held.chown(uid, gid);
+                let done = begun.check().and_then(|()| held.chown(uid, gid));
                 self.undo().finish_perms(begun, held.meta());
                 done?;
             }
         }
+        let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
         if meta.is_link() {
+            if differs && enforcement != Enforcement::Warn {
+                self.attributes_changed(path, meta, Permissions(meta.mode(), new_uid, new_gid));
+            }
             return Ok(differs);
         }
         // A set-id program of one user must not become one of another, unless the rule says so.
@@ -181,11 +216,11 @@ impl Effects<'_> {
                 Enforcement::Fix(_) => self.say_set_id(path, meta, wanted),
             }
         }
-        if (wanted != meta.mode() || lost) && enforcement != Enforcement::Warn && !self.dry {
+        if let Some(held) = changed.filter(|_| wanted != meta.mode() || lost) {
             let begun = noted.get_or_insert_with(|| self.undo().record_perms(meta, path));
-            let done = held.chmod(wanted);
+            let done = begun.check().and_then(|()| held.chmod(wanted));
             self.undo().finish_perms(begun, held.meta());
-            done.map_err(|error| io::Error::new(error.kind(), format!("its permission cannot be changed: {error}")))?;
+            done.map_err(|error| io::Error::new(error.kind(), format!("cannot change its mode: {error}")))?;
         }
         if let (Enforcement::Fix(what), true) = (&enforcement, wanted != meta.mode()) {
             let mode = meta.mode();
@@ -194,13 +229,22 @@ impl Effects<'_> {
             self.report.say(self.doing(), text);
             self.show(path, diff::mode(mode, wanted));
         }
-        if differs && enforcement != Enforcement::Warn && !self.dry {
-            let (old_uid, old_gid) = (meta.uid(), meta.gid());
-            let after = Permissions(wanted, uid.unwrap_or(old_uid), gid.unwrap_or(old_gid));
-            self.gave_permissions(path, Permissions(meta.mode(), old_uid, old_gid), after);
+        if differs && enforcement != Enforcement::Warn {
+            self.attributes_changed(path, meta, Permissions(wanted, new_uid, new_gid));
         }
-        differs |= self.check_acl(held, path, wanted, desired, enforcement)?;
+        differs |= self.check_acl((held, meta), path, wanted, desired, enforcement)?;
         Ok(differs)
+    }
+
+    fn attributes_changed(&mut self, path: &Path, old: &Meta, new: Permissions) {
+        let Permissions(mode, uid, gid) = new;
+        self.describe_attributes(path, old, (mode, uid, gid));
+        if self.dry {
+            self.files.set_attributes(old, mode, uid, gid);
+            self.state.undo().would_change(path);
+        } else {
+            self.gave_permissions(path, Permissions(old.mode(), old.uid(), old.gid()), new);
+        }
     }
 
     fn say_owner(&mut self, path: &Path, meta: &Meta, uid: Option<u32>, gid: Option<u32>, enforcement: Enforcement) {

@@ -17,7 +17,7 @@ use crate::method_call::Called;
 use crate::outcome::{Counts, Outcome, PromiseOutcome, Tally};
 use crate::report::{Level, Report};
 use crate::run_state::RunState;
-use crate::undo::{self, Undo};
+use crate::undo::{self, PendingChange, Undo};
 use dsau_transfer::fsx::{BackupsMade, Dir, Sync};
 
 /// Why a run ends early.
@@ -40,7 +40,10 @@ pub struct Effects<'a> {
     /// Destinations that `SingleCopy` protects from a second copy.
     pub written: HashSet<PathBuf>,
     pub(crate) conflicts: Conflicts,
-    pub(super) planned: Planned,
+    /// The file system, in a dry run with what earlier rules would have done.
+    pub files: Planned,
+    /// The output goes to the master: diffs of private files stay out of it.
+    pub(super) hides_private: bool,
     /// `Sync` of `control:`.
     pub sync: Sync,
     pub stop: Option<StopReason>,
@@ -105,7 +108,7 @@ type At<'a> = (&'a Dir, &'a BStr, &'a Path);
 /// Changes of files: [`Effects::change`], or `with_undo` and its variants for actions that report or do more; these must not be
 /// called in a dry run.
 impl Effects<'_> {
-    /// Replaces or removes a name in a directory: reports it as [`Effects::say_change`] does, shows it with `--diff`, and
+    /// Removes a name in a directory: reports it as [`Effects::say_change`] does, shows it with `--diff`, and
     /// unless this is a dry run acts, with undo entries before and after.
     pub fn change(
         &mut self,
@@ -116,7 +119,11 @@ impl Effects<'_> {
     ) -> io::Result<()> {
         self.say_change(done, needed);
         self.show(at.2, shown);
-        if self.dry { Ok(()) } else { self.with_undo(at, act) }
+        if !self.dry {
+            return self.with_undo(at, act);
+        }
+        self.plan_removal(at.2);
+        Ok(())
     }
 
     /// The undo log. To be called only where something is really changed, never in a dry run.
@@ -129,38 +136,31 @@ impl Effects<'_> {
     }
 
     /// Replaces or removes a name in a directory, with undo entries before and after.
-    pub fn with_undo<T>(&mut self, (dir, name, path): At<'_>, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let undo = self.undo();
-        let begun = undo.record_replacement(dir, name, path);
-        let result = act();
-        undo.finish(&begun, dir, name, None);
-        result
+    pub fn with_undo<T>(&mut self, at: At<'_>, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.logged(at, Undo::record_replacement, act)
     }
 
     /// As [`Effects::with_undo`], for a change in place.
-    pub fn with_undo_of_rewrite<T>(
-        &mut self,
-        (dir, name, path): At<'_>,
-        act: impl FnOnce() -> io::Result<T>,
-    ) -> io::Result<T> {
-        let undo = self.undo();
-        let begun = undo.record_rewrite(dir, name, path);
-        let result = act();
-        undo.finish(&begun, dir, name, None);
-        result
+    pub fn with_undo_of_rewrite<T>(&mut self, at: At<'_>, act: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        self.logged(at, Undo::record_rewrite, act)
     }
 
     /// As [`Effects::with_undo`], saving only small files: for what is removed to make room.
-    pub fn with_undo_if_small(
+    pub fn with_undo_if_small(&mut self, at: At<'_>, act: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.logged(at, Undo::record_small_replacement, act)
+    }
+
+    fn logged<T>(
         &mut self,
         (dir, name, path): At<'_>,
-        act: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
-        let undo = self.undo();
-        let begun = undo.record_small_replacement(dir, name, path);
-        let result = act();
+        record: fn(&Undo, &Dir, &BStr, &Path) -> PendingChange,
+        act: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T> {
+        let (undo, old) = (self.undo(), self.object_at(dir, name));
+        let begun = record(&undo, dir, name, path);
+        let result = begun.check().and_then(|()| act());
         undo.finish(&begun, dir, name, None);
-        result
+        result.inspect(|_| self.replaced((dir, name, path), old))
     }
 
     /// As [`Effects::with_undo`], for a rename. A directory is not copied: its new path is logged.
@@ -172,9 +172,9 @@ impl Effects<'_> {
     ) -> io::Result<()> {
         let undo = self.undo();
         let begun = undo.record_move(dir, name, path, to);
-        let result = act();
+        let result = begun.check().and_then(|()| act());
         undo.finish(&begun, dir, name, None);
-        result
+        result.inspect(|()| self.describe_move(path, to))
     }
 
     /// Removes temporary files of killed runs from a directory. To be called before the first write to it; does it once a

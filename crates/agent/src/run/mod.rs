@@ -2,6 +2,7 @@
 
 mod conflicts;
 mod effects;
+mod file_changes;
 mod findings;
 mod listings;
 mod planned;
@@ -34,6 +35,8 @@ use conflicts::Conflicts;
 pub(crate) use conflicts::Permissions;
 pub(crate) use effects::OpenPromise;
 pub use effects::{Effects, StopReason};
+pub use file_changes::ShownDiff;
+pub use planned::{NewObject, Node, Planned, PlannedSource};
 pub use query::Query;
 
 /// Its own methods are those that need both parts: an outcome sets classes.
@@ -86,7 +89,8 @@ impl<'a> Run<'a> {
             backups_made: BackupsMade::default(),
             written: HashSet::new(),
             conflicts: Conflicts::default(),
-            planned: planned::Planned::default(),
+            files: Planned::default(),
+            hides_private: parts.options.hide_private,
             sync: Sync::default(),
             stop: None,
             broken: false,

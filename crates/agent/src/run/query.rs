@@ -230,14 +230,18 @@ impl Query<'_> {
             .unwrap_or(default)
     }
 
-    /// Whether a rule of `editfiles` names this file.
+    /// Whether a rule edits this file or copies it on this machine: a dry run then needs its new content.
     pub fn is_edited(&self, path: &Path) -> bool {
         let edited = self.edited.get_or_init(|| {
-            let rules = self.rules(Section::EditFiles);
-            let files = rules.iter().map(|rule| self.expand(rule.promiser.as_bstr()));
+            let (edits, copies) = (self.rules(Section::EditFiles), self.rules(Section::Copy));
+            let local_copies = copies.iter().filter(|rule| rule.attrs.get("server").is_none());
+            let files = edits
+                .iter()
+                .chain(local_copies)
+                .flat_map(|rule| self.iterate(rule.promiser.as_bstr()));
             files.map(|file| file.as_path().to_path_buf()).collect()
         });
-        edited.contains(path)
+        path.ancestors().any(|path| edited.contains(path))
     }
 
     /// `CompressCommand`, or gzip. The file is to be its last argument.

@@ -239,7 +239,11 @@ impl Sources {
             has_moved: self.has_moved,
             now: self.now,
         };
-        let (state, why) = evidence.state();
+        let (state, mut why) = evidence.state();
+        // Where a site was set up by hand, a push does not reach the master.
+        if host.role == "master" && evidence.attempt.is_none() && (state == HostState::Behind || stored.is_none()) {
+            why += "; run 'cfagent' on it";
+        }
         let mut view = HostView {
             name: host.name.clone(),
             address,

@@ -152,5 +152,5 @@ impl Evidence<'_> {
 
 /// The end of a call, in milliseconds since the epoch.
 pub(super) fn ended(attempt: &Attempt) -> i64 {
-    attempt.at.saturating_mul(1000).saturating_add(999)
+    attempt.at.saturating_mul(1000).saturating_add(attempt.at_millis.into())
 }

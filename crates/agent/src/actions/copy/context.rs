@@ -12,6 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
 use super::options::{Compare, CopyOptions};
 use crate::perms::DesiredPerms;
+use crate::run::Planned;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{ClassExpr, Phase};
 use dsau_transfer::fsx::{self, Backup, Digests, Dir, Entry, Kind, Meta, Place, Source};
@@ -38,6 +39,8 @@ pub(super) struct CopyContext<'c> {
     /// Changes are only reported: a dry run, or a rule that only warns.
     pub dry: bool,
     pub prefetched: PrefetchedMetadata,
+    /// In a dry run: the destination as earlier rules, and this one so far, would have left it.
+    pub files: Planned,
     /// Digests of files of this machine.
     pub digests: Rc<Digests>,
     /// The source checks content against the digests in its manifest.
@@ -77,6 +80,7 @@ impl<'c> CopyContext<'c> {
             destination: Destination::Missing(to),
             dry: run.effects.dry || options.warn,
             prefetched,
+            files: run.effects.files.clone(),
             digests: run.effects.state.digests(),
             is_verified: source.vouches(),
             compare: if source.revision().is_some() {
@@ -99,6 +103,11 @@ impl<'c> CopyContext<'c> {
         }
     }
 
+    /// Whether this is a dry run of a rule that changes files.
+    pub fn plans(&self, run: &Run<'_>) -> bool {
+        run.effects.dry && !self.options.warn
+    }
+
     /// For [`super::ledger`].
     pub fn note_created(&self, item: &Item) {
         if self.options.class_dirs {
@@ -108,7 +117,7 @@ impl<'c> CopyContext<'c> {
 
     /// Whether a dry run reports a file only after its content has been validated.
     pub fn validates_preview(&self, run: &Run<'_>) -> bool {
-        run.effects.dry && !self.options.warn && self.options.validate.is_some()
+        self.plans(run) && self.options.validate.is_some()
     }
 
     /// The path of an object at the source, for messages.
@@ -136,6 +145,14 @@ impl<'c> CopyContext<'c> {
     pub fn parent_of<'r>(&'r self, rel: &'r BStr) -> io::Result<Option<(Arc<Dir>, &'r BStr)>> {
         match &self.destination {
             Destination::Object(place) => Ok(Some((Arc::clone(&place.dir), place.name()))),
+            Destination::Tree(..) if !self.files.is_empty() => match self.files.place(&self.target_path(rel)) {
+                Ok(place) => Ok(Some((
+                    place.dir,
+                    rel[rel.len() - place.name.len().min(rel.len())..].as_bstr(),
+                ))),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(error),
+            },
             Destination::Tree(dirs, _) => match dirs.parent_of(rel) {
                 Ok(found) => Ok(Some(found)),
                 Err(error) if self.dry && error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -157,6 +174,9 @@ impl<'c> CopyContext<'c> {
 
     /// The metadata of an object of the destination, from the prefetched ones where it is among them.
     pub fn look(&self, rel: &BStr, dir: &Dir, name: &BStr) -> io::Result<Option<Meta>> {
+        if !self.files.is_empty() {
+            return self.files.look(dir, name, &self.target_path(rel));
+        }
         match self.prefetched.of(rel) {
             Some(meta) => Ok(meta),
             None => dir.look(name),
@@ -250,6 +270,13 @@ impl<'c> CopyContext<'c> {
         }
         let saved = backup.name_of(place.name());
         let aside = place.path.with_file_name(saved.as_path());
+        if run.effects.dry {
+            if !replaced_by_rename || self.files.look_at(place)?.is_some_and(|meta| meta.is_dir()) {
+                return run.effects.plan_move(&place.path, &aside);
+            }
+            self.files.back_up(&place.path, &backup);
+            return Ok(());
+        }
         run.effects
             .report
             .inform(format_args!("Moving {} to {}", place.path.display(), aside.display()));

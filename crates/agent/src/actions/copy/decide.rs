@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::class_dirs::changed_class;
 use super::context::{CopyContext, Item};
 use super::options::Compare;
-use super::special;
+use super::{preview, special};
 use crate::Run;
 use crate::perms::Enforcement;
 use crate::undo::Perms;
@@ -70,7 +70,7 @@ pub(super) fn decide(
         return Ok(None);
     }
     let Some((dir, name)) = copy.parent_of(rel)? else {
-        return Ok(fetch(run, copy, items, number, None));
+        return fetch(run, copy, items, number, None);
     };
     let services = &run.effects.state.services;
     let is_reverted = services.has_rejections() && services.has_reverted_below(&shown());
@@ -80,22 +80,24 @@ pub(super) fn decide(
             run.effects
                 .report
                 .verbose(format_args!("{} wasn't at destination (copying)", shown().display()));
-            Ok(fetch(run, copy, items, number, None))
+            fetch(run, copy, items, number, None)
         }
         // A dangling link at the destination itself may be replaced by a file.
         Some(meta)
-            if !meta.is_file() && copy.options.typecheck && !(rel.is_empty() && is_dead_link(&dir, name, &meta)) =>
+            if !meta.is_file()
+                && copy.options.typecheck
+                && !(rel.is_empty() && is_dead_link(copy, &dir, name, &meta)) =>
         {
             copy.report_type_mismatch(run, item, &shown());
             Ok(None)
         }
         Some(meta)
             if !meta.is_file()
-                || copy
-                    .options
-                    .differs(compare, &item.entry, (&dir, name), &meta, &copy.digests)? =>
+                || copy.options.differs(compare, &item.entry, &meta, || {
+                    old_digest(copy, rel, (&dir, name), &meta)
+                })? =>
         {
-            Ok(fetch(run, copy, items, number, Some(meta)))
+            fetch(run, copy, items, number, Some(meta))
         }
         Some(meta) => {
             let desired = copy.desired_perms(&item.entry);
@@ -115,8 +117,23 @@ pub(super) fn decide(
     }
 }
 
-fn is_dead_link(dir: &Dir, name: &BStr, meta: &Meta) -> bool {
-    meta.is_link() && matches!(dir.look_through(name), Ok(None))
+/// The digest of a file of the destination; none for one that a dry run has planned without reading it.
+fn old_digest(
+    copy: &CopyContext<'_>,
+    rel: &BStr,
+    (dir, name): (&Dir, &BStr),
+    meta: &Meta,
+) -> io::Result<Option<[u8; 32]>> {
+    if !copy.files.is_empty()
+        && let Some(planned) = copy.files.changed(&copy.target_path(rel))
+    {
+        return planned.digest();
+    }
+    Ok(Some(copy.digests.of(dir, name, meta, &mut || Ok(()))?.digest))
+}
+
+fn is_dead_link(copy: &CopyContext<'_>, dir: &Dir, name: &BStr, meta: &Meta) -> bool {
+    meta.is_link() && matches!(copy.files.look_through(dir, name, copy.destination.path()), Ok(None))
 }
 
 /// Whether a service has rejected this very file before. Its promise reports that.
@@ -153,11 +170,17 @@ fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, path: &Path) 
 
 /// In a dry run content is fetched only for its diff, for its digest in an event, for an edit that follows, to be validated, or
 /// as the new policy.
-fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], number: usize, old: Option<Meta>) -> Option<Fetch> {
+fn fetch(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    items: &[Item],
+    number: usize,
+    old: Option<Meta>,
+) -> io::Result<Option<Fetch>> {
     let (item, is_update) = (&items[number], old.is_some());
     let path = copy.target_path(item.rel.as_bstr());
     if is_held(run, copy, item, &path) {
-        return None;
+        return Ok(None);
     }
     if !is_update {
         copy.note_created(item);
@@ -171,13 +194,16 @@ fn fetch(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], number: usiz
             || run.effects.report.wants_digests()
             || copy.previews_policy(run)
             || copy.validates_preview(run)
-            || (run.effects.dry && !copy.options.warn && run.query.is_edited(&path))
+            || (copy.plans(run) && run.query.is_edited(&path))
     };
-    (!copy.dry || is_read(run)).then_some(Fetch {
+    if copy.dry && !is_read(run) {
+        return preview::plan_file(run, copy, item, None, Default::default()).map(|()| None);
+    }
+    Ok(Some(Fetch {
         item: number,
         link_to: None,
         is_update,
-    })
+    }))
 }
 
 /// Reports a file that a dry run would copy, or that a rule only warns about.
@@ -194,11 +220,7 @@ pub(super) fn report_needed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &It
     } else {
         copy.report_missing(run, item, &path);
     }
-    if run.effects.dry && !copy.options.warn {
-        if copy.options.class_dirs {
-            run.define(changed_class(&path).as_bstr());
-        }
-        run.effects.plan(&path, None);
-        run.effects.state.undo().would_change(&path);
+    if copy.plans(run) && copy.options.class_dirs {
+        run.define(changed_class(&path).as_bstr());
     }
 }

@@ -195,7 +195,7 @@ fn stage(
         if run.query.options.diff && item.entry.size <= diff::MAX_SIZE {
             let mut new = Vec::new();
             reader.take(diff::MAX_SIZE + 1).read_to_end(&mut new)?;
-            diff_with_old(run, Some(&place), &shown, &new);
+            diff_with_old(run, copy, item, Some(&place), &new);
             staged.fill(&mut new.as_slice())?;
         }
         if let Err(error) = staged.fill_verified(reader) {
@@ -268,6 +268,7 @@ fn stage(
     let new_digest = item.entry.digest.or(digest);
     let report = InstallReport {
         source: from,
+        old: is_update.then(|| run.effects.object_at(dir, name)).flatten(),
         messages,
         class: copy
             .options
@@ -322,10 +323,10 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Ite
         copy.report_missing(run, item, &copy.target_path(item.rel.as_bstr()));
         return Ok(());
     };
-    let Some(first) = from.look()? else {
+    let Some(first) = copy.files.look_at(&from)? else {
         return Ok(());
     };
-    let old = to.look()?;
+    let old = copy.files.look_at(&to)?;
     if old.is_some_and(|old| old.is_same_file(&first)) {
         copy.record_kept(run);
         return Ok(());
@@ -336,6 +337,9 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Ite
     }
     if copy.dry {
         copy.report_missing(run, item, &to.path);
+        if copy.plans(run) {
+            run.effects.plan_hard_link(&to.path, &from.path)?;
+        }
         return Ok(());
     }
     run.effects.sweep(&to.dir);

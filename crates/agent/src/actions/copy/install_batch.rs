@@ -12,6 +12,7 @@ use bstr::{BString, ByteSlice};
 use super::background_writer::{BackgroundWriter, WriteJob};
 use crate::event::Digest;
 use crate::policy_journal::{PolicyJournal, Rename};
+use crate::run::Node;
 use crate::undo::{ExpectedFile, PendingChange, Undo};
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::threads::{Tick, for_each};
@@ -58,6 +59,8 @@ struct BatchFile {
 pub struct InstallReport {
     /// Where it comes from: `HOST:PATH`.
     pub source: String,
+    /// The object that it replaces.
+    pub old: Option<Node>,
     /// Messages at inform level.
     pub messages: Vec<String>,
     /// A class to define.
@@ -176,7 +179,7 @@ impl InstallBatch {
                     if let (Some(digest), Some(meta)) = (file.report.digest, meta) {
                         self.digests.learn_installed(&meta, digest);
                     }
-                    file.report_installed(run, job);
+                    file.report_installed(run, job, meta);
                 }
                 Err(error) => {
                     let _ = file.place.dir.unlink(file.temp.as_bstr());
@@ -261,7 +264,8 @@ impl InstallBatch {
             journal.clear()?;
         }
         while let Some(file) = self.files.pop_front() {
-            file.report_installed(run, job);
+            let meta = file.place.look().ok().flatten();
+            file.report_installed(run, job, meta);
         }
         Ok(())
     }
@@ -306,7 +310,10 @@ impl BatchFile {
         dir.rename(self.temp.as_bstr(), dir, self.place.name())
     }
 
-    fn report_installed(self, run: &mut Run<'_>, job: &Job) {
+    fn report_installed(self, run: &mut Run<'_>, job: &Job, meta: Option<Meta>) {
+        if let Some(meta) = meta {
+            run.effects.installed(&self.place.path, self.report.old.as_ref(), meta);
+        }
         for text in self.report.messages {
             run.effects.report.inform(text);
         }

@@ -13,7 +13,6 @@ use super::context::{CopyContext, Item};
 use super::decide::Fetch;
 use super::taken_paths::TakenPaths;
 use super::{special, templates};
-use crate::event::ChangeKind;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{self, Dir, Kind, Meta, Revision, Select, Source, SourceError};
@@ -188,8 +187,10 @@ impl Ledger {
         let shown = path.display();
         if meta.is_dir() {
             let is_empty = || {
-                dir.dir(name)
-                    .and_then(|dir| dir.names())
+                let files = &run.effects.files;
+                files
+                    .enter(&dir, name, &path)
+                    .and_then(|dir| files.names(&dir, &path))
                     .is_ok_and(|names| names.is_empty())
             };
             if !(entry.created && entry.digests.is_empty() && is_empty()) {
@@ -208,7 +209,6 @@ impl Ledger {
         run.effects.show(&path, ["deleted".to_string()]);
         if self.is_dry {
             run.effects.plan_removal(&path);
-            run.effects.state.undo().would_change(&path);
         } else {
             let remove = || {
                 if meta.is_dir() {
@@ -219,7 +219,6 @@ impl Ledger {
             };
             run.effects.with_undo((&dir, name, &path), remove)?;
         }
-        run.effects.changed(shown, ChangeKind::Removed, "");
         run.define(super::class_dirs::changed_class(&path).as_bstr());
         run.record(job, Outcome::Repaired);
         Ok(true)

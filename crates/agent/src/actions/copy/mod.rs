@@ -44,6 +44,7 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::run::PlannedSource;
 use crate::{Action, BadAttr, BytesPath, Job, OpenOptions, Outcome, Query, Run, Work};
 use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::{Local, Source, SourceError};
@@ -165,15 +166,22 @@ pub fn one_file(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path) {
             return run.record(job, Outcome::Failed);
         }
     };
-    let mut local = Local::new(false).with_digests(run.effects.state.digests());
+    let mut local = local_source(run, false);
     copy_from(run, job, &options, &mut local, from, to);
+}
+
+fn local_source(run: &mut Run<'_>, stealth: bool) -> PlannedSource {
+    PlannedSource {
+        local: Local::new(stealth).with_digests(run.effects.state.digests()),
+        planned: run.effects.files.clone(),
+    }
 }
 
 /// Copies from one server. An error means that there is no connection; later failures are reported here.
 fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BStr) -> Result<(), SourceError> {
     let (from, to) = (job.path(), job.other.as_path());
     if run.query.options.copies_locally(server) {
-        let mut local = Local::new(options.stealth).with_digests(run.effects.state.digests());
+        let mut local = local_source(run, options.stealth);
         copy_from(run, job, options, &mut local, from, to);
         return Ok(());
     }

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
 use crate::mode::ModeChange;
 use crate::perms::DesiredPerms;
 use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job};
-use dsau_transfer::fsx::{Backup, BackupsMade, Digests, Dir, Entry, Kind, Meta, Select};
+use dsau_transfer::fsx::{Backup, BackupsMade, Entry, Kind, Meta, Select};
 
 /// Backups, locks and swap files of vim and Emacs, which `classdirs=true` leaves out.
 const EDITOR_FILES: [&str; 4] = ["*~", "#*#", ".#*", ".*.sw[l-p]"];
@@ -252,9 +252,8 @@ impl CopyOptions {
         &self,
         compare: Compare,
         entry: &Entry,
-        (dir, name): (&Dir, &BStr),
         meta: &Meta,
-        digests: &Digests,
+        old_digest: impl Fn() -> std::io::Result<Option<[u8; 32]>>,
     ) -> std::io::Result<bool> {
         let (mtime, ctime) = if is_in_future(entry) {
             // No copy can be newer than this, so a copy gets the time of the source and is compared with it.
@@ -270,7 +269,7 @@ impl CopyOptions {
                 return Ok(true);
             }
             match entry.digest {
-                Some(digest) => Ok(digests.of(dir, name, meta, &mut || Ok(()))?.digest != digest),
+                Some(digest) => Ok(old_digest()? != Some(digest)),
                 // The source could not read it; fetching it gives the reason.
                 None => Ok(true),
             }

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
 use super::decide::{Fetch, decide};
-use super::special;
+use super::{preview, special};
 use crate::Run;
 use crate::perms::Enforcement;
 use dsau_transfer::fsx::{Kind, Node};
@@ -91,7 +91,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Resu
             Ok(false)
         }
         other => {
-            if copy.dry {
+            if copy.dry && !copy.plans(run) {
                 copy.report_missing(run, item, &place.path);
                 return Ok(true);
             }
@@ -101,9 +101,8 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Resu
                 copy.note_created(item);
             }
             let mode = desired.mode_for(item.entry.mode, true);
-            run.effects
-                .with_undo((dir, name, &place.path), || dir.mkdir(name, mode))?;
-            let meta = dir.meta(name)?;
+            preview::make_directory(run, copy, &place, mode)?;
+            let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
             run.effects
                 .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?;
             Ok(true)

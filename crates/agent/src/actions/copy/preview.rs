@@ -1,15 +1,17 @@
-//! Shows the change of a file as a diff, and reports the digests of its content to whoever reads events.
+//! A copy in a dry run: shows the change of a file as a diff, reports the digests of its content to whoever reads events, and
+//! plans what the real run would leave.
 
 use std::io::{self, Read};
 use std::path::Path;
 
 use super::context::{CopyContext, Item};
 use crate::event::Digest;
-use crate::{Run, diff};
+use crate::run::{NewObject, ShownDiff};
+use crate::{Level, Outcome, Run, diff};
 use dsau_transfer::fsx::{self, Meta, Place};
 
-/// Bytes of the largest policy file that a dry run reads from the master.
-const POLICY_LIMIT: u64 = 16 << 20;
+/// Bytes of the largest file that a dry run keeps for the main phase, or for later rules.
+const CONTENT_LIMIT: u64 = 16 << 20;
 
 /// The digest of the file that has the name now.
 pub(super) fn old_digest(place: Option<&Place>) -> Option<Digest> {
@@ -17,7 +19,7 @@ pub(super) fn old_digest(place: Option<&Place>) -> Option<Digest> {
     fsx::digest_of(file).ok().map(Digest)
 }
 
-/// In a dry run: shows what writing the file would change. A new policy is kept in memory for the main phase.
+/// Shows what writing the file would change. A new policy is kept in memory for the main phase.
 pub(super) fn preview(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -26,43 +28,108 @@ pub(super) fn preview(
     shown: &Path,
     reader: &mut dyn Read,
 ) -> io::Result<()> {
-    let mut new = Vec::new();
     let is_policy = copy.previews_policy(run) && shown.starts_with(run.query.machine.inputs());
-    let limit = if is_policy { POLICY_LIMIT } else { diff::MAX_SIZE };
-    if item.entry.size <= limit {
+    let is_needed = is_policy || run.query.is_edited(shown);
+    let limit = if is_needed { CONTENT_LIMIT } else { diff::MAX_SIZE };
+    let (mut new, is_read) = (Vec::new(), item.entry.size <= limit);
+    if is_read {
         (&mut *reader).take(limit + 1).read_to_end(&mut new)?;
         if is_policy {
             run.query.machine.give_policy(shown.to_path_buf(), new.clone());
         }
-        if run.query.is_edited(shown) && !copy.options.warn {
-            run.effects.plan(shown, Some(new.clone()));
-        }
     }
+    let files = run.effects.files.clone();
+    let mut diff = ShownDiff::default();
     if run.query.options.diff {
-        if item.entry.size > diff::MAX_SIZE {
-            run.effects.report.diff(&diff::too_large(shown));
+        diff = if item.entry.size > diff::MAX_SIZE {
+            run.effects.show_diff(shown, diff::too_large(shown), &[])
         } else {
-            diff_with_old(run, place, shown, &new);
-        }
-        let old = match place {
-            Some(place) => place.look()?.filter(Meta::is_file),
-            None => None,
+            diff_with_old(run, copy, item, place, &new)
         };
-        let mode = copy.options.desired_perms(&item.entry).mode_for(item.entry.mode, false);
-        match old {
+        let old = place.map(|place| files.look_at(place)).transpose()?.flatten();
+        let mode = new_mode(copy, item);
+        match old.filter(Meta::is_file) {
             Some(old) => run.effects.show(shown, diff::mode(old.mode(), mode)),
             None => run.effects.show(shown, [format!("new file mode {mode:o}")]),
         }
     }
     if run.effects.report.wants_digests() {
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
+        let before = match files.changed(shown) {
+            Some(planned) => planned.digest()?.map(Digest),
+            None => old_digest(place.filter(|place| matches!(files.look_at(place), Ok(Some(_))))),
+        };
         let name = shown.as_os_str().as_encoded_bytes();
-        run.effects.report.changed(name, old_digest(place), Some(after));
+        run.effects.report.changed(name, before, Some(after));
     }
-    Ok(())
+    plan_file(run, copy, item, is_read.then_some(new), diff)
 }
 
-pub(super) fn diff_with_old(run: &mut Run<'_>, place: Option<&Place>, shown: &Path, new: &[u8]) {
-    let old = place.and_then(|place| place.dir.read(place.name()).ok());
-    run.effects.report.diff(&diff::with_file(shown, old, new));
+fn new_mode(copy: &CopyContext<'_>, item: &Item) -> u32 {
+    copy.desired_perms(&item.entry).mode_for(item.entry.mode, false)
+}
+
+pub(super) fn diff_with_old(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item,
+    place: Option<&Place>,
+    new: &[u8],
+) -> ShownDiff {
+    let (files, shown) = (&run.effects.files, copy.target_path(item.rel.as_ref()));
+    let old = place.and_then(|place| files.look_at(place).ok()?.filter(Meta::is_file));
+    let content = place
+        .filter(|_| old.is_some())
+        .and_then(|place| files.read(place).ok()?);
+    let mut modes = vec![item.entry.mode, new_mode(copy, item)];
+    modes.extend(old.map(|old| old.mode()));
+    // Whatever its mode, every client can read the policy.
+    modes.retain(|_| !shown.starts_with(run.query.machine.inputs()));
+    run.effects
+        .show_diff(&shown, diff::with_file(&shown, content, new), &modes)
+}
+
+/// Plans the file, and the backup of the one that it replaces. Does nothing for a rule that only warns.
+pub(super) fn plan_file(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    item: &Item,
+    content: Option<Vec<u8>>,
+    diff: ShownDiff,
+) -> io::Result<()> {
+    let Some(place) = copy.place_of(item.rel.as_ref())?.filter(|_| copy.plans(run)) else {
+        return Ok(());
+    };
+    let backup = copy.options.backup(&place.path, &run.effects.backups_made);
+    match (run.effects.files.look_at(&place)?, backup) {
+        (Some(old), _) if old.is_dir() => copy.set_aside(run, &place, true)?,
+        (Some(_), Some(backup)) if !run.effects.state.undo().is_watched(&place.path) => {
+            run.effects.files.back_up(&place.path, &backup);
+        }
+        _ => {}
+    }
+    let desired = copy.desired_perms(&item.entry);
+    let new = NewObject {
+        size: item.entry.size,
+        content,
+        digest: item.entry.digest,
+        mtime: copy.options.preserve_times.then_some(item.entry.mtime),
+        ..NewObject::file(new_mode(copy, item), Vec::new())
+    };
+    let new = new.owned_by(desired.owners.first().copied(), desired.groups.first().copied());
+    run.effects.plan_showing(&place.path, new, diff)
+}
+
+/// Makes a directory of the tree, or plans it. A new directory by itself defines no class.
+pub(super) fn make_directory(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, mode: u32) -> io::Result<()> {
+    let (dir, name, path) = (&place.dir, place.name(), &place.path);
+    if !run.effects.dry {
+        return run.effects.with_undo((dir, name, path), || dir.mkdir(name, mode));
+    }
+    let text = format!("Need this: {} wasn't at destination (copying)", path.display());
+    run.effects
+        .report
+        .bare(Level::Silent, dsau_base::log::clean(&text).as_bytes());
+    run.effects.mark(copy.job, Outcome::Repaired);
+    run.effects.plan_object(path, NewObject::directory(mode))
 }

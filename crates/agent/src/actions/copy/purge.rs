@@ -9,6 +9,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
 use super::destination::Destination;
+use crate::event::ChangeKind;
 use crate::sources::is_local;
 use crate::{BytesPath, Level, Outcome, Run};
 use dsau_base::sys::unix_sockets;
@@ -89,7 +90,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
     if levels == 0 || source.unread.iter().any(|path| path.as_bstr() == rel) {
         return;
     }
-    let names = match dir.names() {
+    let names = match copy.files.names(dir, &copy.target_path(rel)) {
         Ok(names) => names,
         Err(error) => {
             let shown = copy.target_path(rel);
@@ -151,13 +152,14 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             } else {
                 run.effects.mark(copy.job, Outcome::Repaired);
             }
-            if copy.dry {
-                if !copy.options.warn {
-                    run.effects.state.undo().would_change(&path);
-                }
+            if copy.options.warn {
+                Ok(())
+            } else if copy.dry {
+                run.effects.plan_removal(&path);
                 Ok(())
             } else {
                 remove(run, (dir, name.as_bstr(), &path), 0)
+                    .inspect(|()| run.effects.changed(shown, ChangeKind::Removed, ""))
             }
         };
         if let Err(error) = result {
@@ -211,7 +213,7 @@ fn is_protected(copy: &CopyContext<'_>, source: &SourcePaths<'_>, dir: &Dir, nam
     {
         return true;
     }
-    let is_dir = || matches!(dir.look(name), Ok(Some(meta)) if meta.is_dir());
+    let is_dir = || matches!(copy.files.look(dir, name, &copy.target_path(below)), Ok(Some(meta)) if meta.is_dir());
     any_matches(&copy.options.select.exclude, below) && is_dir()
 }
 
@@ -239,8 +241,14 @@ fn enter(
     below: &BString,
     levels: u32,
 ) -> io::Result<()> {
-    if dir.look(name.as_bstr())?.is_some_and(|meta| meta.is_dir()) {
+    let path = copy.target_path(below.as_bstr());
+    if copy
+        .files
+        .look(dir, name.as_bstr(), &path)?
+        .is_some_and(|meta| meta.is_dir())
+    {
         let inner = match dir.dir_of_same_mount(name.as_bstr()) {
+            _ if copy.files.changed(&path).is_some() => copy.files.open(&path)?,
             // Another file system is mounted there.
             Err(_) if copy.options.select.xdev => return Ok(()),
             Err(_) => dir.dir(name.as_bstr())?,

@@ -10,6 +10,7 @@ use super::context::{CopyContext, Item};
 use super::options::LinkType;
 use crate::path_text::{normalize, relative};
 use crate::perms::Enforcement;
+use crate::run::NewObject;
 use crate::{BytesPath, Outcome, Run};
 use dsau_transfer::fsx::{self, Node};
 
@@ -43,7 +44,7 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
         None => None,
     };
     let old_target = match (&place, &old) {
-        (Some(place), Some(old)) if old.is_link() => Some(place.dir.read_link(place.name())?),
+        (Some(place), Some(old)) if old.is_link() => Some(copy.files.read_link(place)?),
         _ => None,
     };
     if old_target.as_ref().is_some_and(|old| old == target) {
@@ -61,24 +62,26 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
         copy.note_created(item);
     }
     if copy.dry {
-        if !copy.options.warn {
-            run.effects.state.undo().would_change(&shown);
-        }
         copy.report_needed(run, &format!("Need to link {} -> {target}", shown.display()));
-        return Ok(());
     }
-    let Some(place) = place else { return Ok(()) };
+    let Some(place) = place.filter(|_| !copy.options.warn) else {
+        return Ok(());
+    };
     let (dir, name) = (&place.dir, place.name());
     run.effects.sweep(dir);
     if old.is_some_and(|old| !old.is_link()) {
         copy.set_aside(run, &place, true)?;
+    }
+    let desired = copy.options.desired_perms(&item.entry);
+    if copy.dry {
+        let new = NewObject::link(target).owned_by(desired.owners.first().copied(), desired.groups.first().copied());
+        return run.effects.plan_object(&shown, new);
     }
     run.effects
         .report
         .inform(format_args!("Linking files {} -> {target}", shown.display()));
     run.effects
         .with_undo((dir, name, &place.path), || fsx::place_symlink(dir, name, target))?;
-    let desired = copy.options.desired_perms(&item.entry);
     let meta = dir.meta(name)?;
     let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
     if uid.is_some() || gid.is_some() {
@@ -115,13 +118,20 @@ pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, node:
             copy.report_type_mismatch(run, item, &shown);
             return Ok(());
         }
-        if !copy.dry {
+        if !copy.options.warn {
             copy.set_aside(run, &place, false)?;
         }
     }
     let source = copy.source_path(item);
     if copy.dry {
         copy.report_missing(run, item, &shown);
+        if copy.plans(run) {
+            let new = NewObject {
+                mode: nix::libc::S_IFIFO | desired.mode_for(item.entry.mode, false),
+                ..NewObject::default()
+            };
+            run.effects.plan_object(&shown, new)?;
+        }
         return Ok(());
     }
     run.effects

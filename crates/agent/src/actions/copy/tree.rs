@@ -11,12 +11,12 @@ use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
 use super::plan::plan;
 use super::taken_paths::TakenPaths;
-use super::{install, owners, purge};
+use super::{install, owners, preview, purge};
 use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run};
-use dsau_transfer::fsx::{Dir, Kind, Place, Select, Source, SourceError, any_matches};
+use dsau_transfer::fsx::{Dir, Kind, Select, Source, SourceError, any_matches};
 
 /// Links that lead to links are followed this far.
 const MAX_LINKS: usize = 16;
@@ -24,6 +24,8 @@ const MAX_LINKS: usize = 16;
 pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Path, error: &SourceError) {
     let shown = from.display();
     match error {
+        SourceError::Missing if job.rule.attrs.get("server").is_none() && run.may_follow(job, &job.other, "copied") => {
+        }
         SourceError::Missing => {
             let text = format_args!("Can't stat {shown} in copy ({host}): {error}");
             run.effects.report.say(Level::Silent, text);
@@ -64,7 +66,7 @@ pub(super) fn copy(
     let mut select = options.select.clone();
     select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
     let mut entries = source.manifest_while(from, &select, &mut |entries| {
-        early = EarlyTop::open(&to);
+        early = EarlyTop::open(&to).filter(|_| run.effects.files.is_empty());
         prefetched = early.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default();
     })?;
     if let Some(inside) = path_inside(&*source, from, &to, early.as_ref().map(|top| &top.dir)) {
@@ -175,30 +177,24 @@ fn open_destination(
     };
     let place = if let Some(place) = place {
         place
-    } else if copy.dry {
-        match Place::of(&to) {
-            Ok(place) => place,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
-            Err(error) if to == Path::new("/") && is_tree => {
-                copy.destination = Destination::tree(Dir::open(&to).map_err(|_| error)?, to);
-                return Ok(true);
-            }
-            Err(error) => return Err(error.into()),
-        }
     } else if to == Path::new("/") && is_tree {
         copy.destination = Destination::tree(Dir::open(&to)?, to);
         return Ok(true);
+    } else if copy.options.warn {
+        match copy.files.place(&to) {
+            Ok(place) => place,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            Err(error) => return Err(error.into()),
+        }
     } else {
-        let (place, made) = Place::with_parents(&to, 0o755)?;
-        run.effects.undo().record_new_dirs(&made);
-        place
+        run.effects.place_with_parents(&to)?
     };
     if !is_tree {
         copy.destination = Destination::Object(place);
         return Ok(true);
     }
     let desired = copy.options.desired_perms(&top.entry);
-    let dir = match early.map_or_else(|| place.dir.dir_following(place.name()), Ok) {
+    let dir = match early.map_or_else(|| copy.files.enter_following(&place.dir, place.name(), &to), Ok) {
         Ok(dir) => dir,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory && !copy.options.forcedirs => {
             copy.report_type_mismatch(run, top, &to);
@@ -207,22 +203,21 @@ fn open_destination(
         Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             return Err(error.into());
         }
-        Err(_) if copy.dry => return Ok(true),
+        Err(_) if copy.options.warn => return Ok(true),
         Err(error) => {
             // The name is that of a dangling link.
-            if error.kind() == io::ErrorKind::NotADirectory || place.look()?.is_some() {
+            if error.kind() == io::ErrorKind::NotADirectory || copy.files.look_at(&place)?.is_some() {
                 copy.set_aside(run, &place, false)?;
             }
             let mode = desired.mode_for(top.entry.mode, true);
-            run.effects
-                .with_undo((&place.dir, place.name(), &to), || place.dir.mkdir(place.name(), mode))?;
-            let dir = place.dir.dir(place.name())?;
+            preview::make_directory(run, copy, &place, mode)?;
+            let dir = copy.files.enter(&place.dir, place.name(), &to)?;
             run.effects
                 .check_held(&dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
             dir
         }
     };
-    if copy.options.checkroot && place.dir.meta(place.name())?.inode() == dir.self_meta()?.inode() {
+    if copy.options.checkroot && copy.files.look_at(&place)?.is_some_and(|meta| meta.is_dir()) {
         run.effects
             .check_held(&dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
     }
@@ -236,7 +231,7 @@ fn is_dead_end(copy: &CopyContext<'_>, item: &Item) -> bool {
     let holder = copy.destination.path().parent().unwrap_or(Path::new("/"));
     item.rel.is_empty()
         && copy.job.rule.attrs.get("linktype").is_none()
-        && !holder.join(item.entry.target.as_path()).exists()
+        && copy.files.meta(&holder.join(item.entry.target.as_path())).is_err()
 }
 
 /// Replaces links that are to be followed by what they lead to.

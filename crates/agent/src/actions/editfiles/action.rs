@@ -5,7 +5,6 @@
 use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -13,9 +12,10 @@ use super::save::{self, OnDisk};
 use super::{Block, EditOptions, Edited, edit, warn_missing};
 use crate::action::whole;
 use crate::path_text::is_absolute_or_home;
+use crate::run::{NewObject, Planned, PlannedSource};
 use crate::{Action, BytesPath, Job, Outcome, Promises, Query, RuleSwitches, Run, Work, filters};
 use dsau_policy::{Body, Section};
-use dsau_transfer::fsx::{Dir, Kind, Meta, Place, Select, scan};
+use dsau_transfer::fsx::{Kind, Local, Meta, Place, Select, Source};
 
 pub static ACTION: Action = Action {
     name: "editfiles",
@@ -117,7 +117,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
     };
     let mut outcome = None;
     for path in paths(&run.query, file.as_bstr()) {
-        let next = match std::fs::metadata(&path) {
+        let next = match run.effects.files.meta(&path) {
             Ok(meta) if meta.is_dir() => directory(run, &path, &blocks, &options),
             _ => edit_file(run, &path, &blocks, &options),
         };
@@ -159,15 +159,17 @@ fn directory(run: &mut Run<'_>, path: &Path, blocks: &[Block<'_>], options: &Edi
         ignore: run.query.ignored(&options.ignore).below(path),
         ..Select::default()
     };
-    let mut troubles = Vec::new();
-    let mut below = path.to_path_buf();
+    let mut source = PlannedSource {
+        local: Local::new(false),
+        planned: run.effects.files.clone(),
+    };
     // Only the named directory may be a link.
-    below.push(".");
-    let entries = scan(&below, &select, &mut |name, error| {
-        troubles.push(format!("Cannot read {}: {error}", path.join(name.as_path()).display()));
-    });
-    for trouble in troubles {
-        run.effects.report.error(trouble);
+    let entries = source.manifest(&path.join("."), &select);
+    for (name, error) in source.unread() {
+        let shown = path.join(name.as_path());
+        run.effects
+            .report
+            .error(format_args!("Cannot read {}: {error}", shown.display()));
     }
     let entries = match entries {
         Ok(entries) => entries,
@@ -206,10 +208,17 @@ fn try_edit_file(
     options: &EditOptions,
 ) -> Result<Option<Outcome>, String> {
     let shown = path.display();
+    let files = run.effects.files.clone();
+    let missing_dir = path.parent().filter(|dir| files.meta(dir).is_err());
+    let is_missing = || missing_dir.is_some() || (!options.auto_create && files.meta(path).is_err());
+    if run.effects.dry && is_missing() && run.effects.may_follow(&shown, "content updated") {
+        for list in options.define.iter().chain(&options.else_define) {
+            save::classes(list.as_bstr()).for_each(|class| run.may_define(class));
+        }
+        return Ok(Some(Outcome::Repaired));
+    }
     if options.auto_create
-        && let Some(dir) = path
-            .parent()
-            .filter(|dir| !dir.exists() && !run.effects.is_planned(dir))
+        && let Some(dir) = missing_dir
     {
         let mode = 0o644 & !options.umask;
         run.effects.say_change(
@@ -220,21 +229,11 @@ fn try_edit_file(
         return Err(format!("there is no directory {}", dir.display()));
     }
     let fail = |error: &dyn std::fmt::Display| format!("Cannot edit {}: {error}", path.display());
-    let planned = run.effects.planned_content(path).map(<[u8]>::to_vec);
-    let (place, look) = if path
-        .parent()
-        .is_some_and(|dir| run.effects.is_planned(dir) && !dir.exists())
-    {
-        (planned_place(path).map_err(|error| fail(&error))?, None)
-    } else {
-        let place = follow(path).map_err(|why| fail(&why))?;
-        let look = place.look().map_err(|error| fail(&error))?;
-        (place, look)
-    };
+    let place = follow(&files, path).map_err(|why| fail(&why))?;
+    let look = files.look_at(&place).map_err(|error| fail(&error))?;
     let shown = place.path.display().to_string();
     let (meta, made) = match look {
         Some(meta) => (Some(meta), false),
-        None if planned.is_some() => (None, false),
         None => {
             if !options.auto_create {
                 let name = save::name_of(&place.path);
@@ -250,12 +249,13 @@ fn try_edit_file(
                 format_args!("create file {shown}, mode {mode:o}"),
             );
             run.effects.show(&place.path, [format!("new file mode {mode:o}")]);
-            if run.effects.dry {
-                (None, true)
+            let created = if run.effects.dry {
+                run.effects.plan_object(&place.path, NewObject::file(mode, Vec::new()))
             } else {
-                save::create(run, &place, mode).map_err(|error| format!("Cannot make {shown}: {error}"))?;
-                (place.look().map_err(|error| fail(&error))?, true)
-            }
+                save::create(run, &place, mode)
+            };
+            created.map_err(|error| format!("Cannot create {shown}: {error}"))?;
+            (files.look_at(&place).map_err(|error| fail(&error))?, true)
         }
     };
     if let Some(meta) = &meta {
@@ -264,19 +264,16 @@ fn try_edit_file(
             return Ok(None);
         }
     }
-    let content = match (planned, &meta) {
-        (Some(content), _) => content,
-        (None, Some(meta)) => read(run, &place, meta, options)?,
-        // In a dry run the file was not made, so it is empty.
-        (None, None) => Vec::new(),
+    let Some(meta) = meta else {
+        return Err(fail(&io::Error::from(io::ErrorKind::NotFound)));
     };
+    let content = read(run, &place, &meta, options)?;
     let name = save::name_of(&place.path);
     let mut disk = OnDisk {
         place: &place,
         content: content.clone(),
         made,
-        mtime: meta.as_ref().map(Meta::mtime),
-        mode: meta.as_ref().map_or(0o644 & !options.umask, Meta::mode),
+        meta,
         saved: false,
     };
     let edited = edit(
@@ -297,9 +294,6 @@ fn try_edit_file(
             save::take_back(run, &place);
         }
         return Err(why);
-    }
-    if changed || made {
-        run.effects.plan(path, Some(edited.content));
     }
     if failed && made && !disk.saved {
         save::take_back(run, &place);
@@ -329,32 +323,24 @@ fn try_edit_file(
     }))
 }
 
-/// For a file whose directory a dry run would have made. Nothing is looked up in the place.
-fn planned_place(path: &Path) -> io::Result<Place> {
-    Ok(Place {
-        dir: Arc::new(Dir::open(Path::new("/"))?),
-        name: path.file_name().unwrap_or_default().as_encoded_bytes().into(),
-        path: path.to_path_buf(),
-    })
-}
-
 /// Resolves the links of the edited file. Only links of root and of the effective user are followed: any other owner could
 /// make root edit another file.
-fn follow(path: &Path) -> Result<Place, String> {
+fn follow(files: &Planned, path: &Path) -> Result<Place, String> {
     let mut path: PathBuf = path.to_path_buf();
     for _ in 0..MAX_LINKS {
-        let place = Place::of(&path).map_err(|error| error.to_string())?;
-        let Some(meta) = place.look().map_err(|error| error.to_string())?.filter(Meta::is_link) else {
+        let place = files.place(&path).map_err(|error| error.to_string())?;
+        let Some(meta) = files
+            .look_at(&place)
+            .map_err(|error| error.to_string())?
+            .filter(Meta::is_link)
+        else {
             return Ok(place);
         };
         let ours = nix::unistd::geteuid().as_raw();
         if meta.uid() != 0 && meta.uid() != ours {
-            return Err(format!(
-                "it is a link that user {} made, and is not followed",
-                meta.uid()
-            ));
+            return Err(format!("refusing to follow a link that belongs to user {}", meta.uid()));
         }
-        let target = place.dir.read_link(place.name()).map_err(|error| error.to_string())?;
+        let target = files.read_link(&place).map_err(|error| error.to_string())?;
         path.pop();
         path.push(target.as_path());
     }
@@ -376,7 +362,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         Some(text) => {
             let text = run.query.expand(text.as_bstr());
             let value = text.to_str().ok().and_then(|text| text.trim().parse::<u64>().ok());
-            value.ok_or_else(|| format!("{name} cannot be {text}"))?
+            value.ok_or_else(|| format!("invalid value for {name}: {text}"))?
         }
     };
     if limit > 0 && meta.size() > limit {
@@ -386,10 +372,9 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
             .error(format_args!("File {shown} is bigger than the limit <{setting}>"));
         return Err(format!("{name} = {limit} bytes: {shown} is not edited"));
     }
-    let file = place
-        .dir
-        .read(place.name())
-        .map_err(|error| format!("Cannot read {shown}: {error}"))?;
+    let file = run.effects.files.read(place);
+    let file = file.map_err(|error| format!("Cannot read {shown}: {error}"))?;
+    let file = file.ok_or_else(|| format!("Cannot preview the edit of {shown}: its new content is too large"))?;
     let mut content = Vec::with_capacity(usize::try_from(meta.size().min(1 << 20)).unwrap_or_default() + 1);
     // The file may have grown since; without `EditFileSize` there is a limit, too.
     let most = if limit > 0 { limit } else { save::MAX_BYTES };

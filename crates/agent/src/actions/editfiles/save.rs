@@ -8,11 +8,12 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
 use crate::commands::{environment, label};
-use crate::event::Digest;
+use crate::event::{ChangeKind, Digest, program_of};
+use crate::run::NewObject;
 use crate::{BytesPath, Level, Run, diff};
 use dsau_base::sys::process::{Argv, Command};
 use dsau_policy::{ClassExpr, Section};
-use dsau_transfer::fsx::{Backup, Place, Wanted, write_whole};
+use dsau_transfer::fsx::{Backup, Meta, Place, Wanted, write_whole};
 
 /// Bytes of the largest file that is read.
 pub const MAX_BYTES: u64 = 256 * 1024 * 1024;
@@ -21,13 +22,16 @@ pub fn name_of(path: &Path) -> BString {
     path.as_os_str().as_bytes().into()
 }
 
-pub fn define_list(run: &mut Run<'_>, list: &BStr) {
-    for class in list
-        .split(|byte| matches!(byte, b':' | b',' | b'.'))
+/// The classes of a list.
+pub fn classes(list: &BStr) -> impl Iterator<Item = &BStr> {
+    let names = list.split(|byte| matches!(byte, b':' | b',' | b'.'));
+    names
         .filter(|class| !class.is_empty())
-    {
-        run.define(class.trim().as_bstr());
-    }
+        .map(|class| class.trim().as_bstr())
+}
+
+pub fn define_list(run: &mut Run<'_>, list: &BStr) {
+    classes(list).for_each(|class| run.define(class));
 }
 
 /// For `AutoCreate`.
@@ -44,7 +48,7 @@ pub fn create(run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
 /// Removes the file that `AutoCreate` made for an edit that failed.
 pub fn take_back(run: &mut Run<'_>, place: &Place) {
     if run.effects.dry {
-        return;
+        return run.effects.plan_removal(&place.path);
     }
     let removed = run.effects.with_undo((&place.dir, place.name(), &place.path), || {
         place.dir.unlink(place.name())
@@ -57,16 +61,20 @@ pub fn take_back(run: &mut Run<'_>, place: &Place) {
 
 /// Replaces the file, with entries in the undo log.
 fn write(run: &mut Run<'_>, place: &Place, content: &[u8], wanted: &Wanted, keep: Option<&Backup>) -> io::Result<()> {
-    let undo = run.effects.undo();
+    let (undo, old) = (run.effects.undo(), run.effects.object_at(&place.dir, place.name()));
     let begun = undo.record_replacement(&place.dir, place.name(), &place.path);
-    let saved = write_whole(&place.dir, place.name(), content, wanted, keep);
+    let saved = begun
+        .check()
+        .and_then(|()| write_whole(&place.dir, place.name(), content, wanted, keep));
     undo.finish(
         &begun,
         &place.dir,
         place.name(),
         Some(*blake3::hash(content).as_bytes()),
     );
-    if let Some(saved) = saved?
+    let saved = saved?;
+    run.effects.replaced((&place.dir, place.name(), &place.path), old);
+    if let Some(saved) = saved
         && let Some(moved) = saved.moved
     {
         run.effects.report.inform(format_args!(
@@ -84,9 +92,8 @@ pub struct OnDisk<'a> {
     pub content: Vec<u8>,
     /// This edit made the file.
     pub made: bool,
-    /// Before the edit, in nanoseconds since the epoch.
-    pub mtime: Option<i128>,
-    pub mode: u32,
+    /// Before the edit.
+    pub meta: Meta,
     /// This edit saved the file.
     pub saved: bool,
 }
@@ -104,11 +111,25 @@ impl OnDisk<'_> {
                 .report
                 .inform(format_args!("Saving edit changes to file {shown}"));
         }
-        if run.query.options.diff {
-            let lines = diff::unified(&self.place.path, &self.content, content);
-            run.effects.report.diff(&lines);
-        }
-        if !run.effects.dry {
+        let path = &self.place.path;
+        let lines = run
+            .query
+            .options
+            .diff
+            .then(|| diff::unified(path, &self.content, content));
+        let diff = run
+            .effects
+            .show_diff(path, lines.unwrap_or_default(), &[self.meta.mode()]);
+        if run.effects.dry {
+            if let Some(backup) = self.backup(run, options) {
+                run.effects.files.back_up(path, &backup);
+            }
+            let new = NewObject::file(self.meta.mode(), content.to_vec());
+            let new = new.owned_by(Some(self.meta.uid()), Some(self.meta.gid()));
+            run.effects
+                .plan_showing(path, new, diff)
+                .map_err(|error| format!("Cannot save {shown}: {error}"))?;
+        } else {
             self.write(run, options, content)
                 .map_err(|error| format!("Cannot save {shown}: {error}"))?;
             self.saved = true;
@@ -116,7 +137,7 @@ impl OnDisk<'_> {
         }
         if run.effects.report.wants_digests() {
             // None for a new file.
-            let before = (!self.made && self.mtime.is_some()).then(|| Digest::of(&self.content));
+            let before = (!self.made).then(|| Digest::of(&self.content));
             let name = name_of(&self.place.path);
             run.effects.report.changed(&name, before, Some(Digest::of(content)));
         }
@@ -129,7 +150,7 @@ impl OnDisk<'_> {
         let old = self.place.look()?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {
-            mode: old.map_or(self.mode, |old| old.mode()),
+            mode: old.unwrap_or(self.meta).mode(),
             uid: old.filter(|_| root).map(|old| old.uid()),
             gid: old.filter(|_| root).map(|old| old.gid()),
             ..Wanted::default()
@@ -138,20 +159,23 @@ impl OnDisk<'_> {
             let shown = self.place.path.display();
             run.effects.report.say(
                 Level::Silent,
-                format_args!("File {shown} has other names (hard links), which keep the old text"),
+                format_args!("File {shown} has other hard links, which keep the old content"),
             );
         }
-        let keep = (options.backup != EditBackup::Off && !self.made).then(|| self.backup(run, options));
+        let keep = self.backup(run, options);
         write(run, self.place, content, &wanted, keep.as_ref())
     }
 
-    fn backup(&self, run: &Run<'_>, options: &EditOptions) -> Backup {
-        Backup {
+    fn backup(&self, run: &Run<'_>, options: &EditOptions) -> Option<Backup> {
+        let repository = run.query.repository(options.repository.as_ref());
+        // A service would read a backup beside its files, and has the old one in its journal.
+        let is_in_the_way = repository.is_none() && run.effects.state.undo().is_watched(&self.place.path);
+        (options.backup != EditBackup::Off && !self.made && !is_in_the_way).then(|| Backup {
             made: run.effects.backups_made.clone(),
             stamp: (options.backup == EditBackup::Stamped).then(|| run.query.now.clone()),
-            repository: run.query.repository(options.repository.as_ref()),
+            repository,
             ..Backup::beside(&self.place.path)
-        }
+        })
     }
 }
 
@@ -175,8 +199,7 @@ impl<'a, 'r, 'd> Machine<'a, 'r, 'd> {
         }
     }
 
-    /// `BinaryPaddingChar`, which may be `\0`, `
-    /// ` or `\\`.
+    /// `BinaryPaddingChar`, which may be `\0`, `\n` or `\\`.
     pub fn padding(&self) -> u8 {
         let text = self.run.query.get("BinaryPaddingChar").unwrap_or_default();
         match text.as_slice() {
@@ -210,22 +233,23 @@ impl EditWorld for Machine<'_, '_, '_> {
     }
 
     fn exists(&self, path: &BStr) -> bool {
-        std::fs::symlink_metadata(path.as_path()).is_ok()
+        self.run
+            .effects
+            .files
+            .node(path.as_path())
+            .is_ok_and(|node| node.is_some())
     }
 
     fn newer(&self, path: &BStr) -> bool {
         let Some((disk, _)) = &self.disk else { return false };
-        let Some(ours) = disk.mtime.filter(|_| !disk.made) else {
-            return true;
-        };
-        let other = std::fs::metadata(path.as_path()).and_then(|meta| meta.modified());
-        let nanos = other
-            .ok()
-            .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        nanos.is_some_and(|time| i128::try_from(time.as_nanos()).is_ok_and(|time| time > ours))
+        let other = self.run.effects.files.meta(path.as_path());
+        disk.made || other.is_ok_and(|other| other.mtime() > disk.meta.mtime())
     }
 
     fn read(&self, path: &BStr) -> io::Result<Vec<u8>> {
+        if let Some(content) = self.run.effects.planned_content(path.as_path()) {
+            return Ok(content);
+        }
         let file = dsau_base::sys::at::open_plain(path.as_path())?;
         let mut content = Vec::new();
         file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
@@ -244,7 +268,16 @@ impl EditWorld for Machine<'_, '_, '_> {
         }
         let path = name_of(&disk.place.path);
         let class = self.run.query.get("class").unwrap_or_else(|| "linux".into());
+        let line = command.to_str_lossy();
+        let program = program_of(&line);
+        self.run.effects.changed_showing(
+            program,
+            ChangeKind::Executed,
+            format_args!("on {path}"),
+            vec![command.into()],
+        );
         if self.run.effects.dry {
+            self.run.effects.plan_unknown_effects();
             self.run
                 .effects
                 .report

@@ -8,6 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::filters::Filters;
 use crate::objects::Ignore;
+use crate::run::Planned;
 use crate::suspicious::Suspicion;
 use crate::{Action, BytesPath, Job, Outcome, Query, Run, Work, filters, objects};
 use dsau_policy::Section;
@@ -92,7 +93,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
     };
     plan.log = home_part(job.object.as_bstr()).filter(|_| run.query.is_on_by_default("LogTidyHomeFiles"));
-    let places = folders(job.object.as_bstr(), || run.query.homes());
+    let places = folders(&run.effects.files, job.object.as_bstr(), || run.query.homes());
     let outcome = sweep::run(run, job, plan, &places);
     // [`Run::mark`] has counted each object.
     run.record_classes(job, outcome);
@@ -100,7 +101,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
 
 fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
     let words = |name: &str| query.value(job, name).map(|word| word.to_ascii_lowercase());
-    let bad = |name: &str, word: Vec<u8>| format!("{name} cannot be {}", word.as_bstr());
+    let bad = |name: &str, word: Vec<u8>| format!("invalid value for {name}: {}", word.as_bstr());
     if let Some(name) = query.empty_name(job.rule.promiser.as_bstr(), job.object.as_bstr()) {
         return Err(format!("{name} is empty: refusing to tidy {}", job.object));
     }
@@ -205,7 +206,7 @@ fn home_part(object: &BStr) -> Option<usize> {
 }
 
 /// The directories of a rule: what its wildcards match, or one in each home directory.
-fn folders(object: &BStr, homes: impl FnOnce() -> Vec<PathBuf>) -> Vec<PathBuf> {
+fn folders(files: &Planned, object: &BStr, homes: impl FnOnce() -> Vec<PathBuf>) -> Vec<PathBuf> {
     match object.strip_prefix(b"home") {
         Some(rest) if rest.is_empty() || rest.starts_with(b"/") => {
             let rest = rest.strip_prefix(b"/").unwrap_or_default().as_bstr();
@@ -221,7 +222,7 @@ fn folders(object: &BStr, homes: impl FnOnce() -> Vec<PathBuf>) -> Vec<PathBuf> 
                 .collect()
         }
         _ if !object.contains(&b'*') && !object.contains(&b'?') => vec![object.as_path().to_path_buf()],
-        _ => objects::expand(plain_brackets(object).as_bstr()),
+        _ => objects::expand(files, plain_brackets(object).as_bstr()),
     }
 }
 
@@ -252,8 +253,11 @@ mod tests {
             std::fs::create_dir_all(top.path().join(name)).unwrap();
         }
         let pattern = format!("{}/u*/tmp", top.path().display());
-        let found = folders(BStr::new(&pattern), Vec::new);
+        let found = folders(&Planned::default(), BStr::new(&pattern), Vec::new);
         assert_eq!(found, [top.path().join("u1/tmp"), top.path().join("u2/tmp")]);
-        assert_eq!(folders("/no/wild".into(), Vec::new), [PathBuf::from("/no/wild")]);
+        assert_eq!(
+            folders(&Planned::default(), "/no/wild".into(), Vec::new),
+            [PathBuf::from("/no/wild")]
+        );
     }
 }

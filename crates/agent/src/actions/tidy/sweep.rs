@@ -1,7 +1,6 @@
 //! Walks the directories of a `tidy` rule. Each is held open while its files are removed, so that nobody can redirect the
 //! walk by moving directories.
 
-use std::collections::HashSet;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +8,8 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{Clock, Empty, Links, Plan, Size};
+use crate::event::{ChangeKind, program_of};
+use crate::run::Planned;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::{at, process, unix_sockets};
 use dsau_transfer::fsx::{Dir, Meta, Wanted, any_matches, matches, write_whole};
@@ -62,6 +63,7 @@ fn is_log(meta: &Meta, owner: u32) -> bool {
 pub fn run(run: &mut Run<'_>, job: &Job, plan: Plan, folders: &[PathBuf]) -> Outcome {
     let mut sweep = Sweep {
         now: run.query.now.timestamp().as_nanosecond(),
+        files: run.effects.files.clone(),
         run,
         job,
         plan,
@@ -69,7 +71,6 @@ pub fn run(run: &mut Run<'_>, job: &Job, plan: Plan, folders: &[PathBuf]) -> Out
         removed: 0,
         deleted: Vec::new(),
         failed: false,
-        gone: HashSet::new(),
     };
     for folder in folders {
         sweep.top(folder);
@@ -92,13 +93,12 @@ struct Sweep<'s, 'r> {
     /// Files that were removed below the current directory.
     deleted: Vec<BString>,
     failed: bool,
-    /// What a dry run would have removed.
-    gone: HashSet<PathBuf>,
+    files: Planned,
 }
 
 impl Sweep<'_, '_> {
     fn top(&mut self, path: &Path) {
-        let dir = match Dir::open(path) {
+        let dir = match self.files.open(path) {
             Ok(dir) => dir,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return self
@@ -109,21 +109,25 @@ impl Sweep<'_, '_> {
             }
             Err(error) => return self.trouble(path, &error),
         };
-        let meta = match dir.self_meta() {
+        let meta = match if self.files.is_empty() {
+            dir.self_meta()
+        } else {
+            self.files.meta(path)
+        } {
             Ok(meta) => meta,
             Err(error) => return self.trouble(path, &error),
         };
         self.device = meta.inode().0;
         self.enter(&dir, path, 0);
         if self.plan.empty == Empty::Remove
-            && let Ok(place) = dsau_transfer::fsx::Place::of(path)
+            && let Ok(place) = self.files.place(path)
         {
             self.remove_dir(&place.dir, place.name(), path, &meta);
         }
     }
 
     fn enter(&mut self, dir: &Dir, path: &Path, depth: usize) {
-        let names = match dir.names() {
+        let names = match self.files.names(dir, path) {
             Ok(names) => names,
             Err(error) => return self.trouble(path, &error),
         };
@@ -132,7 +136,7 @@ impl Sweep<'_, '_> {
             if self.plan.ignore.covers(&here) {
                 continue;
             }
-            match dir.look(name.as_bstr()) {
+            match self.files.look(dir, name.as_bstr(), &here) {
                 Ok(Some(meta)) => {
                     let suspicion = &self.plan.suspicion;
                     suspicion.look(self.run, &here, name.as_bstr(), meta.is_dir());
@@ -152,7 +156,7 @@ impl Sweep<'_, '_> {
             if !self.deeper(depth, meta) {
                 return;
             }
-            match dir.dir(name) {
+            match self.files.enter(dir, name, path) {
                 Ok(inner) => self.enter(&inner, path, depth + 1),
                 Err(error) => return self.trouble(path, &error),
             }
@@ -177,7 +181,7 @@ impl Sweep<'_, '_> {
 
     /// True: the link is to be treated like a file.
     fn link(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta, depth: usize) -> bool {
-        let target = match dir.look_through(name) {
+        let target = match self.files.look_through(dir, name, path) {
             Ok(target) => target,
             Err(error) => {
                 self.trouble(path, &error);
@@ -199,9 +203,11 @@ impl Sweep<'_, '_> {
         if self.plan.links == Links::Follow {
             // Somebody else's link could lead anywhere.
             if meta.uid() == nix::unistd::geteuid().as_raw() && self.deeper(depth, &target) {
-                match dir.dir_following(name) {
+                match self.files.enter_following(dir, name, path) {
                     // The directory may have been swapped after it was checked.
-                    Ok(inner) if inner.self_meta().is_ok_and(|now| now.inode() == target.inode()) => {
+                    Ok(inner)
+                        if self.run.effects.dry || inner.self_meta().is_ok_and(|now| now.inode() == target.inode()) =>
+                    {
                         self.enter(&inner, path, depth + 1);
                     }
                     Ok(_) => {}
@@ -270,7 +276,8 @@ impl Sweep<'_, '_> {
                 Ok(())
             } else {
                 Err(io::Error::other(format!(
-                    "{compress} ended with status {}",
+                    "{} ended with status {}",
+                    program_of(&compress.to_str_lossy()),
                     outcome.status
                 )))
             }
@@ -282,11 +289,13 @@ impl Sweep<'_, '_> {
         if !self.chosen(dir, name, path, meta) || !self.old(meta) {
             return;
         }
-        let empty = dir
-            .dir(name)
-            .and_then(|inner| inner.names())
-            .is_ok_and(|names| names.iter().all(|name| self.gone.contains(&path.join(name.as_path()))));
-        if empty {
+        // The directory of the rule may have been reached through a link.
+        let is_dir = matches!(self.files.look(dir, name, path), Ok(Some(meta)) if meta.is_dir());
+        let names = self
+            .files
+            .enter(dir, name, path)
+            .and_then(|inner| self.files.names(&inner, path));
+        if is_dir && names.is_ok_and(|names| names.is_empty()) {
             self.done("Deleting directory", path, |run| {
                 run.effects.with_undo_if_small((dir, name, path), || dir.rmdir(name))
             });
@@ -300,8 +309,11 @@ impl Sweep<'_, '_> {
         {
             return self.trouble(path, &error);
         }
-        if self.run.effects.dry && !what.starts_with("Compressing") {
-            self.gone.insert(path.to_path_buf());
+        if what.starts_with("Compressing") {
+            self.run
+                .effects
+                .changed(path.display(), ChangeKind::Changed, "compressed");
+        } else {
             self.run.effects.plan_removal(path);
         }
         self.removed += 1;

@@ -14,13 +14,14 @@ use std::path::Path;
 use bstr::ByteSlice;
 
 use super::{DesiredPerms, Enforcement};
+use crate::event::ChangeKind;
 use crate::job::{BadAttr, Job};
 use crate::owner;
 use crate::run::{Effects, Query, Run};
 pub use codec::Acl;
 pub use desired::DesiredAcl;
 use dsau_policy::{Body, Section};
-use dsau_transfer::fsx::Object;
+use dsau_transfer::fsx::{Meta, Object};
 
 /// The attribute with the list of an object.
 pub const ACCESS: &str = "system.posix_acl_access";
@@ -67,31 +68,32 @@ impl Effects<'_> {
     /// Compares the lists of an object that has or will have this mode, and repairs them.
     pub(super) fn check_acl(
         &mut self,
-        held: &Object,
+        (held, meta): (Option<&Object>, &Meta),
         path: &Path,
         mode: u32,
         desired: &DesiredPerms,
         enforcement: Enforcement,
     ) -> io::Result<bool> {
         let Some(acl) = &desired.acl else { return Ok(false) };
-        let is_dir = held.meta()?.is_dir();
-        let mut now = read(held, ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
+        let is_dir = meta.is_dir();
+        let list = |attribute| held.map_or(Ok(None), |held| read(held, attribute));
+        let mut now = list(ACCESS)?.unwrap_or_else(|| Acl::from_mode(mode));
         now.set_mode(mode);
         let wanted = acl.access(&now, &|mode| desired.mode_for(mode, is_dir));
         let mut differs = self.acl_differs(path, "access list", Some(&now), Some(&wanted), enforcement);
-        let acts = enforcement != Enforcement::Warn && !self.dry;
-        if differs && acts {
+        let changed = held.filter(|_| enforcement != Enforcement::Warn && !self.dry);
+        if let Some(held) = changed.filter(|_| differs) {
             held.set_attribute(ACCESS, &wanted.encode()).map_err(unsupported)?;
         }
         if is_dir {
-            let now = read(held, DEFAULT)?;
+            let now = list(DEFAULT)?;
             let wanted = acl.inherited(now.as_ref(), &wanted);
             if self.acl_differs(path, "default access list", now.as_ref(), wanted.as_ref(), enforcement) {
                 differs = true;
-                match wanted {
-                    _ if !acts => {}
-                    Some(wanted) => held.set_attribute(DEFAULT, &wanted.encode()).map_err(unsupported)?,
-                    None => held.remove_attribute(DEFAULT).map_err(unsupported)?,
+                match (changed, wanted) {
+                    (None, _) => {}
+                    (Some(held), Some(wanted)) => held.set_attribute(DEFAULT, &wanted.encode()).map_err(unsupported)?,
+                    (Some(held), None) => held.remove_attribute(DEFAULT).map_err(unsupported)?,
                 }
             }
         }
@@ -116,9 +118,11 @@ impl Effects<'_> {
                 self.report.inform(format_args!("{path} has {what} {now}"));
                 self.report.inform(format_args!("[should be {wanted}]"));
             }
-            Enforcement::Fix(kind) => self
-                .report
-                .inform(format_args!("{kind} {path} had {what} {now}, changed it to {wanted}")),
+            Enforcement::Fix(kind) => {
+                self.report
+                    .inform(format_args!("{kind} {path} had {what} {now}, changed it to {wanted}"));
+                self.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
+            }
         }
         true
     }

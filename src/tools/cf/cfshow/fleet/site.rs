@@ -7,9 +7,13 @@ use std::path::Path;
 
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::CfrunHosts;
-use dsau_master::fleet::{Archive, ExpectedHost, MasterTree, Overview, Sources, StoredReport, same_name};
+use dsau_master::fleet::{
+    Archive, ExpectedHost, MasterTree, Overview, ReportedRevision, Sources, StoredReport, same_name,
+};
+use dsau_master::staging::Targets;
 use dsau_master::{Master, attempts};
 use dsau_policy::facts::HostFacts;
+use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{Hosts, Store};
 use dsau_transfer::sync;
 
@@ -28,7 +32,18 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     let contacts = seen.unwrap_or_default().seen.into_iter();
     let contacts = contacts.filter_map(|(key, contact)| Some((key.strip_prefix('-')?.to_string(), contact)));
     let (listed, list_changed) = listed_hosts(master)?;
-    let expected = expected(master, &host, &listed, &reports);
+    let targets = Targets::read(master).map_err(|error| Fail::new(Exit::Failed, error))?;
+    let target = |name: &str| {
+        let Revision { number, id, .. } = targets.as_ref()?.revision_of(name);
+        Some(ReportedRevision { number, id })
+    };
+    let mut expected = expected(master, &host, &listed, &reports);
+    for host in &mut expected {
+        let name = listed
+            .iter()
+            .find(|name| !host.role.is_empty() && same_name(name, &host.name));
+        host.target = target(name.unwrap_or(&host.name));
+    }
     let is_foreign = |stored: &&StoredReport| !stored.receiver.is_empty() && !same_name(&stored.receiver, &host.full);
     let former_owners: BTreeSet<&str> = reports
         .iter()
@@ -44,7 +59,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         contacts: contacts.collect(),
         attempts: attempts::read(records).map_err(cannot_read(records))?,
         tree: MasterTree::at(master.tree(), &master.tree().join("inputs")),
-        default_target: None,
+        default_target: target(""),
         has_moved: last_foreign.is_some(),
         now: now.as_millisecond(),
         reports,
