@@ -66,7 +66,7 @@ fn a_class_is_told_with_its_definers_and_the_rules_it_guards() {
     assert!(said.out[0].ends_with("or given with -D"), "{:?}", said.out);
     let said = fixture.run(&["--explain", "nothing_at_all"], POLICY);
     assert_eq!(said.status, 1);
-    assert!(said.has("nothing sets or asks for nothing_at_all"), "{:?}", said.out);
+    assert!(said.has("nothing sets or uses nothing_at_all"), "{:?}", said.out);
     fixture.manage("db-1.example.com\n");
     for class in ["db_1", "db_1_example_com"] {
         let said = fixture.run(&["--explain", class], POLICY);

@@ -29,7 +29,7 @@ fn each_finding_is_a_line_with_its_place_and_the_name_of_the_check() {
         lines,
         [
             "4:3: note: nothing uses the variable 'idle' [unused-variable]",
-            "6:3: nobody defines the class 'Mondy' [unknown-class]",
+            "6:3: undefined class 'Mondy' [unknown-class]",
             "7:12: mode=666 lets everybody write T/x [world-writable]",
         ]
     );

@@ -65,7 +65,7 @@ fn a_class_of_set_state_holds_in_later_runs_until_it_is_unset_or_its_time_is_up(
 fn a_state_function_that_is_wrong_is_told_with_its_place() {
     let lab = Client::new();
     for (call, wanted) in [
-        ("SetState(a,x,Reset)", "SetState: 'x' is no number"),
+        ("SetState(a,x,Reset)", "SetState: 'x' is not a number"),
         (
             "SetState(a,5,Sometimes)",
             "SetState: 'Sometimes' is neither Preserve nor Reset",
@@ -75,7 +75,7 @@ fn a_state_function_that_is_wrong_is_told_with_its_place() {
             "ShowState(incoming.nfs)",
             "ShowState: incoming.nfs is not measured; users, rootprocs,",
         ),
-        ("FriendStatus(often)", "FriendStatus: 'often' is no number"),
+        ("FriendStatus(often)", "FriendStatus: 'often' is not a number"),
     ] {
         control(
             &lab,
@@ -155,7 +155,7 @@ fn checksum_purge_forgets_files_that_are_gone() {
     assert_eq!(known(), 2);
     assert_eq!(
         lab.run(&["-KI"]).out,
-        "File W/dir/gone is gone, its checksum is forgotten"
+        "File W/dir/gone no longer exists; removing its checksum"
     );
     assert_eq!(known(), 1);
     assert_eq!(lab.run(&["-KI"]).out, "");

@@ -200,7 +200,7 @@ fn a_backup_that_is_missing_is_told_and_the_rest_comes_back_when_it_is_forced() 
     fs::remove_file(undo_dir(&lab).join("1/1")).unwrap();
     let refused = lab.run(&["--undo", "1"]);
     assert_eq!(refused.status, 1);
-    let why = "W/a cannot be put back: what was kept of it is gone";
+    let why = "W/a cannot be put back: the saved copy is missing";
     assert!(refused.err.contains(why), "{}", refused.err);
     assert_eq!((lab.read("a").as_str(), lab.read("b").as_str()), ("a\nx\n", "b\nx\n"));
     let forced = lab.run(&["--undo", "1", "--force-undo"]);
@@ -220,7 +220,7 @@ fn a_run_that_is_not_kept_or_cannot_be_read_is_one_clear_sentence() {
     ] {
         let ran = lab.run(args);
         assert_eq!(ran.status, 1);
-        assert!(ran.err.starts_with("cfagent: nothing is kept of run "), "{}", ran.err);
+        assert!(ran.err.starts_with("cfagent: no record of run "), "{}", ran.err);
     }
     let empty = lab.run(&["--history"]);
     assert_eq!((empty.status, empty.out.as_str(), empty.err.as_str()), (0, "", ""));

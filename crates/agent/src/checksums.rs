@@ -125,14 +125,14 @@ pub fn purge(run: &mut Run<'_>) {
     match written {
         Ok(_) => {
             for key in forgotten {
-                let text = format!("File {} is gone, its checksum is forgotten", path_of(&key));
+                let text = format!("File {} no longer exists; removing its checksum", path_of(&key));
                 run.effects.report.say(Level::Silent, text);
             }
         }
         Err(error) => run
             .effects
             .report
-            .error(format_args!("Cannot forget checksums: {error}")),
+            .error(format_args!("Cannot remove checksums: {error}")),
     }
 }
 
@@ -175,6 +175,6 @@ pub fn note_setuid(run: &mut Run<'_>, path: &Path) {
     if let Err(error) = written {
         run.effects
             .report
-            .error(format_args!("Cannot remember set-uid programs: {error}"));
+            .error(format_args!("Cannot record set-uid programs: {error}"));
     }
 }

@@ -166,7 +166,7 @@ pub fn check_private(path: &Path) -> io::Result<()> {
     if ours && meta.mode() & 0o022 == 0 {
         return Ok(());
     }
-    let why = format!("{} is owned by somebody else, or others may write it", path.display());
+    let why = format!("{} is owned by another user or writable by others", path.display());
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 

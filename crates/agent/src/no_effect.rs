@@ -45,15 +45,15 @@ const ONE_PLACE: &str = "locks and logs are in the state directory";
 
 static TABLE: &[IgnoredFeature] = &[
     section(Section::Scli, "there is no SNMP interpreter"),
-    attribute("findertype", "only the Macintosh has types of files"),
+    attribute("findertype", "file types exist only on the Macintosh"),
     attribute("flags", "only BSD has such flags"),
     attribute(
         "expireafter",
-        "one agent is at work at a time, and ExpireAfter says how long it may be",
+        "only one agent runs at a time; ExpireAfter limits how long",
     ),
-    attribute("verify", "what arrives is always compared with its digest"),
+    attribute("verify", "received files are always compared with their digest"),
     attribute("oldserver", "there is one protocol"),
-    attribute("scanarrivals", "times of arrival are not gathered"),
+    attribute("scanarrivals", "arrival times are not recorded"),
     variable("AIXInstallCommand", OTHER_SYSTEM),
     variable("FreeBSDInstallCommand", OTHER_SYSTEM),
     variable("FreeBSDRemoveCommand", OTHER_SYSTEM),
@@ -62,7 +62,7 @@ static TABLE: &[IgnoredFeature] = &[
     variable("FullEncryption", "everything is encrypted"),
     variable("LockDirectory", ONE_PLACE),
     variable("LogDirectory", ONE_PLACE),
-    variable("MaxCfengines", "one agent is at work at a time"),
+    variable("MaxCfengines", "only one agent runs at a time"),
     variable("SkipIdentify", "a client is known by its key"),
 ];
 

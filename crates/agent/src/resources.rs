@@ -58,7 +58,7 @@ impl Resources {
                 Some((of.trim(), name.trim(), value.trim()))
             });
             let Some((of, name, value)) = parts else {
-                report.error(format_args!("{place}: a line is written class.name: value"));
+                report.error(format_args!("{place}: expected class.name: value"));
                 continue;
             };
             match NAMES
@@ -97,7 +97,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     if text.len() as u64 > MAX_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            "it is too big to be a resource file",
+            "file too large for a resource file",
         ));
     }
     match dsau_base::text::read(&text) {

@@ -98,7 +98,7 @@ impl RunState {
                     }
                 }
                 Err(error) => report.error(format_args!(
-                    "Cannot read when promises were last kept, from {}: {error}",
+                    "Cannot read the locks of promises in {}: {error}",
                     store.dir().display()
                 )),
             }
@@ -183,7 +183,7 @@ impl RunState {
             Ok(None) => {}
             Ok(Some(damage)) => report.error(damage),
             Err(error) => report.error(format_args!(
-                "Cannot record which promises were checked, in {}: {error}",
+                "Cannot write the locks of promises in {}: {error}",
                 store.dir().display()
             )),
         }
@@ -232,6 +232,6 @@ fn report_result(written: io::Result<Option<DamagedFile>>, report: &mut Report<'
     match written {
         Ok(None) => {}
         Ok(Some(damage)) => report.error(damage),
-        Err(error) => report.error(format_args!("Cannot remember checksums: {error}")),
+        Err(error) => report.error(format_args!("Cannot record checksums: {error}")),
     }
 }

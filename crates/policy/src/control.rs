@@ -79,7 +79,7 @@ impl Evaluation<'_> {
             _ => return false,
         };
         let first = self.program.declared.iter().find(|(name, _)| *name == own);
-        if let Some(hint) = first.map(|(_, first)| format!("it is set at {first} already")) {
+        if let Some(hint) = first.map(|(_, first)| format!("it is already set at {first}")) {
             self.error(pos.clone(), message, Some(&hint));
             return true;
         }
@@ -94,7 +94,7 @@ impl Evaluation<'_> {
         {
             let error = self.source.error_at(
                 pos.clone(),
-                format!("'{name}' is a variable of your own that nothing uses"),
+                format!("'{name}' is not a setting, and is never used as a variable"),
             );
             self.program.near_misses.push((own, name.clone(), error));
         }
@@ -278,7 +278,7 @@ impl Evaluation<'_> {
             }
             Some("domain") => self.program.context.set_domain(&text),
             Some("split" | "repchar") if text.len() != 1 || text == "/" => {
-                let message = format!("{name} is one character, and not '/'");
+                let message = format!("{name} must be one character other than '/'");
                 self.error(pos, message, None);
             }
             Some("cfruncommand") if !text.starts_with(b"/") && !text.starts_with(b"$") => {

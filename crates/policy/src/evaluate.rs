@@ -163,7 +163,7 @@ impl<'a> Evaluation<'a> {
         });
         if check::iterates(rule.section) && self.program.context.splits_itself(rule.promiser.as_ref()) {
             let separator = char::from(self.program.context.split());
-            let text = format!("the text holds the list separator '{separator}' and is taken apart there");
+            let text = format!("the text contains the list separator '{separator}' and is split there");
             let mut warning = self.source.error_at(rule.pos.clone(), text);
             warning.hint = Some(format!(
                 "write \\{separator} for the character, or choose another Split"

@@ -87,7 +87,7 @@ impl Evaluation<'_> {
     fn is_torn(&mut self, word: &BString, next: Option<&Value>, pos: &Pos) -> bool {
         let name = word.trim_start_with(|c| c == '!');
         if functions::find(name).is_some() && matches!(next, Some(Value::Word(next, _)) if next.starts_with(b"(")) {
-            let message = format!("no blank may stand between {} and its bracket", name.as_bstr());
+            let message = format!("no space is allowed between {} and its bracket", name.as_bstr());
             self.error(pos.clone(), message, None);
             return true;
         }
@@ -157,7 +157,7 @@ impl Evaluation<'_> {
             }
             // Of a variable that is not set, the reference is left.
             Err(_) if word.find_byteset(b"!&|()").is_some() && !word.contains(&b'$') => {
-                let message = format!("'{}' is no class expression", word.as_bstr());
+                let message = format!("'{}' is not a valid class expression", word.as_bstr());
                 self.error(pos.clone(), message, None);
                 false
             }

@@ -215,7 +215,7 @@ pub(super) fn rivals(name: &BStr) -> Option<&'static str> {
         return None;
     }
     Some(match text.as_bytes() {
-        [b'G', ..] => "the hour of Greenwich",
+        [b'G', ..] => "the hour in UTC",
         [b'H', ..] if text.contains('_') => "the quarter of an hour",
         [b'H', ..] => "the hour",
         [b'M', ..] if text.contains('_') => "the five minutes",

@@ -16,7 +16,7 @@ use super::{Attr, Attrs, Body, ClassExpr, PolicyError, Pos, Rule, Section};
 pub(super) type ClassCache = HashMap<BString, ClassExpr>;
 
 /// The hint for a word with one colon.
-pub(super) const COLONS: &str = "a class predicate ends in '::', a section keyword stands alone";
+pub(super) const COLONS: &str = "a class predicate ends in '::', a section keyword in ':'";
 
 /// Further errors of one file are dropped.
 const MAX_ERRORS: usize = 200;
@@ -214,7 +214,7 @@ impl<'a> Parser<'a> {
                 let text = &self.cursor.bytes()[from..to];
                 if let Some(before) = torn {
                     let message = format!(
-                        "a class predicate has no blanks: '{} {}::'",
+                        "a class predicate must not contain spaces: '{} {}::'",
                         before.as_bstr(),
                         text.as_bstr()
                     );
@@ -258,7 +258,7 @@ impl<'a> Parser<'a> {
                 self.error(
                     pos,
                     format!("Illegal character ({}) in a class predicate", [byte].as_bstr()),
-                    Some("class names hold letters, digits and '_'; other characters become '_'".into()),
+                    Some("class names consist of letters, digits and '_'; other characters become '_'".into()),
                 );
             }
         }
@@ -305,7 +305,7 @@ impl<'a> Parser<'a> {
                     self.cursor.at = start;
                     self.cursor.skip_line();
                     let hint = Some("it would end in the middle of a later line".into());
-                    self.error(pos, "syntax error: the quoted text has no end", hint);
+                    self.error(pos, "syntax error: unterminated quoted text", hint);
                     return None;
                 }
                 if self.spans_lines.is_none() && text.contains(&b'\n') {
@@ -317,7 +317,7 @@ impl<'a> Parser<'a> {
                 let hint = self
                     .spans_lines
                     .map(|line| format!("the text that begins in line {line} spans lines; is its quote missing?"));
-                self.error(pos, "syntax error: the quoted text has no end", hint);
+                self.error(pos, "syntax error: unterminated quoted text", hint);
                 None
             }
         }
@@ -334,7 +334,7 @@ impl<'a> Parser<'a> {
         }
         if value.is_empty() {
             let text = format!("{} attribute '{}=' with no value", section.name(), name.as_bstr());
-            self.error(pos, text, Some("no blank may follow the '='".into()));
+            self.error(pos, text, Some("no space is allowed after the '='".into()));
             return None;
         }
         if attr::allowed(section).is_none() {

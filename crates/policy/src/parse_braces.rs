@@ -78,9 +78,9 @@ impl<'a> Parser<'a> {
         let message = if word.ends_with(b":") {
             format!("There seems to be an action or class syntax error: {word}")
         } else if len > 0 && line.trim_start().starts_with(b"=") {
-            format!("syntax error: the value of '{word}' does not stand in brackets")
+            format!("syntax error: the value of '{word}' must be in brackets")
         } else {
-            format!("syntax error: '{word}' is no assignment")
+            format!("syntax error: '{word}' is not an assignment")
         };
         let hint = Some("variables and classes are set by 'name = ( value )'".into());
         if self.fresh_line(&pos) {
@@ -187,7 +187,7 @@ impl<'a> Parser<'a> {
                 let text = format!("There seems to be an action or class syntax error: {}", run.as_bstr());
                 self.error(open, text, None);
             } else if self.fresh_line(&open) {
-                let text = format!("syntax error: '{}' stands outside of braces", run.as_bstr());
+                let text = format!("syntax error: '{}' is outside of braces", run.as_bstr());
                 let hint = format!("{}: holds {{ … }} groups", section.name());
                 self.error(open, text, Some(hint));
             }
@@ -280,7 +280,7 @@ impl<'a> Parser<'a> {
             let pos = self.pos();
             if self.cursor.peek().is_some_and(is_quote) {
                 let _ = self.quoted();
-                self.edit_error(pos, "a quoted text that no edit command takes".into(), None);
+                self.edit_error(pos, "quoted text without an edit command".into(), None);
                 continue;
             }
             let word: BString = self.brace_word().into();

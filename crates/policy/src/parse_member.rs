@@ -99,6 +99,6 @@ pub(super) fn expression(cursor: &mut Cursor) -> Option<Result<Value, String>> {
             placeholder,
             pos,
         })),
-        Err(_) => Err(format!("syntax error: '{written}' is no class expression")),
+        Err(_) => Err(format!("syntax error: '{written}' is not a valid class expression")),
     })
 }

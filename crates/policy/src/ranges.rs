@@ -43,7 +43,7 @@ fn same_bits(a: &[u8], b: &[u8], bits: u32) -> bool {
 }
 
 pub(super) fn parse(range: &BString) -> Result<Range, String> {
-    let wrong = || format!("'{range}' is no range of addresses");
+    let wrong = || format!("'{range}' is not a valid address range");
     let text = range.trim().to_str().map_err(|_| wrong())?;
     if let Some((address, bits)) = text.split_once('/') {
         let bits: u32 = bits.parse().map_err(|_| wrong())?;

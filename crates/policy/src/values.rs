@@ -42,7 +42,7 @@ pub(super) fn read_file(call: &Call, _: &BString, env: &mut Env) -> ValueResult 
 pub(super) fn read_list(call: &Call, _: &BString, env: &mut Env) -> ValueResult {
     let args = env.args(call, 4)?;
     if !args[1].eq_ignore_ascii_case(b"lines") {
-        return Err(format!("ReadList knows the format 'lines', not '{}'", args[1]));
+        return Err(format!("ReadList supports only the format 'lines', not '{}'", args[1]));
     }
     let text = read(env, &args[0], &args[3], "ReadList")?.unwrap_or_default();
     let list = bstr::join([env.context.split()], lines(&text, &args[2]));
@@ -87,7 +87,7 @@ fn exec(call: &Call, env: &mut Env, shell: bool) -> Result<BString, String> {
     match env.world.run(command.as_ref(), shell) {
         Ok(output) => {
             if output.cut {
-                let why = format!("the output of {command} is cut after {} bytes", output.text.len());
+                let why = format!("the output of {command} is truncated after {} bytes", output.text.len());
                 env.warnings.push(why);
             }
             let text = output.text.trim_end_with(|c| c == '\n' || c == '\r');
@@ -232,7 +232,7 @@ struct Group {
 fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
     let args = env.args(call, 4)?;
     if !args[2].eq_ignore_ascii_case(b"random") {
-        return Err(format!("{} knows the policy 'random', not '{}'", call.name, args[2]));
+        return Err(format!("{} supports only the policy 'random', not '{}'", call.name, args[2]));
     }
     let size = number(&args[3], "a partition")?.max(1) as usize;
     let limit = BString::from(MAX_BYTES.to_string());

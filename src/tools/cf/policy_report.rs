@@ -41,7 +41,7 @@ impl PolicyQuery {
     /// findings, or if the word to explain is unknown.
     pub fn answer(&self, programs: &[Program]) -> Result<Exit, Fail> {
         if programs.is_empty() {
-            let fail = Fail::new(Exit::Code(1), "there is no policy to look at");
+            let fail = Fail::new(Exit::Code(1), "no policy found");
             return Err(fail.hint("name one with -f, or put cfagent.conf into the inputs directory"));
         }
         let terminal = std::io::stdout().is_terminal();
@@ -107,7 +107,7 @@ impl PolicyQuery {
         if !explained.known {
             let text = match explained.about {
                 policy::About::Path => format!("no rule touches {}", explained.word),
-                _ => format!("nothing sets or asks for {}", explained.word),
+                _ => format!("nothing sets or uses {}", explained.word),
             };
             lines.push(text);
         }

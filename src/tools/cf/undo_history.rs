@@ -96,7 +96,7 @@ impl UndoHistory {
             number => number.parse().ok().filter(|number| runs.contains(number)),
         };
         number.ok_or_else(|| {
-            let fail = Fail::new(Exit::Code(1), format!("nothing is kept of run {which}"));
+            let fail = Fail::new(Exit::Code(1), format!("no record of run {which}"));
             fail.hint("cfagent --history lists the runs that can be undone")
         })
     }

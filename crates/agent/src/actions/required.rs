@@ -69,7 +69,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         if !run.query.flag(job, "force", false) {
             run.effects
                 .report
-                .verbose(format_args!("{shown} is on NFS and is not looked at"));
+                .verbose(format_args!("{shown} is on NFS and is not checked"));
             return run.effects.left(job);
         }
         // Reading may block for ever on a file system of a dead server, so that is checked first.
@@ -128,7 +128,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         Err(error) => {
             run.effects
                 .report
-                .error(format_args!("Cannot see how much room is left on {shown}: {error}"));
+                .error(format_args!("Cannot get the free space of {shown}: {error}"));
             run.record(job, Outcome::Failed);
         }
     }

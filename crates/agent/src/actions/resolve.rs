@@ -119,7 +119,7 @@ fn read(place: &Place) -> io::Result<Option<Vec<u8>>> {
     if content.len() as u64 > MAX_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            "it is too big to be a resolver configuration",
+            "file too large for a resolver configuration",
         ));
     }
     Ok(Some(content))

@@ -50,7 +50,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         let separator = char::from(run.query.split());
         let (pos, command, part) = (&job.rule.pos, &job.object, &job.other);
         run.effects.report.error(format_args!(
-            "{pos}: {command} is not run: the list separator '{separator}' cuts it, and '{part}' is no command \
+            "{pos}: {command} is not run: the list separator '{separator}' splits it, and '{part}' is not a command \
              (write \\{separator} for the character)"
         ));
         run.effects.broken = true;

@@ -14,12 +14,12 @@ pub fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, String>
     if name == "Size" {
         return crate::job::size(text.as_bytes(), 1)
             .map(i128::from)
-            .ok_or_else(|| format!("{text} is no size"));
+            .ok_or_else(|| format!("invalid size {text}"));
     }
     if text.eq_ignore_ascii_case("now") {
         return Ok(now.timestamp().as_nanosecond());
     }
-    let wrong = || format!("{text} is no time: date(…), tminus(…), accumulated(…), now or inf");
+    let wrong = || format!("invalid time {text}; expected date(…), tminus(…), accumulated(…), now or inf");
     let (function, args) = text
         .strip_suffix(')')
         .and_then(|text| text.split_once('('))

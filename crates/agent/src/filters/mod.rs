@@ -154,7 +154,7 @@ fn ids(value: &[u8], find: fn(&BStr) -> Result<u32, String>) -> Result<Vec<Optio
 
 /// `"/cmd $(this) (regex)"`
 fn exec_regex(value: &[u8]) -> Result<(BString, Ere), String> {
-    let wrong = || "ExecRegex wants a command and a regular expression in brackets".to_string();
+    let wrong = || "ExecRegex requires a command and a regular expression in brackets".to_string();
     let text = value.trim_end().strip_suffix(b")").ok_or_else(wrong)?;
     // The last one: `$(this)` has a bracket, too.
     let at = text.rfind(b" (").ok_or_else(wrong)?;

@@ -48,7 +48,7 @@ impl AgentRun<'_> {
             .to_zoned(parts.now.time_zone().clone())
             .strftime("%Y-%m-%d %H:%M:%S");
         parts.report.error(format_args!(
-            "{entry} is broken, see above: running the last policy that was in order, read first {when}"
+            "{entry} is broken, see above: running the last valid policy, first read {when}"
         ));
         self.outdated = true;
         Ok(Loaded { program, read, errors })
@@ -74,7 +74,7 @@ impl AgentRun<'_> {
                 let report = &mut self.parts()?.report;
                 say_errors(report, &errors);
                 report.error(format_args!(
-                    "the {UPDATE} that was fetched is broken, see above: the last one that was in order stays in force"
+                    "the {UPDATE} that was fetched is broken, see above: the last valid one stays in effect"
                 ));
             }
         }

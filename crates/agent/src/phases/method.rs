@@ -28,7 +28,7 @@ impl AgentRun<'_> {
         let parts = self.parts()?;
         if let Err(error) = called.enter() {
             parts.report.error(format_args!(
-                "The owner, group, root or directory of the method: {error}"
+                "Cannot set the owner, group, root or directory of the method: {error}"
             ));
             return Err(EarlyExit(1));
         }

@@ -40,7 +40,7 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
 }
 
 /// The log has no entry from after the change.
-pub const UNFINISHED: &str = "the run was ended while it changed it";
+pub const UNFINISHED: &str = "the run was interrupted while changing it";
 
 /// How an object differs from what the run left; none where it does not.
 pub fn differs(after: &After, place: &Place, meta: &Meta) -> io::Result<Option<String>> {

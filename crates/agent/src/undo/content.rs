@@ -54,14 +54,14 @@ pub fn keep(
         }
         // Another object has the name by now.
         run.unlink(own)?;
-        return Err(io::Error::other("it was exchanged while it was kept"));
+        return Err(io::Error::other("it was replaced while it was being saved"));
     }
     if meta.size() > MAX_COPIED && !any_size {
         return Ok(false);
     }
     let mut from = dir.read(name)?;
     if at::file_meta(&from)?.inode() != meta.inode() {
-        return Err(io::Error::other("it was exchanged while it was kept"));
+        return Err(io::Error::other("it was replaced while it was being saved"));
     }
     let mut to = run.create_new(own, 0o600)?;
     let copied = io::copy(&mut from, &mut to).and_then(|_| {
@@ -107,7 +107,7 @@ pub fn fresh<'d>(run: &Dir, number: u32, was: &FileState, to: &'d Dir) -> io::Re
     if (meta.size(), meta.mtime()) != (was.size, was.mtime()) {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "somebody who had it open has written to it since",
+            "the saved copy has been modified",
         ));
     }
     let mut fresh = StagedFile::new(to)?;

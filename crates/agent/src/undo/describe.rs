@@ -96,7 +96,7 @@ pub fn described(change: &ObjectChange) -> String {
         notes.push(format!("{was} -> {is}"));
     }
     match &change.keep {
-        OldContent::Lost(why) => notes.push(format!("what was there is not kept: {}", plain(why))),
+        OldContent::Lost(why) => notes.push(format!("the old content was not saved: {}", plain(why))),
         OldContent::Moved(to) => notes.push(format!("moved to {to}")),
         OldContent::Whole | OldContent::Content(_) => {}
     }

@@ -104,7 +104,7 @@ impl OpenLog {
         }
         let ObjectState::File(plain) = state else {
             return Ok(match state {
-                ObjectState::Other(_) => OldContent::Lost("it was no plain file".into()),
+                ObjectState::Other(_) => OldContent::Lost("it was not a regular file".into()),
                 _ => OldContent::Whole,
             });
         };
@@ -118,7 +118,7 @@ impl OpenLog {
     pub fn kept(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
         let room = self.most_bytes.saturating_sub(self.bytes);
         if !self.is_durable && (self.contents >= MAX_CONTENTS || size > room) {
-            return Ok(OldContent::Lost("the run changed more than is kept".into()));
+            return Ok(OldContent::Lost("the size limit of the undo log was reached".into()));
         }
         let number = self.next;
         match keep(number, &self.dir) {
@@ -130,7 +130,7 @@ impl OpenLog {
                 }
                 Ok(OldContent::Content(number))
             }
-            Ok(false) => Ok(OldContent::Lost(format!("its {size} bytes were too much to keep"))),
+            Ok(false) => Ok(OldContent::Lost(format!("its {size} bytes exceed the size limit"))),
             Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
             Err(error) => Ok(OldContent::Lost(error.to_string())),
         }

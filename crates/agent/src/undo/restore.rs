@@ -95,7 +95,7 @@ impl Restore {
         let Some(place) = place_of(change)? else {
             return match change.was {
                 ObjectState::Nothing => Ok(Restored::Already),
-                _ => Err(io::Error::new(io::ErrorKind::NotFound, "its directory is not there")),
+                _ => Err(io::Error::new(io::ErrorKind::NotFound, "its directory does not exist")),
             };
         };
         if change.rights {
@@ -157,7 +157,7 @@ impl Restore {
                 }
                 restore_owner(dir, name, *rights)?;
             }
-            ObjectState::Other(_) => return Err(io::Error::other("it was no plain file")),
+            ObjectState::Other(_) => return Err(io::Error::other("it was not a regular file")),
         }
         Ok(Restored::Back)
     }
@@ -279,20 +279,20 @@ impl Restore {
     /// Why an object cannot be restored: its old content is missing or was changed.
     fn lost(&self, change: &ObjectChange) -> Option<String> {
         match (&change.keep, &change.was) {
-            (OldContent::Lost(why), _) => Some(format!("what was there is not kept: {why}")),
+            (OldContent::Lost(why), _) => Some(format!("the old content was not saved: {why}")),
             (OldContent::Content(number), ObjectState::File(plain)) => {
                 match self.dir.look(number.to_string().as_str().into()) {
                     Ok(Some(meta)) if (meta.size(), meta.mtime()) == (plain.size, plain.mtime()) => None,
-                    Ok(Some(_)) => Some("what was kept of it has been written to since".into()),
-                    Ok(None) => Some("what was kept of it is gone".into()),
-                    Err(error) => Some(format!("what was kept of it cannot be read: {error}")),
+                    Ok(Some(_)) => Some("the saved copy has been modified".into()),
+                    Ok(None) => Some("the saved copy is missing".into()),
+                    Err(error) => Some(format!("cannot read the saved copy: {error}")),
                 }
             }
             (OldContent::Moved(to), _) => {
                 let to = path_of(&bytes(to));
                 let there = Place::of(&to).and_then(|place| place.look());
                 let is_dir = there.is_ok_and(|meta| meta.is_some_and(|meta| meta.is_dir()));
-                (!is_dir).then(|| format!("it was moved to {}, and is not there any more", to.display()))
+                (!is_dir).then(|| format!("it was moved to {}, which no longer exists", to.display()))
             }
             (OldContent::Whole, ObjectState::File(_)) => Some("its content was not kept".into()),
             _ => None,

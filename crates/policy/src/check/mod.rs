@@ -46,7 +46,7 @@ pub(super) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             let attr = rule.attrs.get("linktype");
             if let Some(attr) = attr.filter(|attr| attr.value.eq_ignore_ascii_case(b"hard")) {
                 let text = "hard links inappropriate for copy".into();
-                report(attr.pos.clone(), text, Some("linktype=copy takes what a link leads to"));
+                report(attr.pos.clone(), text, Some("linktype=copy copies the target of a link"));
             }
         }
         Section::ShellCommands => {
@@ -58,7 +58,7 @@ pub(super) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
                 report(
                     rule.pos.clone(),
                     text,
-                    Some("noabspath=true lets a command be looked up"),
+                    Some("noabspath=true searches PATH for the command"),
                 );
             }
         }
@@ -108,7 +108,7 @@ fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         .find(|part| !is_path(part))
     {
         let separator = char::from(context.split());
-        let text = format!("the list separator '{separator}' cuts the text in two, and '{part}' is no absolute path");
+        let text = format!("the list separator '{separator}' splits the text, and '{part}' is not an absolute path");
         let hint = format!("write \\{separator} for the character, or choose another Split");
         report(rule.pos.clone(), text, Some(&hint));
     }
@@ -121,14 +121,14 @@ const MAX_SENSIBLE_ROTATE: u64 = 1000;
 pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, &str, Option<&str>)) {
     if let Some(pos) = odd_mode(rule, context) {
         report(pos.clone(), "Symbolic and numeric form for modes mixed", None);
-        let hint = "letters that do not say whose change nothing; 'a+x' is for everybody";
+        let hint = "permissions without u, g, o or a have no effect; 'a+x' applies to all";
         report(pos, "mode string is incomplete", Some(hint));
     }
     if rule.promiser == "=" {
         let hint = "an attribute is written name=value, without blanks";
         report(
             rule.pos.clone(),
-            "'=' stands alone here, as the name of an object",
+            "a lone '=' is taken for the name of an object",
             Some(hint),
         );
     }
@@ -268,7 +268,7 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             report(
                 command.pos.clone(),
                 text,
-                Some("another EditSplit takes the text as a whole"),
+                Some("choose another EditSplit to use the text as a whole"),
             );
         }
     }

@@ -85,12 +85,12 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
         }),
         "action" => action(section, value),
         "size" if size(&lower) => Ok(()),
-        "size" => one_of(value, &["empty"], || format!("size value {value} is no size")),
+        "size" => one_of(value, &["empty"], || format!("invalid size {value}")),
         "freespace" => check(
             lower
                 .strip_suffix(b"%")
                 .map_or_else(|| size(&lower), |percent| number(percent).is_some()),
-            format!("freespace={value} is no size (N, or N with b, k, m or %)"),
+            format!("invalid size in freespace={value} (N, or N with b, k, m or %)"),
         ),
         "matches" => check(
             number(
@@ -116,7 +116,7 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             format!("Image {value} needs an absolute pathname"),
         ),
         "cmp" => one_of(value, &["eq", "lt", "gt", "le", "ge", "ne"], || {
-            format!("cmp={value} is none of eq, lt, gt, le, ge, ne")
+            format!("cmp={value} must be one of eq, lt, gt, le, ge, ne")
         }),
         "checksum" => one_of(value, CHECKSUMS, || {
             format!("Unknown checksum type: {value} ({})", CHECKSUMS.join(", "))

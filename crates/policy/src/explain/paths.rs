@@ -189,7 +189,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
                     decides.clone(),
                 ),
                 _ if path != "/" && matches!(reach(&path.into(), object.as_bstr()), Some(Reach::Below(_))) => {
-                    touches(format!("makes it on the way to {object}"), Vec::new())
+                    touches(format!("creates it as a parent of {object}"), Vec::new())
                 }
                 _ => None,
             })
@@ -197,7 +197,7 @@ fn effect(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
         Section::Disable => objects().find_map(|object| match reach(&object, path)? {
             Reach::Below(_) => None,
             _ => touches(
-                format!("takes it away:{}", attributes(program, rule, &[])),
+                format!("disables it:{}", attributes(program, rule, &[])),
                 vec!["existence"],
             ),
         }),
@@ -322,7 +322,7 @@ fn link(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
             }
             (true, Some(Reach::Below(far))) if far <= depth(program, rule).saturating_add(1) => {
                 return touches(
-                    format!("makes it a link to the same name in {to}, where that is there:{rest}"),
+                    format!("makes it a link to the same name in {to}, if that exists:{rest}"),
                     vec!["existence", "content"],
                 );
             }

@@ -117,7 +117,7 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
         _ => values("include"),
     };
     if fits(&chosen).is_none() && (!chosen.is_empty() || rule.section == Section::Tidy) {
-        return Some("its patterns do not choose it".into());
+        return Some("its patterns do not match it".into());
     }
     if let Some(pattern) = fits(&values("exclude")) {
         return Some(format!("exclude={pattern} leaves it out"));
@@ -131,7 +131,7 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
         }
     };
     if let Some(pattern) = values("ignore").iter().find(|pattern| ignored(pattern)) {
-        return Some(format!("ignore={pattern} passes it over"));
+        return Some(format!("ignore={pattern} skips it"));
     }
     let section = program
         .section(Section::Ignore)
@@ -139,7 +139,7 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
     for ignore in section {
         let patterns = program.context.iterate(ignore.promiser.as_bstr());
         if let Some(pattern) = patterns.iter().take(1000).find(|pattern| ignored(pattern)) {
-            return Some(format!("ignore: {pattern} ({}) passes it over", ignore.pos));
+            return Some(format!("ignore: {pattern} ({}) skips it", ignore.pos));
         }
     }
     None

@@ -74,7 +74,7 @@ fn lists_and_recursion_reach_the_path() {
     assert_eq!(lines("/d/b/x/y"), ["copies it from mars:/m/b in the sweep of /d/b"]);
     assert_eq!(
         lines("/d/b/CVS/y"),
-        ["copies it from mars:/m/b in the sweep of /d/b, but ignore=CVS passes it over"]
+        ["copies it from mars:/m/b in the sweep of /d/b, but ignore=CVS skips it"]
     );
     assert_eq!(lines("/bin/x"), ["makes it a link to /opt/x"]);
     assert_eq!(lines("/opt/x"), ["makes /bin/x a link to it"]);
@@ -105,7 +105,7 @@ fn class_shows_definers_and_guarded_rules() {
     );
     assert_eq!(
         explain(&program, "linux".into()).facts,
-        ["class linux is set now: it is one of this machine or this moment, or given with -D"]
+        ["class linux is set now: it is a class of this machine or time, or given with -D"]
     );
     assert_eq!(explain(&program, "web.!fixed".into()).facts[0], "web.!fixed holds now");
     let unknown = explain(&program, "nothing".into());

@@ -113,12 +113,12 @@ fn one_class(
     };
     let reading = own.iter().any(|definer| definer.when == When::Reading);
     let why = match (program.context.has(name), own.is_empty(), hard::shape(name.as_bstr())) {
-        (true, _, _) if !reading => ": it is one of this machine or this moment, or given with -D",
+        (true, _, _) if !reading => ": it is a class of this machine or time, or given with -D",
         (false, false, _) if own.iter().all(|definer| definer.when == When::Running) => {
             ": it can be set while the rules run"
         }
-        (false, true, Shape::Never(_)) => ": no moment has it",
-        (false, true, Shape::Possible) => ": it is one of another machine or another moment",
+        (false, true, Shape::Never(_)) => ": it is not a valid time class",
+        (false, true, Shape::Possible) => ": it is a class of another machine or time",
         (false, true, _) if definers.open => ": only a module can set it",
         (false, true, _) => ": no statement sets it",
         _ => "",

@@ -8,12 +8,12 @@ use crate::{Body, Rule, Section, satisfy};
 /// Paths that not everybody should read, with the reason.
 static PRIVATE: &[(&str, &str)] = &[
     ("/", "all files of the server"),
-    ("/etc", "passwords and keys of the server lie there"),
+    ("/etc", "it contains passwords and keys of the server"),
     ("/etc/shadow", "passwords"),
     ("/etc/ssh", "keys of the server"),
     ("/root", "the home of root"),
     ("/home", "all homes"),
-    ("/var", "mail, spools and keys lie there"),
+    ("/var", "it contains mail, spools and keys"),
     ("/var/opt/dsau/cfengine/ppkeys", "keys of the server"),
     ("/var/cfengine/ppkeys", "keys of the server"),
     ("/var/lib/cfengine2/ppkeys", "keys of the server"),
@@ -46,7 +46,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         });
         if let Some(earlier) = shadow.filter(|earlier| earlier.rule.pos != admit.rule.pos) {
             let message = format!(
-                "admit of {} never decides: the first that covers the path does, {} at {}",
+                "admit of {} never applies: the first matching rule decides, {} at {}",
                 admit.path, earlier.path, earlier.rule.pos
             );
             found.push(("shadowed-admit", admit, message, "put the longer path first"));
@@ -68,7 +68,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
                 "denied-admit",
                 admit,
                 message,
-                "deny wins over admit, wherever it stands",
+                "deny overrides admit, regardless of order",
             ));
             continue;
         }

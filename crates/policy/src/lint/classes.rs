@@ -52,17 +52,17 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             let kind = hard::rivals(name)?;
             let other = names[..at].iter().find(|other| hard::rivals(other) == Some(kind))?;
             Some(format!(
-                "'{other}' and '{name}' are never true together: {kind} is one at a time; '|' means or"
+                "'{other}' and '{name}' are never true together: {kind} has one value at a time; '|' means or"
             ))
         });
         let hint = match never {
-            Some((name, how)) => format!("no moment has the class '{name}': {how}"),
+            Some((name, how)) => format!("invalid time class '{name}': {how}"),
             None if text.contains_str("..") || text.contains_str("&&") => {
                 "an empty term is false; 'a.b' means both".into()
             }
             None => rivals.unwrap_or_else(|| "it contradicts itself".into()),
         };
-        let message = format!("'{text}::' never holds, on no machine and at no time");
+        let message = format!("'{text}::' can never be true");
         lint.warn("never-runs", pos, message, &hint);
     }
 }
@@ -119,7 +119,7 @@ fn unknown_members(lint: &mut Lint<'_>) {
             && !is_known(lint, name.as_bstr())
             && let Some(hint) = near(lint, name.as_bstr())
         {
-            found.push((pos.clone(), format!("no host and no class is called '{word}'"), hint));
+            found.push((pos.clone(), format!("no host or class is named '{word}'"), hint));
         }
     }
     for (pos, message, hint) in found {
@@ -159,14 +159,14 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             (None, false) => Severity::Note,
         };
         let times = if count > 1 {
-            format!(" ({count} predicates ask for it)")
+            format!(" ({count} predicates use it)")
         } else {
             String::new()
         };
         let (message, hint) = match severity {
-            Severity::Warning => (format!("nobody defines the class '{name}'{times}"), near),
+            Severity::Warning => (format!("undefined class '{name}'{times}"), near),
             Severity::Note => (
-                format!("nobody defines the class '{name}'{times}; a host or a domain may have that name"),
+                format!("undefined class '{name}'{times}; a host or a domain may have that name"),
                 None,
             ),
         };
@@ -178,8 +178,8 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     for (severity, pos, message, hint) in found {
         if guided && hint.is_none() {
             if !told {
-                let message = format!("{message}, nor any other class");
-                let hint = "this policy wants its classes from outside: name them with -D";
+                let message = format!("{message}; the policy defines no classes");
+                let hint = "define the classes with -D";
                 lint.say("unknown-class", Severity::Note, pos, message, Some(hint.into()));
             }
             told = true;
@@ -267,14 +267,14 @@ fn too_late(lint: &mut Lint<'_>) {
             let message = match first.when {
                 When::Reading => format!("'{name}' is not defined yet here: {} does so later", first.pos),
                 When::Running => format!(
-                    "'{name}' is never defined yet here: it is set while rules run ({})",
+                    "'{name}' cannot be defined at this point: it is set while rules run ({})",
                     first.pos
                 ),
             };
             found.push((pos.clone(), message));
         }
     }
-    let hint = "control:, groups: and import: are worked through once, from top to bottom, before any rule runs";
+    let hint = "control:, groups: and import: are evaluated once, from top to bottom, before any rule runs";
     for (pos, message) in found {
         lint.warn("class-too-late", &pos, message, hint);
     }
@@ -304,9 +304,9 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         // With `classdirs=true` a group may be the name of a directory.
         if !(elsewhere || first.how == "autodefine" || is_group && lint.definers.changed_files) {
             let message = if is_group {
-                format!("the class '{name}' is defined here and nobody asks for it")
+                format!("the class '{name}' is defined but never used")
             } else {
-                format!("nobody asks for the class '{name}' ({})", first.how)
+                format!("unused class '{name}' ({})", first.how)
             };
             found.push((first.pos.clone(), message));
         }

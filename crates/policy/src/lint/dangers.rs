@@ -100,8 +100,8 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
     }
     let message = format!("mode={mode} lets everybody write {object}");
     let hint = match rule.section {
-        Section::Directories => "1777 keeps people from removing what belongs to others",
-        _ => "o-w takes the right back",
+        Section::Directories => "1777 prevents users from removing each other's files",
+        _ => "o-w removes the permission",
     };
     lint.warn("world-writable", &attr.pos, message, hint);
 }
@@ -144,7 +144,7 @@ fn command(lint: &mut Lint<'_>, text: &BStr, pos: &Pos) {
             "command-in-tmp",
             pos,
             message,
-            "whoever is there first decides what runs here as root",
+            "any user could create this file and have it run as root",
         );
     }
 }
@@ -179,7 +179,7 @@ fn one_mode(lint: &mut Lint<'_>, rule: &Rule) {
     let dirs = lint.program.context.iterate(rule.promiser.as_bstr());
     for dir in dirs.into_iter().take(100).filter(is_system) {
         let message = format!("everything below {dir} gets mode {}", mode.value);
-        let hint = "o-w and the like change single rights";
+        let hint = "symbolic modes such as o-w change single permissions";
         lint.warn("recursive-mode", &mode.pos, message, hint);
     }
 }
@@ -202,7 +202,7 @@ fn tidy(lint: &mut Lint<'_>, rule: &Rule) {
         .take(100)
     {
         if is_system(&dir) {
-            let message = format!("this removes every file below {dir}, however young it is");
+            let message = format!("this removes every file below {dir}, regardless of age");
             lint.warn("clears-system", &rule.pos, message, "age=0 means any age");
         }
     }

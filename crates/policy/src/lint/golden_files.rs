@@ -72,7 +72,7 @@ pub fn uncopied_golden_files(program: &Program, dir: &str) -> Option<Finding> {
         findings: Vec::new(),
     };
     let message = format!("no rule copies the files of {ALL}, so no host gets them");
-    let hint = "'csync_wizard --enable files' switches that rule on".to_string();
+    let hint = "'csync_wizard --enable files' enables that rule".to_string();
     check.warn("golden-directory", check.pos(ALL.into(), 1), message, Some(hint));
     check.findings.pop()
 }
@@ -143,7 +143,7 @@ impl Check<'_> {
             };
             if !file.is_dir {
                 let message = format!(
-                    "{} lies beside the directories of the classes: no host gets it",
+                    "{} is outside the class directories: no host gets it",
                     file.path
                 );
                 let hint = format!("files for every host are in {ALL}, with their whole path: {ALL}/etc/motd");
@@ -206,10 +206,10 @@ impl Check<'_> {
             };
             if let Some(file) = kept.get(&path) {
                 let message = format!(
-                    "{path} is changed here and put back from {}/{}: each run does both again",
+                    "{path} is changed here and restored from {}/{}: each run does both again",
                     self.dir, file.path
                 );
-                let hint = "make the change in the golden file, or take that away";
+                let hint = "make the change in the golden file, or remove the golden file";
                 self.warn("edited-copy", rule.pos.clone(), message, Some(hint.into()));
             }
         }
@@ -224,7 +224,7 @@ impl Check<'_> {
         }
         for (number, line) in (1..).zip(file.text.lines()) {
             if let Some(token) = tokens::token(line.as_bstr()) {
-                let message = format!("{token} is a token of a template, and nobody has put a value in its place");
+                let message = format!("{token} is a template token that was never replaced");
                 self.warn("unfilled-token", self.pos(file.path.as_bstr(), number), message, None);
                 break;
             }
@@ -363,7 +363,7 @@ mod tests {
             found,
             [
                 "world-writable M/all/etc/a:1: mode 666 lets everybody write /etc/a on the hosts",
-                "unfilled-token M/all/etc/a:2: <%HOST%> is a token of a template, and nobody has put a value in its place",
+                "unfilled-token M/all/etc/a:2: <%HOST%> is a template token that was never replaced",
             ]
         );
     }

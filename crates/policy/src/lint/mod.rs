@@ -62,14 +62,14 @@ pub struct Finding {
 pub type Check = (&'static str, &'static str);
 
 pub static CHECKS: &[Check] = &[
-    ("never-runs", "a predicate that no machine fulfils at any time"),
-    ("unknown-class", "a class that nobody defines"),
+    ("never-runs", "a predicate that can never be true"),
+    ("unknown-class", "a class that is never defined"),
     (
         "class-too-late",
-        "a class that is defined after the place where it is asked for",
+        "a class that is used before it is defined",
     ),
-    ("unused-class", "a class that is defined and nobody asks for"),
-    ("no-turn", "rules whose action is in no action sequence"),
+    ("unused-class", "a class that is defined but never used"),
+    ("no-turn", "rules whose action is not in the action sequence"),
     ("unset-variable", "a variable that is used and never set"),
     ("variable-too-late", "a variable that a function gets before it is set"),
     ("unused-variable", "a variable that is set and never used"),
@@ -81,17 +81,17 @@ pub static CHECKS: &[Check] = &[
     ("made-and-removed", "an object that one rule makes and another removes"),
     (
         "shadowed-admit",
-        "an admit rule that an earlier one keeps from ever deciding",
+        "an admit rule that an earlier one shadows",
     ),
     (
         "denied-admit",
-        "an admit rule of which a deny rule takes everything back",
+        "an admit rule that a deny rule cancels",
     ),
     ("open-admit", "everybody may read what only few should"),
     ("world-writable", "a mode that lets everybody write"),
     (
         "command-in-tmp",
-        "a command that everybody can put something else in place of",
+        "a command that any user can replace",
     ),
     (
         "recursive-mode",
@@ -105,7 +105,7 @@ pub static CHECKS: &[Check] = &[
         "unknown-value",
         "a value that a setting or an attribute does not have, or a filter that does not exist",
     ),
-    ("chooses-nothing", "a rule that can choose no file"),
+    ("chooses-nothing", "a rule that cannot match any file"),
     (
         "group-is-host",
         "a group that has the name of a host which is not its member",

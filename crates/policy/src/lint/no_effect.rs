@@ -29,6 +29,6 @@ fn with_wildcard(lint: &Lint<'_>, rule: &Rule) -> Option<(String, &'static str)>
     let file = files
         .into_iter()
         .find(|file| file.contains(&b'*') || file.contains(&b'?'))?;
-    let message = format!("disable knows no wildcards, and hardly any file is called {file}");
-    Some((message, "tidy and files know them"))
+    let message = format!("disable does not expand wildcards, so it looks for a file named {file}");
+    Some((message, "tidy and files accept wildcards"))
 }

@@ -115,7 +115,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
                 severity,
                 &b.pos,
                 message,
-                Some("the rule that runs last has its way".into()),
+                Some("the rule that runs last wins".into()),
             );
         }
     }

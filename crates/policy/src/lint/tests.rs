@@ -45,11 +45,11 @@ fn impossible_predicate_is_found() {
         ("linux.!linux", "it contradicts itself"),
         (
             "linux.hpux",
-            "'linux' and 'hpux' are never true together: the system is one at a time; '|' means or",
+            "'linux' and 'hpux' are never true together: the system has one value at a time; '|' means or",
         ),
         (
             "Hr24",
-            "no moment has the class 'Hr24': Hr00 to Hr23, with a quarter Hr00_Q1 to Hr23_Q4",
+            "invalid time class 'Hr24': Hr00 to Hr23, with a quarter Hr00_Q1 to Hr23_Q4",
         ),
         ("linux..orc", "an empty term is false; 'a.b' means both"),
     ] {
@@ -81,22 +81,22 @@ fn undefined_class_is_found_with_a_hint() {
         said,
         [
             (
-                "p.cf:4:2: nobody defines the class 'Mondy'".to_string(),
+                "p.cf:4:2: undefined class 'Mondy'".to_string(),
                 Some("did you mean 'Monday'?"),
                 Severity::Warning
             ),
             (
-                "p.cf:4:2: nobody defines the class 'webserver'".to_string(),
+                "p.cf:4:2: undefined class 'webserver'".to_string(),
                 Some("did you mean 'webservers'?"),
                 Severity::Warning
             ),
             (
-                "p.cf:6:2: nobody defines the class 'needs_it'".to_string(),
+                "p.cf:6:2: undefined class 'needs_it'".to_string(),
                 None,
                 Severity::Warning
             ),
             (
-                "p.cf:8:2: nobody defines the class 'mars'; a host or a domain may have that name".to_string(),
+                "p.cf:8:2: undefined class 'mars'; a host or a domain may have that name".to_string(),
                 None,
                 Severity::Note
             ),
@@ -174,7 +174,7 @@ fn rule_missing_from_actionsequence_is_found() {
     assert_eq!(found(policy), ["3:2 no-turn"]);
     assert_eq!(
         judge(policy, Phase::Main)[0].what.message,
-        "these 2 rules of tidy: never run: tidy is in no action sequence"
+        "these 2 rules of tidy: never run: tidy is not in the action sequence"
     );
 }
 
@@ -392,7 +392,7 @@ fn value_that_an_attribute_does_not_have_is_found() {
         ("processes:\n \"x\" signal=99", "kill -l lists them"),
         (
             "processes:\n \"*x\" signal=hup",
-            "a backslash before a character takes its meaning",
+            "escape special characters with a backslash",
         ),
         ("tidy:\n /x pattern=*.o age=3 filter=bigg", "did you mean 'big'?"),
         ("tidy:\n /x pattern=*.o age=3 rmdirs=subs", "did you mean 'sub'?"),

@@ -16,7 +16,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         }
     });
     for (pos, token) in found {
-        let message = format!("{token} is a token of a template, and nobody has put a value in its place");
+        let message = format!("{token} is a template token that was never replaced");
         lint.warn(
             "unfilled-token",
             &pos,

@@ -67,7 +67,7 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
         if !text.contains(&b'$')
             && let Err(error) = Ere::new(&text)
         {
-            let hint = "a backslash before a character takes its meaning";
+            let hint = "escape special characters with a backslash";
             found.push((pos.clone(), error.to_string(), hint.to_string()));
         }
     };

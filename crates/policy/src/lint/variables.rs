@@ -185,7 +185,7 @@ fn too_late(lint: &mut Lint<'_>) {
             later.remove(&assignment.name);
         }
     }
-    let hint = "a function is called where it stands, while the policy is read";
+    let hint = "functions are evaluated in text order, while the policy is read";
     for (pos, message) in found {
         lint.warn("variable-too-late", &pos, message, hint);
     }

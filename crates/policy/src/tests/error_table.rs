@@ -7,7 +7,7 @@ static ROWS: &[(Phase, &str, &str)] = &[
     (
         Phase::Main,
         "control:\n  x y\n",
-        "2:3: syntax error: 'x' is no assignment",
+        "2:3: syntax error: 'x' is not an assignment",
     ),
     (
         Phase::Main,
@@ -312,7 +312,7 @@ static WARNINGS: &[(&str, &str, &str)] = &[
     ),
     (
         "files:\n  /x mode = 644\n",
-        "2:11: '=' stands alone here, as the name of an object",
+        "2:11: a lone '=' is taken for the name of an object",
         "files:\n  /x mode=644\n",
     ),
     (
@@ -432,7 +432,7 @@ fn misspelled_control_variable_is_a_warning() {
     let warning = &program.warnings[0];
     assert_eq!(
         warning.to_string(),
-        "cfagent.conf:2:3: 'actionsequense' is a variable of your own that nothing uses"
+        "cfagent.conf:2:3: 'actionsequense' is not a setting, and is never used as a variable"
     );
     assert_eq!(warning.hint.as_deref(), Some("did you mean 'actionsequence'?"));
     for fine in [

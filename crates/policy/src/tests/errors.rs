@@ -99,7 +99,7 @@ fn unclosed_bracket_is_reported_at_its_start() {
     );
     assert_eq!(
         errors("files:\n  \"/x\n"),
-        ["2:3: syntax error: the quoted text has no end"]
+        ["2:3: syntax error: unterminated quoted text"]
     );
 }
 

@@ -109,7 +109,7 @@ fn class_expression_has_no_blanks() {
             "!FileExists (/etc/passwd)",
             "no blank may stand between FileExists and its bracket",
         ),
-        ("linux.(FileExists(/a)", "is no class expression"),
+        ("linux.(FileExists(/a)", "is not a valid class expression"),
     ] {
         let found = errors(&format!("classes:\n x = ( {member} )\n"));
         assert!(found.len() == 1 && found[0].contains(wanted), "{member}: {found:?}");
@@ -119,7 +119,7 @@ fn class_expression_has_no_blanks() {
         assert!(
             found
                 .iter()
-                .any(|error| error.contains("a class predicate has no blanks")),
+                .any(|error| error.contains("a class predicate must not contain spaces")),
             "{section}: {found:?}"
         );
     }
@@ -234,7 +234,7 @@ fn value_functions_give_texts_and_arrays() {
         [
             "2:9: RandomInt(a,b) must have different non-negative arguments, a < b",
             "3:9: scripts or commands must have absolute path names: ls",
-            "4:9: Function SysLog out of place: control: has no use for it"
+            "4:9: Function SysLog out of place: control: does not accept it"
         ]
     );
 }
@@ -285,7 +285,7 @@ fn control_lists_accumulate() {
         [
             "2:8: the value of 'x' names 'x' itself, which is not set",
             "3:9: timezone undefined variable",
-            "4:12: Split is one character, and not '/'"
+            "4:12: Split must be one character other than '/'"
         ]
     );
     assert!(

@@ -18,7 +18,7 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
         .to_str_lossy()
         .trim()
         .parse()
-        .map_err(|_| format!("FriendStatus: '{hours}' is no number"))?;
+        .map_err(|_| format!("FriendStatus: '{hours}' is not a number"))?;
     let mut ignored = Vec::new();
     for regex in run.query.list("IgnoreFriendRegex") {
         let regex = run.query.expand(regex.as_bstr());

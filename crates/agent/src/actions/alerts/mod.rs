@@ -50,7 +50,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         .find(|(name, _)| job.object.eq_ignore_ascii_case(name.as_bytes()));
     let result = match function {
         Some((_, function)) => function(run, &args),
-        None => Err(format!("{} is no function of alerts", job.object)),
+        None => Err(format!("{} is not a function of alerts", job.object)),
     };
     if let Err(why) = result {
         let pos = &job.rule.pos;
@@ -69,7 +69,7 @@ fn print_file(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
         .to_str_lossy()
         .trim()
         .parse()
-        .map_err(|_| format!("PrintFile: '{lines}' is no number"))?;
+        .map_err(|_| format!("PrintFile: '{lines}' is not a number"))?;
     let content = run
         .query
         .machine
@@ -103,7 +103,7 @@ fn set_state(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
         .to_str_lossy()
         .trim()
         .parse()
-        .map_err(|_| format!("SetState: '{minutes}' is no number"))?;
+        .map_err(|_| format!("SetState: '{minutes}' is not a number"))?;
     let preserve = match how.trim().to_ascii_lowercase().as_slice() {
         b"preserve" => true,
         b"reset" => false,
@@ -142,6 +142,6 @@ fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Classes)) -> Result<(), St
             run.effects.report.error(damage);
             Ok(())
         }
-        Err(error) => Err(format!("Cannot remember persistent classes: {error}")),
+        Err(error) => Err(format!("Cannot save persistent classes: {error}")),
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn variables(run: &mut Run<'_>, values: &[BString]) -> Result<(), Str
     }
     match &mut run.effects.called {
         Some(called) => called.return_variables(values),
-        None => run.query.machine.verbose("ReturnVariables: nobody called this policy"),
+        None => run.query.machine.verbose("ReturnVariables: this policy was not called as a method"),
     }
     Ok(())
 }
@@ -27,7 +27,7 @@ pub(super) fn classes(run: &mut Run<'_>, classes: &[BString]) -> Result<(), Stri
             continue;
         }
         if !bundle::is_name(class) {
-            return Err(format!("ReturnClasses: {class} is no name of a class"));
+            return Err(format!("ReturnClasses: {class} is not a valid class name"));
         }
         let holds = run.query.has(class);
         match &mut run.effects.called {
@@ -35,7 +35,7 @@ pub(super) fn classes(run: &mut Run<'_>, classes: &[BString]) -> Result<(), Stri
                 .return_class(class)
                 .map_err(|why| format!("ReturnClasses: {why}"))?,
             Some(_) => {}
-            None => run.query.machine.verbose("ReturnClasses: nobody called this policy"),
+            None => run.query.machine.verbose("ReturnClasses: this policy was not called as a method"),
         }
     }
     Ok(())
