@@ -205,7 +205,7 @@ fn what_stands_in_the_way_of_a_run_is_said() {
         .arg("")
         .assert()
         .code(2)
-        .stderr(predicate::str::contains("an empty name is no host"));
+        .stderr(predicate::str::contains("empty host name"));
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn many_hosts_are_counted_kept_apart_and_those_that_failed_are_called_again() {
         .args(["-o", file.to_str().unwrap()])
         .assert()
         .code(1)
-        .stderr(predicate::str::contains("cfrun: cannot make "));
+        .stderr(predicate::str::contains("cfrun: cannot create "));
 }
 
 #[test]

@@ -1,1 +1,400 @@
-//! revisions
+//! Staging: a real `cfrun` and `cfservd` on loopback. The agents of the clients are scripts, and the tests ask the server what each
+//! client would get. `tests/lab/rollout.rs` has real agents.
+
+mod private;
+mod rollouts;
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::PathBuf;
+
+use assert_cmd::Command;
+use assert_cmd::assert::Assert;
+use predicates::str::contains;
+
+use dsau::fsx::{Entry, Kind, Select, Source, SourceError};
+use dsau::master::{self, staging};
+use dsau::sync::{ManifestCache, Options, Remote, connect};
+use support::server::{Host, Master, SERVER, all};
+
+/// Logs its calls, and runs the file `hook` beside it.
+const AGENT: &str = "#!/bin/sh\ncd \"${0%/*}\"\necho \"$*\" >>calls\n[ ! -e hook ] || . ./hook\n";
+const MOTD: &str = "master_files/all/motd";
+
+struct Site {
+    server: Master,
+    /// At 127.0.0.2 and the following addresses.
+    clients: Vec<Master>,
+}
+
+impl Site {
+    /// A master without staging.
+    fn live(clients: usize, settings: &str) -> Site {
+        let host = Host::new(SERVER);
+        let user = nix::unistd::User::from_uid(nix::unistd::geteuid())
+            .unwrap()
+            .unwrap()
+            .name;
+        let client = |number: usize| {
+            let client = Host::new(&format!("127.0.0.{}", number + 2));
+            for name in ["root", &user] {
+                let _ = host.store().trust(name, client.address, &client.key());
+                let _ = client.store().trust(name, host.address, &host.key());
+            }
+            support::write_program(client.write("bin/agent", ""), AGENT);
+            let policy = format!(
+                "control:\n cfrunCommand = ( $ROOT/bin/agent )\n AllowUsers = ( {user} )\n BindToInterface = ( {} )\n \
+                 AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/bin/agent 127.0.0.1\n",
+                client.address
+            );
+            Master::start(client, &policy)
+        };
+        let clients: Vec<Master> = (0..clients).map(client).collect();
+        let policy = format!("control:\n AllowMultipleConnectionsFrom = ( 127. )\n {settings}\nadmit:\n $ROOT 127.\n");
+        let site = Site {
+            server: Master::start(host, &policy),
+            clients,
+        };
+        let lines = site
+            .clients
+            .iter()
+            .map(|client| format!("{}:{}\n", client.host.address, client.port));
+        site.write("inputs/cfrun.hosts", &lines.collect::<String>());
+        site.write(
+            "inputs/cfagent.conf",
+            "classes: web = ( IPRange(127.0.0.2) )\n crond = ( FileExists(/etc/crontab) )\n",
+        );
+        site.write(MOTD, "one");
+        site
+    }
+
+    fn staged(clients: usize) -> Site {
+        let site = Site::live(clients, "");
+        staging::enable(&site.master()).unwrap();
+        site
+    }
+
+    fn master(&self) -> master::Master {
+        master::Master::find(&self.server.host.paths()).unwrap()
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.server.host.paths().master().join(path)
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        self.server
+            .host
+            .write(&format!("var/opt/dsau/cfengine_master/{path}"), text);
+    }
+
+    fn chmod(&self, path: &str, mode: u32) {
+        fs::set_permissions(self.path(path), fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn command(&self, args: &[&str]) -> std::process::Command {
+        let mut command = std::process::Command::new(assert_cmd::cargo::cargo_bin!("cfrun"));
+        command
+            .env("DSAU_ROOT", self.server.host.root.path())
+            .env_remove("CFINPUTS")
+            .args(args);
+        command
+    }
+
+    fn cfrun(&self, args: &[&str]) -> Assert {
+        Command::from_std(self.command(args)).assert()
+    }
+
+    fn connect(&self, client: usize) -> Remote {
+        self.server.connect(&self.clients[client].host).unwrap()
+    }
+
+    fn get(&self, client: usize, path: &str) -> Result<String, SourceError> {
+        read(&mut self.connect(client), &self.path(path))
+    }
+
+    /// The message of the day of each client.
+    fn motds(&self) -> Vec<String> {
+        (0..self.clients.len())
+            .map(|client| self.get(client, MOTD).unwrap())
+            .collect()
+    }
+
+    fn hook(&self, client: usize, script: &str) {
+        self.clients[client].host.write("bin/hook", script);
+    }
+
+    /// The arguments of the agent's runs.
+    fn calls(&self, client: usize) -> Vec<String> {
+        let calls = fs::read_to_string(self.clients[client].host.root.path().join("bin/calls")).unwrap_or_default();
+        calls
+            .lines()
+            .map(|line| line.trim_start_matches("--no-splay --inform").trim().into())
+            .collect()
+    }
+
+    /// Starts cfrun, and returns while the agent of a client waits. [`Site::release`] lets it go on.
+    fn hold(&self, client: usize, args: &[&str]) -> std::process::Child {
+        self.hook(client, "touch held; while [ -e hook ]; do sleep 0.05; done");
+        let child = self.command(args).stdout(std::process::Stdio::null()).spawn().unwrap();
+        support::wait_for("the agent", || {
+            self.clients[client].host.root.path().join("bin/held").exists()
+        });
+        child
+    }
+
+    fn release(&self, client: usize) {
+        fs::remove_file(self.clients[client].host.root.path().join("bin/hook")).unwrap();
+    }
+}
+
+fn fetch(source: &mut dyn Source, root: &std::path::Path, entry: &Entry) -> Result<String, SourceError> {
+    let mut result = Err(SourceError::Missing);
+    source.fetch(root, &[entry], &mut |_, content| {
+        let mut text = String::new();
+        result = content
+            .and_then(|reader| Ok(reader.read_to_string(&mut text)?))
+            .map(|_| text);
+        Ok(())
+    })?;
+    result
+}
+
+fn read(source: &mut dyn Source, path: &std::path::Path) -> Result<String, SourceError> {
+    let entries = source.manifest(path, &all())?;
+    fetch(source, path, &entries[0])
+}
+
+#[test]
+fn hosts_get_what_was_pushed_to_them() {
+    let site = Site::staged(2);
+    site.write(MOTD, "two");
+    assert_eq!(site.motds(), ["one", "one"]);
+    site.cfrun(&["--no-freeze"]).success();
+    assert_eq!(site.motds(), ["one", "one"]);
+    let mut running = site.connect(0);
+    site.cfrun(&["127.0.0.2"])
+        .success()
+        .stderr(contains("pushing revision 2 to 127.0.0.2"));
+    assert_eq!(site.motds(), ["two", "one"]);
+    assert_eq!(
+        read(&mut running, &site.path(MOTD)).unwrap(),
+        "one",
+        "a run keeps its revision"
+    );
+    site.write(MOTD, "three");
+    site.cfrun(&["@web"]).success();
+    assert_eq!(site.motds(), ["three", "one"]);
+    assert_eq!(site.calls(1).len(), 1, "only members are called");
+    site.cfrun(&["@crond"])
+        .code(2)
+        .stderr(contains("cannot tell whether 127.0.0.2 has the class crond"));
+    site.cfrun(&[]).success();
+    assert_eq!(site.motds(), ["three", "three"]);
+    site.cfrun(&["--rollback", "1"]).success();
+    assert_eq!(site.motds(), ["one", "one"]);
+    site.write(MOTD, "live");
+    staging::disable(&site.master()).unwrap();
+    assert_eq!(site.motds(), ["live", "live"]);
+}
+
+#[test]
+fn run_keeps_its_revision_over_a_reconnect() {
+    let mut site = Site::staged(1);
+    let mut running = site.connect(0);
+    site.write(MOTD, "two");
+    site.cfrun(&[]).success();
+    site.server.kill();
+    site.server.again();
+    let motd = read(&mut running, &site.path(MOTD)).or_else(|_| read(&mut running, &site.path(MOTD)));
+    assert_eq!(motd.unwrap(), "one");
+}
+
+#[test]
+fn revision_is_listed_as_the_working_tree_was() {
+    let site = Site::live(1, "");
+    for path in ["a.c", "a/b.o", "a/c.c", "a/skip/x.c", "a.b/same", "z/same"] {
+        site.write(&format!("master_files/t/{path}"), "same");
+    }
+    let root = site.path("master_files/t");
+    symlink("a", root.join("link")).unwrap();
+    fs::hard_link(root.join("a.c"), root.join("hard")).unwrap();
+    let patterns = Select {
+        include: vec!["*.c".into()],
+        exclude: vec!["a.*".into()],
+        ignore: vec!["skip".into()],
+        ..all()
+    };
+    let listings = || {
+        let mut listings = Vec::new();
+        for path in ["", "/link", "/link/", "/link/c.c", "/a.c"] {
+            for select in [
+                all(),
+                patterns.clone(),
+                Select::default(),
+                Select { recurse: 1, ..all() },
+            ] {
+                let root = PathBuf::from(format!("{}{path}", root.display()));
+                let mut entries = site.connect(0).manifest(&root, &select).unwrap();
+                for entry in &mut entries {
+                    entry.inode.0 = 0;
+                    entry.nlink = if entry.kind == Kind::Dir { 0 } else { entry.nlink };
+                }
+                listings.push(entries);
+            }
+        }
+        listings
+    };
+    let live = listings();
+    staging::enable(&site.master()).unwrap();
+    fs::remove_dir_all(&root).unwrap();
+    assert_eq!(listings(), live);
+}
+
+#[test]
+fn preview_reads_the_working_tree_only_while_it_runs() {
+    let site = Site::staged(1);
+    site.write(MOTD, "draft");
+    let mut preview = site.hold(0, &["--preview"]);
+    let call = site.calls(0).remove(0);
+    let candidate = call.split_once("--candidate ").unwrap().1.to_string();
+    let draft = || {
+        let candidate = Some(candidate.clone());
+        let options = Options {
+            candidate,
+            ..site.server.options(&site.clients[0].host)
+        };
+        read(&mut connect(SERVER, &options).unwrap(), &site.path(MOTD))
+    };
+    assert_eq!(draft().unwrap(), "draft");
+    assert_eq!(site.motds(), ["one"]);
+    site.release(0);
+    assert!(preview.wait().unwrap().success());
+    assert!(draft().unwrap_err().to_string().contains("no longer available"));
+}
+
+#[test]
+fn damaged_records_serve_nothing() {
+    let site = Site::staged(1);
+    site.write(MOTD, "draft");
+    let records = site.master().records().to_path_buf();
+    for content in fs::read_dir(records.join("pushes/contents")).unwrap() {
+        let content = content.unwrap().path();
+        if fs::read(&content).unwrap() == b"one" {
+            fs::write(content, "bad").unwrap();
+        }
+    }
+    assert!(site.get(0, MOTD).is_err());
+    fs::write(records.join("targets"), "junk").unwrap();
+    assert!(
+        site.get(0, MOTD)
+            .unwrap_err()
+            .to_string()
+            .contains("cannot be read on the server")
+    );
+    site.cfrun(&[])
+        .code(1)
+        .stderr(contains("csync_wizard --enable staging"));
+    staging::enable(&site.master()).unwrap();
+    assert_eq!(site.motds(), ["draft"]);
+}
+
+#[test]
+fn bad_trees_are_not_pushed() {
+    let site = Site::staged(1);
+    fs::remove_file(site.path(MOTD)).unwrap();
+    site.cfrun(&[]).code(1).stderr(contains("deletes 1 of 1 golden files"));
+    site.write("inputs/cfagent.conf", "bogus: ((");
+    site.cfrun(&["--allow-deletions"]).code(3);
+    assert_eq!((site.motds(), site.calls(0)), (vec!["one".to_string()], vec![]));
+    site.write("inputs/cfagent.conf", "control: actionsequence = ( copy )");
+    site.cfrun(&["--allow-deletions"]).success();
+    assert!(matches!(site.get(0, MOTD), Err(SourceError::Missing)));
+}
+
+#[test]
+fn wizard_edit_reaches_all_revisions_without_the_draft() {
+    let site = Site::staged(2);
+    site.write(MOTD, "two");
+    site.cfrun(&["127.0.0.2"]).success();
+    site.write(MOTD, "draft");
+    let mut edit = |_: &str, old: &[u8]| Some([old, b"# edited"].concat());
+    staging::amend(&site.master(), "edit", &["inputs/cfagent.conf"], &mut edit).unwrap();
+    assert_eq!(site.motds(), ["two", "one"]);
+    for client in 0..2 {
+        assert!(site.get(client, "inputs/cfagent.conf").unwrap().ends_with("# edited"));
+    }
+}
+
+#[derive(Clone, Default)]
+struct OneManifest(std::sync::Arc<std::sync::Mutex<Option<(Vec<u8>, [u8; 32])>>>);
+
+impl ManifestCache for OneManifest {
+    fn find(&self, _: &str) -> Option<(Vec<u8>, [u8; 32])> {
+        self.0.lock().unwrap().clone()
+    }
+
+    fn keep(&self, _: &str, body: &[u8], digest: &[u8; 32]) {
+        *self.0.lock().unwrap() = Some((body.to_vec(), *digest));
+    }
+}
+
+#[test]
+fn client_gets_only_the_changes_of_a_manifest() {
+    let mut site = Site::live(1, "");
+    (0..40).for_each(|number| site.write(&format!("master_files/all/{number}"), "x"));
+    staging::enable(&site.master()).unwrap();
+    let (root, cache) = (site.path("master_files/all"), OneManifest::default());
+    let list = |site: &Site| {
+        let mut remote = site.connect(0);
+        remote.set_manifest_cache(Some(Box::new(cache.clone())));
+        remote.manifest(&root, &all()).unwrap()
+    };
+    list(&site);
+    site.write("master_files/all/7", "changed");
+    site.write("master_files/all/new", "x");
+    fs::remove_file(root.join("9")).unwrap();
+    site.cfrun(&[]).success();
+    site.server.kill();
+    site.server.again();
+    let patched = list(&site);
+    site.server.says("sent 4 changes");
+    assert_eq!(site.server.log().matches("sent the manifest").count(), 1);
+    assert_eq!(patched, site.connect(0).manifest(&root, &all()).unwrap());
+}
+
+#[test]
+fn second_push_waits_for_the_first() {
+    let site = Site::live(1, "");
+    let mut first = site.hold(0, &[]);
+    let log = site.server.host.root.path().join("second");
+    let mut second = site
+        .command(&["--exit-status"])
+        .stderr(fs::File::create(&log).unwrap())
+        .spawn()
+        .unwrap();
+    support::wait_for("the message", || {
+        fs::read_to_string(&log)
+            .unwrap()
+            .contains("waiting for another push: push by ")
+    });
+    assert_eq!(site.calls(0).len(), 1);
+    site.release(0);
+    assert!(first.wait().unwrap().success() && second.wait().unwrap().success());
+    assert_eq!(site.calls(0).len(), 2);
+}
+
+#[test]
+fn standby_calls_no_host() {
+    let site = Site::live(1, "");
+    let host = &site.server.host;
+    host.write("etc/cmcluster/csync/csync", "");
+    fs::copy(site.path("inputs/cfrun.hosts"), host.work("inputs/cfrun.hosts")).unwrap();
+    fs::remove_dir_all(site.path("")).unwrap();
+    for args in [&[][..], &["--history"], &["--retry"], &["--rollback"], &["--preview"]] {
+        site.cfrun(args)
+            .code(1)
+            .stderr(contains("the package csync is not running on this node"));
+    }
+    assert!(site.calls(0).is_empty());
+}

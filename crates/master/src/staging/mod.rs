@@ -18,8 +18,6 @@ mod frozen;
 mod local;
 mod review;
 mod targets;
-#[cfg(test)]
-mod tests;
 mod update;
 mod view;
 

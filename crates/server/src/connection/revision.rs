@@ -119,9 +119,11 @@ impl Connection<'_> {
     /// Sends what has changed in a manifest. False if that would not be shorter; nothing is sent then.
     pub(super) fn send_delta(&mut self, id: u32, old: &[Entry], new: &[Entry]) -> io::Result<bool> {
         let delta = Delta::between(old, new);
-        if delta.removed.len() + delta.changed.len() > wire::MAX_DELTA.min(new.len() / 2) {
+        let changes = delta.removed.len() + delta.changed.len();
+        if changes > wire::MAX_DELTA.min(new.len() / 2) {
             return Ok(false);
         }
+        ::log::debug!("{}: sent {changes} changes of a manifest", self.client);
         self.reply(id, &Reply::Delta(Vec::new()))?;
         for removed in delta.removed.chunks(wire::MAX_REMOVED) {
             self.reply(id, &Reply::Delta(removed.to_vec()))?;

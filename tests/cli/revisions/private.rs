@@ -1,0 +1,267 @@
+//! Who may read what.
+
+use std::net::TcpStream;
+
+use super::*;
+use dsau::keys::KeyStore;
+use dsau::tls::{Deadline, Identity};
+use dsau::wire::{self, ByteRange, FileRequest, Hello, Reply, Request, RunningPolicy};
+
+const SECRET: &str = "TOPSECRET";
+
+/// Sends requests as a client with these features; returns all replies up to the end of the connection.
+fn replies(site: &Site, from: &Host, features: u32, requests: &[Request]) -> Vec<Reply> {
+    use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, socket};
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+    let fd = socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None).unwrap();
+    let address = |ip, port| SockaddrStorage::from(std::net::SocketAddr::new(ip, port));
+    bind(fd.as_raw_fd(), &address(from.address, 0)).unwrap();
+    connect(fd.as_raw_fd(), &address(site.server.host.address, site.server.port)).unwrap();
+    let identity = Identity::new(&KeyStore::load_local(&from.store()).unwrap()).unwrap();
+    let deadline = Deadline::after(support::PATIENCE);
+    let (mut stream, _) = identity.connect(TcpStream::from(fd), None, deadline).unwrap();
+    let hello = Request::Hello(Hello {
+        versions: wire::VERSIONS,
+        features: features & !wire::PACKED,
+        time: jiff::Timestamp::now().as_second(),
+        user: "root".into(),
+        program: "test".into(),
+    });
+    // A second greeting makes the server close the connection.
+    let mut bytes = Vec::new();
+    for request in [&hello].into_iter().chain(requests).chain([&hello]) {
+        request.encode(1, &mut bytes).unwrap();
+    }
+    stream.write_all(&bytes).and_then(|()| stream.flush()).unwrap();
+    let mut replies = Vec::new();
+    while let Ok(Some((header, payload))) = wire::read_frame(&mut stream, wire::MAX_REPLY) {
+        replies.push(Reply::decode(header, payload).unwrap());
+    }
+    replies
+}
+
+fn bytes(path: &std::path::Path) -> bstr::BString {
+    path.to_str().unwrap().into()
+}
+
+/// Asks for a file with every request of the protocol, from every directory above it, after claiming to be the first client.
+/// Returns how many replies disclose its content or digest.
+fn disclosures(site: &Site, from: &Host, path: &std::path::Path, entry: &Entry) -> usize {
+    let claim = br#"{"host":"127.0.0.2","classes":["web"]}"#;
+    let mut requests = vec![
+        Request::Report(claim[..].into()),
+        Request::Policy(RunningPolicy::default()),
+    ];
+    for top in path
+        .ancestors()
+        .take_while(|top| top.starts_with(site.server.host.root.path()))
+    {
+        let file = FileRequest {
+            path: bytes(path.strip_prefix(top).unwrap()),
+            size: entry.size,
+            mtime: entry.mtime,
+            digest: None,
+        };
+        let (root, ranges) = (bytes(top), vec![ByteRange { at: 0, len: entry.size }]);
+        requests.extend([
+            Request::Manifest {
+                root: root.clone(),
+                known: None,
+                select: all(),
+            },
+            Request::Fetch { root: root.clone() },
+            Request::Want {
+                last: true,
+                files: vec![file.clone()],
+            },
+            Request::Cut {
+                root: root.clone(),
+                file: file.clone(),
+            },
+            Request::Ranges { root, file, ranges },
+        ]);
+    }
+    let discloses = |reply: &Reply| match reply {
+        Reply::Data(_) | Reply::Chunks(_) => true,
+        Reply::Entries(entries) => entries.iter().any(|other| other.digest == entry.digest),
+        _ => false,
+    };
+    let versions = [wire::FEATURES, wire::FEATURES & !wire::REVISIONS];
+    let all = versions.map(|features| replies(site, from, features, &requests));
+    assert!(all.iter().all(|replies| replies.len() >= requests.len() - 2), "{all:?}");
+    all.iter().flatten().filter(|reply| discloses(reply)).count()
+}
+
+#[test]
+fn no_request_gives_the_files_of_another_host() {
+    let site = Site::live(2, "");
+    let (member, other, stranger) = (&site.clients[0].host, &site.clients[1].host, Host::new("127.0.0.9"));
+    site.server.host.meets(&stranger);
+    let own = ["master_files/127.0.0.2/etc/key", "master_files/web/etc/key"];
+    own.iter().for_each(|path| site.write(path, SECRET));
+    symlink("../web/etc", site.path("master_files/all/relative")).unwrap();
+    symlink(site.path("master_files/web"), site.path("master_files/all/absolute")).unwrap();
+    let alias = site.server.host.root.path().join("alias");
+    symlink(site.path("master_files"), &alias).unwrap();
+    staging::enable(&site.master()).unwrap();
+    let linked = ["master_files/all/relative/key", "master_files/all/absolute/etc/key"];
+    let paths = own.iter().chain(&linked).map(|path| site.path(path));
+    for path in paths.chain([alias.join("web/etc/key")]) {
+        let entry = site.connect(0).manifest(&path, &all()).unwrap().remove(0);
+        assert!(disclosures(&site, member, &path, &entry) > 0, "{path:?}");
+        assert_eq!(disclosures(&site, other, &path, &entry), 0, "{path:?}");
+        assert_eq!(disclosures(&site, &stranger, &path, &entry), 0, "{path:?}");
+    }
+    let contents = site.master().records().join("pushes/contents");
+    assert!(matches!(
+        site.connect(1).manifest(&contents, &all()),
+        Err(SourceError::Refused(_))
+    ));
+    // A hidden directory does not look empty, which purge=true would copy.
+    let mut remote = site.connect(1);
+    remote.manifest(&site.path("master_files"), &all()).unwrap();
+    let unread: Vec<String> = remote.unread().iter().map(|(path, _)| path.to_string()).collect();
+    assert_eq!(unread, ["127.0.0.2", "web"]);
+}
+
+#[test]
+fn directory_stays_private_when_its_owner_is_removed() {
+    let site = Site::staged(2);
+    let paths = ["master_files/127.0.0.2/key", "master_files/web/key"];
+    paths.iter().for_each(|path| site.write(path, SECRET));
+    site.cfrun(&[]).success();
+    assert_eq!(site.get(0, paths[0]).unwrap(), SECRET);
+    site.write("inputs/cfagent.conf", "control: actionsequence = ( copy )");
+    site.write("inputs/cfrun.hosts", &format!("127.0.0.3:{}\n", site.clients[1].port));
+    site.cfrun(&[]).success();
+    for (client, path) in [0, 1].into_iter().flat_map(|client| paths.map(|path| (client, path))) {
+        assert!(matches!(site.get(client, path), Err(SourceError::Refused(_))), "{path}");
+    }
+}
+
+#[test]
+fn push_warns_when_a_private_file_is_exposed() {
+    let site = Site::staged(1);
+    for (dir, text) in [("web", SECRET), ("etc", "e"), ("debian", "d"), ("crond", "c")] {
+        site.write(&format!("master_files/{dir}/key"), text);
+        site.chmod(&format!("master_files/{dir}/key"), 0o600);
+    }
+    let warnings = || {
+        let stderr = String::from_utf8(site.cfrun(&[]).success().get_output().stderr.clone()).unwrap();
+        let lines = stderr
+            .lines()
+            .filter_map(|line| line.strip_prefix("cfrun: warning: master_files/"));
+        lines
+            .map(|line| line.split(' ').take(4).collect::<Vec<_>>().join(" "))
+            .collect::<Vec<_>>()
+    };
+    let lasting = ["crond/key is private, but", "debian/key is private, but"];
+    assert_eq!(warnings(), lasting);
+    let history = site.cfrun(&["--history", "2"]).success().stdout(contains("web/key"));
+    assert!(!String::from_utf8_lossy(&history.get_output().stdout).contains(SECRET));
+    site.cfrun(&["--history", "2", "--show-private"])
+        .stdout(contains(SECRET));
+    site.chmod("master_files/etc/key", 0o644);
+    fs::rename(site.path("master_files/web/key"), site.path("master_files/all/key")).unwrap();
+    assert_eq!(
+        warnings(),
+        [
+            "etc/key was private and",
+            "all/key has the content",
+            lasting[0],
+            lasting[1]
+        ]
+    );
+}
+
+#[test]
+fn work_files_are_served_only_by_an_unchanged_old_master() {
+    let names = [".git/HEAD", ".motd.swp", "#motd#", "motd~"];
+    for (settings, is_staged, served) in [("", false, 7), ("ExcludeWorkFiles = ( on )", false, 2), ("", true, 2)] {
+        let site = Site::live(1, settings);
+        names
+            .iter()
+            .for_each(|name| site.write(&format!("master_files/all/{name}"), "x"));
+        if is_staged {
+            staging::enable(&site.master()).unwrap();
+        }
+        assert_eq!(
+            site.connect(0)
+                .manifest(&site.path("master_files/all"), &all())
+                .unwrap()
+                .len(),
+            served
+        );
+        for name in names {
+            assert_eq!(
+                site.get(0, &format!("master_files/all/{name}")).is_ok(),
+                served == 7,
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn deny_rules_apply_to_revisions() {
+    let site = Site::live(
+        1,
+        "deny:\n $ROOT/var/opt/dsau/cfengine_master/master_files/all/secret 127.0.0.2",
+    );
+    site.write("master_files/all/secret/key", SECRET);
+    symlink("secret", site.path("master_files/all/link")).unwrap();
+    staging::enable(&site.master()).unwrap();
+    fs::remove_dir_all(site.path("master_files/all")).unwrap();
+    for path in ["secret/key", "link/key", "secret/none"] {
+        assert!(
+            matches!(
+                site.get(0, &format!("master_files/all/{path}")),
+                Err(SourceError::Refused(_))
+            ),
+            "{path}"
+        );
+    }
+    let entries = site
+        .connect(0)
+        .manifest(&site.path("master_files/all"), &all())
+        .unwrap();
+    assert_eq!(
+        entries.iter().map(|entry| &entry.path).collect::<Vec<_>>(),
+        ["", "link", "motd"]
+    );
+}
+
+/// Earlier agents compare times: an older revision must look newer than what they have, but only where it differs.
+#[test]
+fn old_client_sees_a_rollback_as_a_change() {
+    let site = Site::staged(1);
+    site.write("master_files/all/same", "same");
+    site.cfrun(&[]).success();
+    let ctimes = || {
+        let request = Request::Manifest {
+            root: bytes(&site.path("master_files/all")),
+            known: None,
+            select: all(),
+        };
+        let replies = replies(
+            &site,
+            &site.clients[0].host,
+            wire::FEATURES & !wire::REVISIONS,
+            &[request],
+        );
+        let Reply::Entries(entries) = &replies[1] else {
+            panic!("{replies:?}")
+        };
+        (entries[1].ctime, entries[2].ctime)
+    };
+    site.write(MOTD, "bad");
+    site.hook(0, "[ ! -e hook ] || { rm hook; exit 1; }");
+    let (before, began) = (ctimes(), dsau::sys::clock::now());
+    site.cfrun(&["--batch", "1"]).code(1);
+    let after = ctimes();
+    assert!(
+        after.0 >= began && after.0 > before.0 && after.1 == before.1,
+        "{before:?} {after:?}"
+    );
+}
