@@ -187,10 +187,10 @@ fn a_method_that_cannot_be_trusted_or_understood_is_a_promise_not_kept() {
         ),
         (
             "Echo(x) action=cf.echo returnvars=a,b",
-            "it gave 1 variables where returnvars= names 2",
+            "it returned 1 variables, but returnvars= names 2",
         ),
         ("Echo(x) action=cf.echo returnvars=a-b", "returnvars= names a-b"),
-        ("main(x) action=cf.echo", "the name is that of a context"),
+        ("main(x) action=cf.echo", "the name is reserved for a context"),
         ("Echo(x) action=cf.echo owner=no_such_user", "Unknown user no_such_user"),
         (
             "Echo(x) action=cf.echo chroot=/no/such/root",
@@ -241,7 +241,7 @@ fn a_method_that_calls_itself_is_stopped() {
         );
     }
     let said = fixture.run(&["--exit-status"], &policy("methods:\n One(null) action=cf.One\n"));
-    failed(&said, "One calls Two calls One: it would call itself for ever");
+    failed(&said, "One calls Two calls One: infinite recursion");
     // And the failure is told up the chain.
     failed(&said, "method One: 1 of its promises could not be kept");
 }
@@ -327,7 +327,7 @@ fn only_a_call_that_lies_there_whole_is_carried_out() {
     failed(&said, "there is no call 0123456789abcdef0123456789abcdef of a method");
     failed(
         &fixture.run(&["-Z", "../x"], ""),
-        "-Z wants the digest of a call, 32 hexadecimal digits",
+        "-Z requires the digest of a call, 32 hexadecimal digits",
     );
     fs::write(
         room.join("localhost_localhost_X_0123456789abcdef0123456789abcdef"),
@@ -335,7 +335,7 @@ fn only_a_call_that_lies_there_whole_is_carried_out() {
     )
     .unwrap();
     let said = fixture.run(&["-Z", "0123456789abcdef0123456789abcdef"], "");
-    failed(&said, "is not what its digest says");
+    failed(&said, "does not match its digest");
 }
 
 #[test]

@@ -105,8 +105,8 @@ fn what_cannot_be_is_told_with_its_place_and_the_rest_is_done() {
     let at = |line: u32| format!("cfengine:HOST: TOP/inputs/p.cf:{line}: ");
     for line in [
         at(4) + "TOP/etc/fstab has other:/x on T/a already: dax:/a was not added",
-        at(5) + "/nonsense is not written host:/path",
-        at(6) + "relative is no absolute path to mount dax:/c on",
+        at(5) + "/nonsense is not of the form host:/path",
+        at(6) + "relative is not an absolute path; cannot mount dax:/c there",
     ] {
         assert!(said.has(&line), "{line}: {:?}", said.out);
     }
@@ -246,7 +246,7 @@ fn a_server_that_never_answers_holds_up_a_run_for_its_time_limit_only() {
     let said = fixture.run(&["--exit-status"], &policy);
     let text = said.out.join("\n");
     assert!(
-        text.contains("Not everything was mounted: T/mounter -a was ended: it took more than 3 s"),
+        text.contains("Not everything was mounted: T/mounter -a timed out after 3 s"),
         "{text}"
     );
     assert!(
@@ -324,7 +324,7 @@ fn the_first_binary_server_that_has_the_file_is_linked_to_and_the_host_itself_co
     );
     let lost = said.out.iter().find(|line| line.contains("/nothing")).unwrap();
     assert!(
-        lost.contains("p.cf:16: no binary server has T/$(binserver)/nothing: there is none of T/"),
+        lost.contains("p.cf:16: no binary server has T/$(binserver)/nothing; tried T/"),
         "{lost}"
     );
     assert_eq!((said.out.len(), said.status), (1, 1), "{:?}", said.out);

@@ -82,7 +82,7 @@ fn what_the_network_cannot_be_is_told_with_its_place_and_nothing_is_changed() {
         said.out
     );
     assert!(
-        at(5, "255.0.255.0 is no netmask") && at(6, "broadcast cannot be many (ones or zeros)"),
+        at(5, "invalid netmask '255.0.255.0'") && at(6, "invalid value for broadcast: 'many' (expected ones or zeros)"),
         "{:?}",
         said.out
     );
@@ -109,18 +109,18 @@ fn boxes_of_nobody_are_told_or_deleted_and_those_of_users_stay() {
     let policy =
         |switch: &str| format!("control:\n actionsequence = ( mailcheck )\n{switch}mailserver:\n localhost:@T@/mail\n");
     let warned = fixture.run(&[], &policy(" WarnNonUserMail = ( on )\n"));
-    assert_eq!(warned.out, ["cfengine:HOST: T/mail/nosuchuser is named after no user"]);
+    assert_eq!(warned.out, ["cfengine:HOST: T/mail/nosuchuser matches no user name"]);
     let delete = policy(" DeleteNonUserMail = ( on )\n DeleteNonOwnerMail = ( on )\n");
     let dry = fixture.run(&["-n"], &delete);
     assert_eq!(
         dry.out,
-        ["cfengine:HOST: Need to delete T/mail/nosuchuser, which is named after no user"]
+        ["cfengine:HOST: Need to delete T/mail/nosuchuser, which matches no user name"]
     );
     assert!(exists(&fixture.path("mail/nosuchuser")));
     let done = fixture.run(&["-I"], &delete);
     assert_eq!(
         done.out,
-        ["cfengine:HOST: Deleting T/mail/nosuchuser, which is named after no user"]
+        ["cfengine:HOST: Deleting T/mail/nosuchuser, which matches no user name"]
     );
     assert_eq!(fixture.names("mail"), [".hidden", "dir", "nosuchuser.lock", &me]);
     assert_eq!(fixture.run(&["-I"], &delete).out, [""; 0]);
@@ -136,7 +136,7 @@ fn where_most_files_belong_to_no_user_none_is_deleted() {
         "control:\n actionsequence = ( mailcheck )\n SpoolDirectories = ( @T@/cron )\n DeleteNonUserFiles = ( on )\n";
     let said = fixture.run(&["--exit-status"], policy);
     let doubt =
-        "Of the 4 files in T/cron, 3 are named after no user: the list of users is in doubt, nothing is deleted";
+        "Of the 4 files in T/cron, 3 match no user name: the user database may be incomplete, so nothing is deleted";
     assert_eq!(said.out, [format!("cfengine:HOST: {doubt}")]);
     assert_eq!((said.status, fixture.names("cron").len()), (1, 4));
 }

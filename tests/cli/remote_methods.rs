@@ -377,13 +377,13 @@ fn a_call_that_is_not_what_it_says_is_told_and_the_others_are_carried_out() {
     pair.forge(|text| text.replace("ATTACH-ARG: hello\n", "ATTACH-ARG: other\n"));
     let said = pair.b(&PLAIN);
     for why in [
-        "of a.lab is not taken: it is not what its digest says",
-        "of a.lab is not taken: it is too large",
-        "of a.lab is not taken: it is one of c.lab",
-        "a call of a.lab is not taken: its answer should go to c.lab, which is not one of MethodPeers",
-        "of a.lab is not taken: it has an invalid host name",
-        "of a.lab is not taken: it is valid for longer than a call may be",
-        "of a.lab is not taken: it does not begin and end as a bundle does",
+        "from a.lab rejected: digest mismatch",
+        "from a.lab rejected: it is too large",
+        "from a.lab rejected: it comes from c.lab",
+        "call from a.lab rejected: its reply address c.lab is not in MethodPeers",
+        "from a.lab rejected: it has an invalid host name",
+        "from a.lab rejected: its expiry time is too far in the future",
+        "from a.lab rejected: its first or last line is invalid",
     ] {
         said.says(why);
     }
@@ -421,7 +421,7 @@ fn what_was_answered_once_is_not_carried_out_again_whoever_brings_it() {
     fs::create_dir_all(reply.parent().unwrap()).unwrap();
     fs::write(reply.with_file_name(name), first).unwrap();
     pair.a(&PLAIN)
-        .says("method Echo: the answer of b.lab is not taken: it is one to another call");
+        .says("method Echo: answer from b.lab rejected: it belongs to another call");
 }
 
 #[test]
@@ -439,10 +439,10 @@ fn an_answer_gives_no_more_than_was_asked_for_and_its_text_is_only_text() {
     // Names that are none are no answer at all.
     fs::write(&reply, text.replace("RETURNCLASS: linux", "RETURNCLASS: a.b")).unwrap();
     pair.a(&PLAIN)
-        .says("method Echo: the answer of b.lab is not taken: it has an invalid class name");
+        .says("method Echo: answer from b.lab rejected: it has an invalid class name");
     fs::write(&reply, vec![b'x'; (1 << 20) + 1]).unwrap();
     pair.a(&PLAIN)
-        .says("method Echo: the answer of b.lab is not taken: it is too large");
+        .says("method Echo: answer from b.lab rejected: it is too large");
     fs::write(&reply, edited).unwrap();
     let said = pair.a(&How { verbose: true, ..PLAIN });
     said.says("Class evil of method Echo was not asked for");
@@ -496,6 +496,5 @@ fn what_goes_wrong_there_or_on_the_way_is_a_promise_not_kept_that_says_what() {
         fs::read(other.work("ppkeys/localhost.pub")).unwrap(),
     )
     .unwrap();
-    pair.a(&PLAIN)
-        .says("method Echo: b.lab and this host do not know each other: ");
+    pair.a(&PLAIN).says("method Echo: authentication with b.lab failed: ");
 }

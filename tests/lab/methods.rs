@@ -51,7 +51,7 @@ fn remote_method_returns_variables_and_classes() {
     let first = run("master");
     assert_eq!(first.code, 0, "{}", first.all());
     assert!(
-        first.all().contains("the call lies in rpc_out until"),
+        first.all().contains("the call stays in rpc_out until"),
         "{}",
         first.all()
     );

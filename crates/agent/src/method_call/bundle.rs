@@ -169,7 +169,7 @@ impl Call {
         };
         lines.end()?;
         if !is_name(&call.name) {
-            return wrong("it has no name of a method");
+            return wrong("it has an invalid method name");
         }
         if !call.classes.iter().all(|class| is_name(class)) {
             return wrong("it has an invalid class name");
@@ -216,7 +216,7 @@ impl Reply {
         };
         lines.end()?;
         if !is_name(&reply.name) || !is_digest(reply.call.as_bytes()) {
-            return wrong("it does not say which call it answers");
+            return wrong("it does not identify the call that it answers");
         }
         if !reply.classes.iter().all(|class| is_name(class)) {
             return wrong("it has an invalid class name");
@@ -295,13 +295,13 @@ impl<'a> Reader<'a> {
             .and_then(|rest| rest.strip_prefix(b"\n"))
             .and_then(|rest| rest.strip_suffix(b"END\n"));
         let Some(body) = body else {
-            return wrong("it does not begin and end as a bundle does");
+            return wrong("its first or last line is invalid");
         };
         let mut lines = Vec::new();
         for line in body.split_inclusive(|byte| *byte == b'\n') {
             let pair = line.strip_suffix(b"\n").and_then(|line| line.split_once_str(": "));
             let Some(pair) = pair.filter(|(key, _)| !key.is_empty()) else {
-                return wrong("it holds a line that is no header");
+                return wrong("it has a malformed header line");
             };
             if lines.len() > 4 * MAX_VALUES + 32 {
                 return wrong("it has too many lines");
@@ -331,31 +331,31 @@ impl<'a> Reader<'a> {
         let mut found = self.many(key)?;
         match found.len() {
             0 | 1 => Ok(found.pop()),
-            _ => Err(Malformed(format!("it says {key} twice"))),
+            _ => Err(Malformed(format!("it has a duplicate {key} line"))),
         }
     }
 
     fn one(&mut self, key: &str) -> Result<BString, Malformed> {
         let found = self.maybe(key)?;
-        found.ok_or_else(|| Malformed(format!("it does not say {key}")))
+        found.ok_or_else(|| Malformed(format!("it has no {key} line")))
     }
 
     fn number(&mut self, key: &str) -> Result<i64, Malformed> {
         let value = self.one(key)?;
         let number = value.to_str().ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| Malformed(format!("{key} is no number")))
+        number.ok_or_else(|| Malformed(format!("{key} is not a number")))
     }
 
     fn id(&mut self, key: &str) -> Result<Option<u32>, Malformed> {
         let Some(value) = self.maybe(key)? else { return Ok(None) };
         let id = value.to_str().ok().and_then(|text| text.parse().ok());
-        id.map(Some).ok_or_else(|| Malformed(format!("{key} is no number")))
+        id.map(Some).ok_or_else(|| Malformed(format!("{key} is not a number")))
     }
 
     fn end(self) -> Result<(), Malformed> {
         match self.lines.first() {
             None => Ok(()),
-            Some((key, _)) => Err(Malformed(format!("it holds {}, which is unknown", key.as_bstr()))),
+            Some((key, _)) => Err(Malformed(format!("it has the unknown field {}", key.as_bstr()))),
         }
     }
 }
@@ -424,14 +424,18 @@ mod tests {
         let text = String::from_utf8(call.encode()).unwrap();
         assert!(Call::decode(text.as_bytes()).is_ok());
         for (from, to, why) in [
-            ("NAME: Simple", "NAME: Simple\nNAME: Other", "it says NAME twice"),
-            ("NAME: Simple", "NAME: a b", "it has no name of a method"),
-            ("NAME: Simple\n", "", "it does not say NAME"),
-            ("NONCE", "NONSENSE: x\nNONCE", "it holds NONSENSE, which is unknown"),
-            ("TIMESTAMP: 0", "TIMESTAMP: now", "TIMESTAMP is no number"),
+            (
+                "NAME: Simple",
+                "NAME: Simple\nNAME: Other",
+                "it has a duplicate NAME line",
+            ),
+            ("NAME: Simple", "NAME: a b", "it has an invalid method name"),
+            ("NAME: Simple\n", "", "it has no NAME line"),
+            ("NONCE", "NONSENSE: x\nNONCE", "it has the unknown field NONSENSE"),
+            ("TIMESTAMP: 0", "TIMESTAMP: now", "TIMESTAMP is not a number"),
             ("REPLYTO: ", "REPLYTO: ../etc", "it has an invalid host name"),
-            ("SERVER: ", "no header\nSERVER: ", "it holds a line that is no header"),
-            ("END\n", "", "it does not begin and end as a bundle does"),
+            ("SERVER: ", "no header\nSERVER: ", "it has a malformed header line"),
+            ("END\n", "", "its first or last line is invalid"),
         ] {
             let error = Call::decode(text.replacen(from, to, 1).as_bytes()).unwrap_err();
             assert_eq!(error.to_string(), why);

@@ -33,7 +33,7 @@ impl Called {
         let digest = std::str::from_utf8(digest)
             .ok()
             .filter(|text| bundle::is_digest(text.as_bytes()));
-        let digest = digest.ok_or("-Z wants the digest of a call, 32 hexadecimal digits")?;
+        let digest = digest.ok_or("-Z requires the digest of a call, 32 hexadecimal digits")?;
         let spool_dir = SpoolDir::open(&spool::incoming(paths), false, None)?;
         let name = spool_dir
             .find(digest)
@@ -42,7 +42,7 @@ impl Called {
             .read(name.as_bstr())
             .map_err(|error| format!("{name}: {error}"))?;
         if bundle::digest(&bytes) != digest {
-            return Err(format!("the call {name} is not what its digest says"));
+            return Err(format!("the call {name} does not match its digest"));
         }
         let call = Call::decode(&bytes).map_err(|why| format!("the call {name}: {why}"))?;
         if call.until < now {
@@ -171,7 +171,7 @@ impl Called {
         self.answer.figures = [counts.kept, counts.repaired, counts.failed];
         let bytes = self.answer.encode();
         if bytes.len() > bundle::LIMIT {
-            return Err(io::Error::other("what it returns is too large"));
+            return Err(io::Error::other("its return values are too large"));
         }
         self.out.write_all(&bytes)
     }

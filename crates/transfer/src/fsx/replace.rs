@@ -273,10 +273,10 @@ impl<'a> StagedFile<'a> {
         if let Some(size) = wanted.size
             && size != self.written
         {
-            return wrong(format!("{} bytes came where {size} were announced", self.written));
+            return wrong(format!("received {} bytes, expected {size}", self.written));
         }
         match wanted.digest {
-            Some(digest) if Some(digest) != self.digest() => wrong("the content is not what was announced".into()),
+            Some(digest) if Some(digest) != self.digest() => wrong("the content does not match its digest".into()),
             _ => Ok(()),
         }
     }

@@ -32,7 +32,7 @@ pub fn serve_call(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, ask
     if peers.is_empty() {
         run.effects
             .report
-            .verbose("MethodPeers names no host that may call methods here");
+            .verbose("MethodPeers is empty, so no host may call methods here");
     }
     for peer in peers.iter().map(|peer| peer.as_bstr()) {
         if peers::is_own_name(&run.query, peer) {
@@ -60,7 +60,7 @@ fn of_peer(run: &mut Run<'_>, job: &Job, asked: &MethodRule, own: &BStr, peer: &
     let dir = peers::left_for(&run.query, own);
     let fits = |name: &BStr| digest_in(name, asked).is_some_and(|digest| !done.contains_key(digest));
     for (name, content) in peers::calls(run, peer, &dir, &fits)? {
-        let refused = |why: &str| format!("the call {name} of {peer} is not taken: {why}");
+        let refused = |why: &str| format!("call {name} from {peer} rejected: {why}");
         let result = content
             .map_err(|why| refused(&why))
             .and_then(|bytes| understood(&bytes, name.as_bstr(), asked, own, now).map_err(|why| refused(&why)));
@@ -93,20 +93,20 @@ fn understood(
 ) -> Result<Option<(String, Call)>, String> {
     let digest = bundle::digest(bytes);
     if digest_in(name, asked) != Some(&digest) {
-        return Err("it is not what its digest says".into());
+        return Err("digest mismatch".into());
     }
     let call = Call::decode(bytes).map_err(|why| why.to_string())?;
     if call.name != asked.name {
         return Ok(None);
     }
     if !call.server.eq_ignore_ascii_case(own) {
-        return Err(format!("it is one of {}", call.server));
+        return Err(format!("it comes from {}", call.server));
     }
     if call.until < now {
         return Ok(None);
     }
     if call.until > now + MAX_WAIT + SKEW {
-        return Err("it is valid for longer than a call may be, or the clocks of the hosts differ".into());
+        return Err("its expiry time is too far in the future, or the clocks of the hosts differ".into());
     }
     Ok(Some((digest, call)))
 }
@@ -137,15 +137,13 @@ fn answer_call(
         super::failed(
             run,
             job,
-            &format!(
-                "a call of {peer} is not taken: its answer should go to {reply_to}, which is not one of MethodPeers"
-            ),
+            &format!("call from {peer} rejected: its reply address {reply_to} is not in MethodPeers"),
         );
         return Ok(());
     }
     let spool_dir = SpoolDir::open(&spool::outgoing(run.query.paths), true, None)?.of_host(reply_to.as_bstr())?;
     if spool_dir.is_full() {
-        return Err(format!("too many answers wait for {reply_to}"));
+        return Err(format!("too many answers are queued for {reply_to}"));
     }
     record_call(run, digest, call.until)?;
     run.effects
@@ -190,7 +188,7 @@ fn record_call(run: &mut Run<'_>, digest: &str, until: i64) -> Result<(), String
     if fits {
         Ok(())
     } else {
-        Err("another run carries it out, or too many calls were answered".into())
+        Err("another run is handling it, or the limit of answered calls is reached".into())
     }
 }
 

@@ -68,9 +68,9 @@ pub fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     spool_dir.remove(spool::reply_name(name.as_bstr()).as_bstr());
     result?;
     let reply = answer.map_err(|error| format!("it left no answer: {error}"))?;
-    let reply = Reply::decode(&reply).map_err(|why| format!("it left no whole answer: {why}"))?;
+    let reply = Reply::decode(&reply).map_err(|why| format!("its answer is incomplete: {why}"))?;
     if reply.call != digest || reply.name != call.name {
-        return Err("it answered another call".into());
+        return Err("its answer belongs to another call".into());
     }
     Ok(reply)
 }
@@ -98,13 +98,10 @@ pub fn until(run: &Run<'_>, asked: &MethodRule) -> i64 {
 pub fn check_recursion(chain: Vec<BString>, asked: &MethodRule) -> Result<Vec<BString>, String> {
     let way = || bstr::join(" calls ", &chain).to_str_lossy().into_owned();
     if chain.contains(&asked.name) {
-        return Err(format!("{} calls {}: it would call itself for ever", way(), asked.name));
+        return Err(format!("{} calls {}: infinite recursion", way(), asked.name));
     }
     if chain.len() >= MAX_DEPTH {
-        return Err(format!(
-            "{}: no more than {MAX_DEPTH} methods may call one another",
-            way()
-        ));
+        return Err(format!("{}: methods are nested more than {MAX_DEPTH} deep", way()));
     }
     Ok(chain)
 }
@@ -119,7 +116,7 @@ pub fn nonce(run: &mut Run<'_>) -> BString {
 fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     let mut argv = run.query.options.program.clone();
     if argv.is_empty() {
-        return Err("this program cannot start itself".into());
+        return Err("cannot find the agent's own executable".into());
     }
     argv.extend(["-Z".into(), digest.into(), "-q".into(), "-x".into()]);
     let levels = run.effects.report.levels;
@@ -141,7 +138,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     let seconds = call.until - jiff::Timestamp::now().as_second();
     let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0);
     let Some(seconds) = seconds else {
-        return Err("there is no time left for it".into());
+        return Err("its time limit has already expired".into());
     };
     let mut command = Command::new(Argv::Direct(argv));
     command.timeout = Some(Duration::from_secs(seconds));
@@ -150,7 +147,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     let outcome = process::run(&command, &mut |line| report.bare(crate::Level::Error, line));
     match outcome {
         Err(error) => Err(format!("it cannot be started: {error}")),
-        Ok(outcome) if outcome.timed_out => Err(format!("it was ended: it took more than {seconds} s")),
+        Ok(outcome) if outcome.timed_out => Err(format!("it timed out after {seconds} s")),
         Ok(outcome) if outcome.status != 0 => Err(format!("it ended with status {}", outcome.status)),
         Ok(_) => Ok(()),
     }

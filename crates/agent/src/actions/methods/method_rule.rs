@@ -52,10 +52,10 @@ impl MethodRule {
         }
         let name = job.object.clone();
         if !bundle::is_name(&name) {
-            return Err("the name of a method has letters, digits and underscores only".into());
+            return Err("a method name may contain only letters, digits and underscores".into());
         }
         if [&b"global"[..], b"main", b"update"].contains(&name.as_slice()) {
-            return Err("the name is that of a context; $(NAME.variable) would mean two things".into());
+            return Err("the name is reserved for a context; $(NAME.variable) would be ambiguous".into());
         }
         let file = query.value(job, "action").unwrap_or_default();
         if file.is_empty() || file.starts_with(b".") || file.contains(&b'/') {
@@ -66,7 +66,7 @@ impl MethodRule {
             b"none" => MethodServer::Nowhere,
             here if is_local(here.as_bstr()) => MethodServer::Here,
             host if bundle::is_host(host) => MethodServer::Host(host.into()),
-            host => return Err(format!("server={} is no host", host.as_bstr())),
+            host => return Err(format!("invalid host name in server={}", host.as_bstr())),
         };
         let args = bundle::split(job.other.as_bstr());
         if args.len() > bundle::MAX_VALUES {
@@ -81,7 +81,7 @@ impl MethodRule {
             .value(job, "forcereplyto")
             .map(|host| BString::from(host.to_ascii_lowercase()));
         if let Some(host) = reply_to.as_ref().filter(|host| !bundle::is_host(host)) {
-            return Err(format!("forcereplyto={host} is no host"));
+            return Err(format!("invalid host name in forcereplyto={host}"));
         }
         let minutes = query.value(job, "expireafter");
         let minutes = minutes.and_then(|text| text.to_str().ok()?.trim().parse().ok());
@@ -119,7 +119,7 @@ fn names(query: &Query<'_>, job: &Job, attribute: &str) -> Result<Vec<BString>, 
     let names: Vec<BString> = class_list(&text).into_iter().filter(|name| !is_nothing(name)).collect();
     match names.iter().find(|name| !bundle::is_name(name)) {
         Some(odd) => Err(format!(
-            "{attribute}= names {odd}; a name has letters, digits and underscores only"
+            "invalid name {odd} in {attribute}=: only letters, digits and underscores are allowed"
         )),
         None if names.len() > bundle::MAX_VALUES => {
             Err(format!("{attribute}= has more than {} names", bundle::MAX_VALUES))

@@ -62,7 +62,7 @@ pub fn calls(run: &mut Run<'_>, peer: &BStr, dir: &Path, fits: &dyn Fn(&BStr) ->
     let found = ask(run, peer, |source| {
         let entries = source.manifest(dir, &below())?;
         if let Some((_, why)) = source.unread().first() {
-            return Err(SourceError::Refused(format!("not all can be read there: {why}")));
+            return Err(SourceError::Refused(format!("some files there cannot be read: {why}")));
         }
         let wanted = entries
             .iter()
@@ -86,8 +86,8 @@ pub fn fetch_file(run: &mut Run<'_>, peer: &BStr, dir: &Path, name: &BStr) -> Re
     match found.map(|mut found| found.pop()) {
         Ok(Some((_, content))) => content
             .map(Some)
-            .map_err(|why| format!("the answer of {peer} is not taken: {}", dsau_base::log::clean(&why))),
-        Ok(None) => Err(format!("{peer}: the answer is no plain file")),
+            .map_err(|why| format!("answer from {peer} rejected: {}", dsau_base::log::clean(&why))),
+        Ok(None) => Err(format!("{peer}: the answer is not a regular file")),
         Err(SourceError::Missing) => Ok(None),
         Err(error) => Err(describe_error(peer, &error)),
     }
@@ -135,7 +135,7 @@ fn describe_error(peer: &BStr, error: &SourceError) -> String {
     let text = dsau_base::log::clean(&error.to_string());
     match error {
         SourceError::Unreachable(_) => format!("{peer} cannot be reached: {text}"),
-        SourceError::Authentication(_) => format!("{peer} and this host do not know each other: {text}"),
+        SourceError::Authentication(_) => format!("authentication with {peer} failed: {text}"),
         SourceError::Refused(_) => format!("{peer} does not admit this host: {text}"),
         _ => format!("{peer}: {text}"),
     }

@@ -58,7 +58,7 @@ pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, as
 fn allowed(run: &Run<'_>, host: &BStr) -> Result<(), String> {
     if run.effects.called.is_some() {
         return Err(format!(
-            "a method cannot call one of another host ({host}): the answer would come after its end"
+            "a method cannot call a method on another host ({host}): the answer would arrive after it has ended"
         ));
     }
     if peers::listed(&run.query).contains(&peers::whole(&run.query, host)) {
@@ -102,7 +102,7 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
     let name = spool::file_name(&call.client, &call.server, &call.name, &digest);
     let spool_dir = SpoolDir::open(&spool::outgoing(run.query.paths), true, None)?.of_host(host)?;
     if spool_dir.is_full() {
-        return Err(format!("too many calls wait for {host}"));
+        return Err(format!("too many calls are queued for {host}"));
     }
     let waiting = PendingCall {
         digest,
@@ -120,7 +120,7 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
         return Err(why);
     }
     run.effects.report.inform(format_args!(
-        "Calling method {shown} on {host}: the call lies in rpc_out until {host} fetches it"
+        "Calling method {shown} on {host}: the call stays in rpc_out until {host} fetches it"
     ));
     Ok(())
 }
@@ -146,9 +146,9 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
             .verbose(format_args!("{host} has no answer to method {shown} yet"));
         return Ok(None);
     };
-    let reply = Reply::decode(&bytes).map_err(|why| format!("the answer of {host} is not taken: {why}"))?;
+    let reply = Reply::decode(&bytes).map_err(|why| format!("answer from {host} rejected: {why}"))?;
     if reply.call != waiting.digest || reply.name != asked.name {
-        return Err(format!("the answer of {host} is not taken: it is one to another call"));
+        return Err(format!("answer from {host} rejected: it belongs to another call"));
     }
     // Forgotten first, so that an answer is never taken twice.
     forget(run, asked)?;

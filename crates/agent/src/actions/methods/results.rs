@@ -137,7 +137,7 @@ pub fn waiting(run: &Run<'_>, key: &str) -> Option<PendingCall> {
 }
 
 pub fn answered(run: &Run<'_>) -> Result<BTreeMap<String, i64>, String> {
-    let store = run.effects.state.store().ok_or("nothing can be remembered here")?;
+    let store = run.effects.state.store().ok_or("no state directory is available")?;
     let (methods, _) = store
         .read::<Methods>(Methods::FILE)
         .map_err(|error| error.to_string())?;
@@ -163,7 +163,7 @@ pub fn write_down(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -> Resul
         .state
         .store()
         .cloned()
-        .ok_or("nothing can be remembered here")?;
+        .ok_or("no state directory is available")?;
     match store.update(Methods::FILE, change) {
         Ok(None) => Ok(()),
         Ok(Some(damage)) => {

@@ -51,11 +51,11 @@ fn work(run: &mut Run<'_>, job: &Job) {
 /// Makes the mount point first, so that no line lacks one.
 fn add_mount(run: &mut Run<'_>, want: &WantedMount) -> Result<Outcome, String> {
     let target = &want.entry.target;
-    let mounts = Mounts::read().map_err(|error| format!("cannot tell what is mounted: {error}"))?;
+    let mounts = Mounts::read().map_err(|error| format!("cannot read the mount table: {error}"))?;
     let mut tab = FstabFile::read(run)
-        .map_err(|error| format!("cannot look at {}: {error}", fstab_file::path(&run.query).display()))?;
-    let made =
-        mount_point(run, target, &mounts).map_err(|error| format!("cannot make the mount point {target}: {error}"))?;
+        .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
+    let made = mount_point(run, target, &mounts)
+        .map_err(|error| format!("cannot create the mount point {target}: {error}"))?;
     let changed = line(run, want, &mut tab)?;
     tab.save(run)
         .map_err(|error| format!("cannot save {}: {error}", tab.shown()))?;
@@ -108,7 +108,7 @@ pub fn mount_point(run: &mut Run<'_>, target: &BString, mounts: &Mounts) -> io::
     let path = fstab_file::as_path(target);
     match time_limit::look(&path) {
         Ok(meta) if meta.is_dir() => return Ok(false),
-        Ok(_) => return Err(io::Error::new(io::ErrorKind::NotADirectory, "something else is there")),
+        Ok(_) => return Err(io::Error::new(io::ErrorKind::NotADirectory, "not a directory")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }

@@ -58,12 +58,7 @@ pub fn run(words: Vec<BString>, limit: Duration) -> Result<(), (String, bool)> {
         });
         (outcome, BString::from(bstr::join("; ", said)))
     });
-    let late = || {
-        (
-            format!("{shown} was ended: it took more than {} s", limit.as_secs()),
-            true,
-        )
-    };
+    let late = || (format!("{shown} timed out after {} s", limit.as_secs()), true);
     match ran {
         None => Err(late()),
         Some((Ok(outcome), _)) if outcome.success() => Ok(()),

@@ -48,7 +48,7 @@ impl FstabFile {
                 let mut content = Vec::new();
                 file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
                 if content.len() as u64 > MAX_BYTES {
-                    let text = "it is too big to be a table of file systems";
+                    let text = "file too large";
                     return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
                 }
                 Some(content)

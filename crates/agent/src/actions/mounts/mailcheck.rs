@@ -72,7 +72,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
 /// Carries out one `mailserver:`.
 fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
     let Some((host, path)) = model::split(&job.object) else {
-        return Err(format!("{} is not written host:/path", job.object));
+        return Err(format!("{} is not of the form host:/path", job.object));
     };
     if model::is_here(&run.query, host) {
         return look_through(run, path.as_path(), &FileChecks::of(&run.query, "Mail"));
@@ -84,7 +84,9 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         .cloned()
         .unwrap_or_else(|| SPOOL.into());
     if !spool.starts_with(b"/") {
-        return Err(format!("maildir of the resource file, {spool}, is no absolute path"));
+        return Err(format!(
+            "maildir of the resource file, {spool}, is not an absolute path"
+        ));
     }
     from_server(run, job, &spool)
 }
@@ -107,10 +109,13 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
             .cloned()
             .unwrap_or_else(|| "defaults".into()),
     };
-    let mounts = Mounts::read().map_err(|error| format!("cannot tell what is mounted: {error}"))?;
+    let mounts = Mounts::read().map_err(|error| format!("cannot read the mount table: {error}"))?;
     let found = find(&entry, &mounts);
     if found == MountState::Other {
-        return Err(format!("something else than {} is mounted on {spool}", entry.source));
+        return Err(format!(
+            "a file system other than {} is mounted on {spool}",
+            entry.source
+        ));
     }
     if found == MountState::Missing && has_files(&entry.target) {
         return Err(format!(
@@ -119,10 +124,10 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
         ));
     }
     let target = entry.target.clone();
-    let made =
-        mount_point(run, &target, &mounts).map_err(|error| format!("cannot make the mount point {target}: {error}"))?;
+    let made = mount_point(run, &target, &mounts)
+        .map_err(|error| format!("cannot create the mount point {target}: {error}"))?;
     let mut tab = FstabFile::read(run)
-        .map_err(|error| format!("cannot look at {}: {error}", fstab_file::path(&run.query).display()))?;
+        .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
     let want = WantedMount {
         entry,
         stated: false,
@@ -183,11 +188,11 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
     if care.is_none() {
         run.effects
             .report
-            .verbose(format_args!("Nothing is said about the files in {shown}"));
+            .verbose(format_args!("No checks are enabled for the files in {shown}"));
         return Ok(Outcome::Kept);
     }
     if !path.is_absolute() {
-        return Err(format!("{shown} is no absolute path"));
+        return Err(format!("{shown} is not an absolute path"));
     }
     let owned = path.to_path_buf();
     let listed = time_limit::within(time_limit::LOOK, move || {
@@ -196,18 +201,18 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
     });
     let (dir, names) = listed
         .unwrap_or_else(|| Err(time_limit::no_answer()))
-        .map_err(|error| format!("cannot look through {shown}: {error}"))?;
+        .map_err(|error| format!("cannot list {shown}: {error}"))?;
     let mut known = 0;
     let (mut nobodys, mut others) = (Vec::new(), Vec::new());
     for name in names.iter().map(|name| name.as_bstr()).filter(|name| is_box(name)) {
         let meta = dir
             .look(name)
-            .map_err(|error| format!("cannot look at {shown}/{name}: {error}"))?;
+            .map_err(|error| format!("cannot stat {shown}/{name}: {error}"))?;
         let Some(meta) = meta.filter(|meta| meta.is_file()) else {
             continue;
         };
         // A failed look-up does not mean that the user is gone.
-        match user(name).map_err(|error| format!("cannot ask about the user {name}: {error}"))? {
+        match user(name).map_err(|error| format!("cannot look up user {name}: {error}"))? {
             Some(uid) => {
                 known += 1;
                 if uid.as_raw() != meta.uid() {
@@ -220,19 +225,14 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
     let mut outcome = Outcome::Kept;
     if care.delete_nobodys && nobodys.len() >= TOO_MANY && nobodys.len() > known {
         run.effects.report.error(format_args!(
-            "Of the {} files in {shown}, {} are named after no user: the list of users is in doubt, nothing is deleted",
+            "Of the {} files in {shown}, {} match no user name: the user database may be incomplete, so nothing is deleted",
             nobodys.len() + known,
             nobodys.len()
         ));
         return Ok(Outcome::Failed);
     }
     let groups = [
-        (
-            nobodys,
-            care.delete_nobodys,
-            care.warn_nobodys,
-            "is named after no user",
-        ),
+        (nobodys, care.delete_nobodys, care.warn_nobodys, "matches no user name"),
         (
             others,
             care.delete_others,
@@ -247,7 +247,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             if delete && !dir.look(name).is_ok_and(|meta| meta.is_some_and(same)) {
                 run.effects
                     .report
-                    .inform(format_args!("{shown}/{name} is another file now: left alone"));
+                    .inform(format_args!("{shown}/{name} was replaced meanwhile: skipped"));
             } else if delete {
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;

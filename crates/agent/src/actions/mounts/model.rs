@@ -44,13 +44,13 @@ pub fn split(source: &[u8]) -> Option<(&BStr, &BStr)> {
 /// The file system of a rule; `None`: it is our own, or that of a server we do not use.
 pub fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, String> {
     let (source, target) = (&job.object, &job.other);
-    let (host, path) = split(source).ok_or_else(|| format!("{source} is not written host:/path"))?;
+    let (host, path) = split(source).ok_or_else(|| format!("{source} is not of the form host:/path"))?;
     let whole = target.starts_with(b"/") && target.as_path().components().all(|part| part.as_os_str() != "..");
     if !whole || target == "/" {
-        return Err(format!("{target} is no absolute path to mount {source} on"));
+        return Err(format!("{target} is not an absolute path; cannot mount {source} there"));
     }
     if source.iter().chain(target.iter()).any(u8::is_ascii_control) {
-        return Err(format!("{source:?} holds a control character"));
+        return Err(format!("{source:?} contains a control character"));
     }
     if is_here(query, host) {
         return Ok(None);
@@ -75,7 +75,7 @@ pub fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, String>
         .iter()
         .any(|byte| byte.is_ascii_whitespace() || byte.is_ascii_control())
     {
-        return Err(format!("the options {options} of {source} hold a blank"));
+        return Err(format!("the options {options} of {source} contain a blank"));
     }
     let entry = FstabEntry {
         source: source.clone(),

@@ -71,7 +71,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
             let shown = fstab_file::path(&run.query);
             run.effects
                 .report
-                .error(format_args!("Cannot look at {}: {error}", shown.display()));
+                .error(format_args!("Cannot access {}: {error}", shown.display()));
             return run.effects.count(Outcome::Failed);
         }
     };
@@ -141,7 +141,7 @@ pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BStri
         .unwrap_or_default();
     if dead.contains(&server) {
         run.effects.report.error(format_args!(
-            "{} was not mounted: {server} gave no answer before",
+            "{} was not mounted: {server} did not respond earlier",
             entry.source
         ));
         return Outcome::Failed;
@@ -189,7 +189,7 @@ fn mount_info(run: &mut Run<'_>, _: &mut dyn Promises) {
         Err(error) => {
             run.effects
                 .report
-                .error(format_args!("Cannot tell what is mounted: {error}"));
+                .error(format_args!("Cannot read the mount table: {error}"));
             return run.effects.count(Outcome::Failed);
         }
     };
@@ -216,7 +216,7 @@ fn mount_info(run: &mut Run<'_>, _: &mut dyn Promises) {
             let shown = fstab_file::path(&run.query);
             run.effects
                 .report
-                .error(format_args!("Cannot look at {}: {error}", shown.display()));
+                .error(format_args!("Cannot access {}: {error}", shown.display()));
         }
     }
     for disk in run.query.home_disks() {

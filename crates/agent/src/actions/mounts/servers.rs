@@ -44,7 +44,7 @@ pub fn first(run: &mut Run<'_>, text: &BStr) -> Result<BString, String> {
         }
     }
     Err(format!(
-        "no binary server has {text}: there is none of {}",
+        "no binary server has {text}; tried {}",
         bstr::join(", ", &all).as_bstr()
     ))
 }
@@ -54,7 +54,7 @@ fn is_there(run: &mut Run<'_>, path: &BString) -> bool {
         Ok(_) => true,
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
         Err(error) => {
-            run.effects.report.error(format_args!("Cannot look at {path}: {error}"));
+            run.effects.report.error(format_args!("Cannot access {path}: {error}"));
             false
         }
     }

@@ -21,7 +21,7 @@ pub fn look(path: &Path) -> io::Result<std::fs::Metadata> {
 }
 
 pub fn no_answer() -> io::Error {
-    let text = format!("its file system gave no answer for {} s", LOOK.as_secs());
+    let text = format!("its file system did not respond within {} s", LOOK.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, text)
 }
 

@@ -26,7 +26,7 @@ pub static UNMOUNT: Action = Action {
 fn work(run: &mut Run<'_>, job: &Job) {
     if model::split(&job.object).is_none() {
         run.effects
-            .bad_attr(job, &BadAttr(format!("{} is not written host:/path", job.object)));
+            .bad_attr(job, &BadAttr(format!("{} is not of the form host:/path", job.object)));
         return run.record(job, Outcome::Failed);
     }
     match undo(run, job) {
@@ -44,9 +44,9 @@ fn work(run: &mut Run<'_>, job: &Job) {
 
 /// False: nothing had to be done. A file system that cannot be unmounted keeps its line and its directory.
 fn undo(run: &mut Run<'_>, job: &Job) -> Result<bool, String> {
-    let mounts = Mounts::read().map_err(|error| format!("cannot tell what is mounted: {error}"))?;
+    let mounts = Mounts::read().map_err(|error| format!("cannot read the mount table: {error}"))?;
     let mut tab = FstabFile::read(run)
-        .map_err(|error| format!("cannot look at {}: {error}", fstab_file::path(&run.query).display()))?;
+        .map_err(|error| format!("cannot access {}: {error}", fstab_file::path(&run.query).display()))?;
     let mut targets: Vec<BString> = Vec::new();
     let mut changed = false;
     // The user could move the mount point away while it is being unmounted.

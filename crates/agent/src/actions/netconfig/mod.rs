@@ -130,7 +130,7 @@ fn set(
         return Err(format!("there is no interface {name} with an IPv4 address"));
     };
     let mask = match mask {
-        Some(text) => netmask(text).ok_or_else(|| format!("{text} is no netmask"))?,
+        Some(text) => netmask(text).ok_or_else(|| format!("invalid netmask '{text}'"))?,
         None => old.mask,
     };
     let cast = match cast {
@@ -224,7 +224,7 @@ fn broadcast(word: &BString, ip: Ipv4Addr, mask: Ipv4Addr) -> Result<Ipv4Addr, S
         b"zeros" | b"zeroes" => Ok((u32::from(ip) & u32::from(mask)).into()),
         text => {
             let address = text.to_str().ok().and_then(|text| text.parse().ok());
-            address.ok_or_else(|| format!("broadcast cannot be {word} (ones or zeros)"))
+            address.ok_or_else(|| format!("invalid value for broadcast: '{word}' (expected ones or zeros)"))
         }
     }
 }
@@ -259,6 +259,9 @@ mod tests {
         assert_eq!(made("ones").unwrap(), "10.1.3.255");
         assert_eq!(made("zeroes").unwrap(), "10.1.2.0");
         assert_eq!(made("10.9.9.9").unwrap(), "10.9.9.9");
-        assert_eq!(made("many").unwrap_err(), "broadcast cannot be many (ones or zeros)");
+        assert_eq!(
+            made("many").unwrap_err(),
+            "invalid value for broadcast: 'many' (expected ones or zeros)"
+        );
     }
 }
