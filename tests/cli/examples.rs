@@ -43,6 +43,9 @@ fn every_example_runs_and_its_second_run_changes_nothing() {
         let policies = dir.path().join("policies");
         std::fs::create_dir_all(root.join("etc")).unwrap();
         std::fs::write(root.join("etc/resolv.conf"), "nameserver 192.0.2.1\n").unwrap();
+        for accounts in ["passwd", "shadow", "group"] {
+            std::fs::write(root.join("etc").join(accounts), "").unwrap();
+        }
         std::fs::create_dir(&policies).unwrap();
         // All of them: one may import another.
         for example in examples() {
