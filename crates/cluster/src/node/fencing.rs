@@ -87,7 +87,12 @@ pub(super) fn check(
     if registers_nodes(&metadata) && !unfences {
         return Err(FenceError::Unfencing(agent));
     }
-    let output = run(&[], &input(&metadata, parameters, node))?;
+    let mut input = input(&metadata, parameters, node);
+    if agent == "fence_scsi" {
+        // It would derive the key from the running cluster, which may not exist or have this node yet. Any key tests the disks.
+        input.push_str("key=1\n");
+    }
+    let output = run(&[], &input)?;
     match output.status {
         OFF if running && !unfences => Err(FenceError::OffWhileRunning(node.to_string())),
         0 | OFF => Ok(()),
