@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
@@ -129,25 +129,69 @@ impl Wizard<'_> {
                 None => return Err(WizardError::NoExample(name.clone())),
             };
         }
+        let mut missing = Vec::new();
+        for example in examples(&text) {
+            if on && names.iter().any(|name| name == example.name) {
+                let rules = self.install_imports(&text[example.start..example.end])?;
+                missing.extend(self.missing_golden_files(&rules));
+            }
+        }
         let failed = || WizardError::io(format!("cannot write {}", file.display()));
         fs::create_dir_all(file.parent().unwrap_or(Path::new("/"))).map_err(failed())?;
         sys::replace(&file, &text, MODE).map_err(failed())?;
         let state = if on { "on" } else { "off" };
         for name in names {
-            self.dialog.line(&format!(
-                "The example {name} is switched {state} in {}.",
-                file.display()
-            ))?;
+            self.dialog
+                .line(&format!("The example {name} is switched {state} in {}.", file.display()))?;
+        }
+        for path in missing {
+            self.dialog
+                .line(&format!("Create {} before the next push: the example copies it.", path.display()))?;
         }
         if on && names.iter().any(|name| name == FILES) {
             let dir = self.paths.master().join("master_files/all");
-            fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot make {}", dir.display())))?;
-            self.dialog.line(&format!(
-                "What lies below {} is kept on all clients from now on.",
-                dir.display()
-            ))?;
+            fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
+            self.dialog
+                .line(&format!("Files below {} are kept on all clients from now on.", dir.display()))?;
+        }
+        let is_scheduled = self.enabled_examples().iter().any(|name| name == "cron")
+            || local::daemon_pid(self.paths, "cfexecd").is_some();
+        if on && names.iter().any(|name| name == "alerts") && !is_scheduled {
+            self.dialog
+                .line("Alerts are sent after scheduled runs: enable those with 'csync_wizard --enable cron'.")?;
         }
         Ok(Exit::Done)
+    }
+
+    /// The files that `rules` import and that have a template: their place in the policy, and the template's text.
+    fn imports(&self, rules: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
+        let lines = rules.lines().filter_map(|line| line.to_str().ok());
+        let names = lines.map(|line| line.trim_start_matches('#').trim());
+        let import = |name: &str| {
+            let text = fs::read(self.paths.templates().join(format!("{name}.template"))).ok()?;
+            Some((self.paths.master().join("inputs").join(name), text))
+        };
+        names.filter(|name| name.starts_with("cf.")).filter_map(import).collect()
+    }
+
+    /// Creates the missing files that an example imports. Returns its rules with those of the files.
+    fn install_imports(&self, example: &[u8]) -> Result<Vec<u8>, WizardError> {
+        let mut rules = example.to_vec();
+        for (path, template) in self.imports(example) {
+            if !path.exists() {
+                local::write(&path, &template, MODE)?;
+            }
+            rules.extend(fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))?);
+        }
+        Ok(rules)
+    }
+
+    /// The sources of copy rules that do not exist yet.
+    fn missing_golden_files(&self, rules: &[u8]) -> Vec<PathBuf> {
+        let words = rules.lines().filter_map(|line| line.fields().next()?.to_str().ok());
+        let sources = words.filter_map(|word| word.strip_prefix("$(master_files)/"));
+        let paths = sources.map(|source| self.paths.master().join("master_files").join(source));
+        paths.filter(|path| !path.exists()).collect()
     }
 
     /// The names of the examples that are switched on.
@@ -157,16 +201,20 @@ impl Wizard<'_> {
         enabled.map(|example| example.name.to_string()).collect()
     }
 
-    /// Removes a cf.main that is the template apart from its switches: it was prepared for a master that is not set up.
+    /// Removes a cf.main that is the template apart from its switches, and the unedited files of its examples: they were
+    /// prepared for a master that is not set up.
     pub(super) fn remove_prepared(&self) -> Result<(), WizardError> {
         let file = self.paths.master().join("inputs/cf.main");
-        let (Ok(text), Ok(template)) = (fs::read(&file), self.template()) else {
-            return Ok(());
-        };
-        if all_off(text) != all_off(template) {
+        let Ok(template) = self.template() else { return Ok(()) };
+        if fs::read(&file).is_ok_and(|text| all_off(text) != all_off(template.clone())) {
             return Ok(());
         }
-        fs::remove_file(&file).map_err(WizardError::io(format!("cannot remove {}", file.display())))
+        for (path, text) in self.imports(&template) {
+            if fs::read(&path).is_ok_and(|found| found == text) {
+                local::remove(&path)?;
+            }
+        }
+        local::remove(&file)
     }
 
     fn main_policy(&self) -> Result<Vec<u8>, WizardError> {
