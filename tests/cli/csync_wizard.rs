@@ -271,10 +271,10 @@ fn failure_on_the_master_is_rolled_back() {
     assert_eq!(exit, Exit::Failed);
     assert!(
         words(&screen)
-            .contains("ERROR: the configuration failed and was taken back: /sbin/init.d/cfservd failed: no way."),
+            .contains("ERROR: the configuration failed and was rolled back: /sbin/init.d/cfservd failed: no way."),
         "{screen}"
     );
-    assert!(screen.contains("hint: everything is as it was before"));
+    assert!(screen.contains("hint: all changes were rolled back"));
     assert_eq!(before, site.state());
 }
 
@@ -301,7 +301,7 @@ fn killed_run_is_rolled_back_by_the_next() {
     fs::write(work.join("backups/unfinished"), "").unwrap();
     fs::write(work.join("inputs/cf.main"), "half").unwrap();
     let (_, screen) = site.menu("\n9\n");
-    assert!(words(&screen).contains("have been taken back."), "{screen}");
+    assert!(words(&screen).contains("have been rolled back."), "{screen}");
     assert_eq!(before, site.state());
 }
 
@@ -459,8 +459,7 @@ fn contradicting_hosts_file_is_reported() {
     let (exit, screen) = site.menu("\n1\ny\nc1\n\n\n\n9\n");
     assert_eq!(exit, Exit::Failed);
     assert!(
-        words(&screen)
-            .contains("its /etc/hosts gives the master m.example.com the address 192.0.2.7, here it is 10.0.0.1"),
+        words(&screen).contains("its /etc/hosts maps the master m.example.com to 192.0.2.7 instead of 10.0.0.1"),
         "{screen}"
     );
     assert_eq!(site.read("c1", "etc/hosts"), "192.0.2.7 M.example.com m # old\n");
@@ -511,9 +510,7 @@ fn invalid_answer_file_is_refused() {
         .arg(&file)
         .assert()
         .code(3)
-        .stderr(predicate::str::ends_with(
-            "answers:2: there is no answer named CLEINT\n",
-        ));
+        .stderr(predicate::str::ends_with("answers:2: unknown setting CLEINT\n"));
     assert_cmd::Command::new(env!("CARGO_BIN_EXE_csync_wizard"))
         .env("DSAU_ROOT", dir.path())
         .args(["-f", "/nowhere"])
@@ -555,7 +552,7 @@ fn options_have_their_documented_status() {
         assert_eq!(code, 3, "{said}");
         assert!(said.starts_with("csync_wizard: there is no backup"), "{said}");
         assert!(
-            said.contains("'csync_wizard --backups' lists those there are"),
+            said.contains("'csync_wizard --backups' lists the available ones"),
             "{said}"
         );
     }

@@ -310,7 +310,7 @@ fn failed_first_try_leaves_nothing() {
     fs::write(site.top().join(".cluster/fails-cmrunpkg"), "").unwrap();
     let (exit, screen) = site.menu(&available("c1"));
     assert_eq!(exit, Exit::Failed, "{screen}");
-    assert!(screen.contains("everything is as it was before"), "{screen}");
+    assert!(screen.contains("all changes were rolled back"), "{screen}");
     assert_eq!(state(), before);
     for member in MEMBERS {
         assert!(
@@ -337,9 +337,9 @@ fn wrong_answers_are_asked_again_at_once() {
         "m: there is no volume group /dev/wrong.",
         "m: there is no logical volume /dev/vgcsync/wrong.",
         "n2: /data is not a directory.",
-        "the address 10.0.0.2 is not free: another host has it.",
-        "10.9.9.9 is in no subnet of the cluster.",
-        "the address 10.0.0.6 is not free: n2 has it.",
+        "the address 10.0.0.2 is in use by another host has it.",
+        "10.9.9.9 is not in any subnet of the cluster.",
+        "the address 10.0.0.6 is in use by n2.",
     ] {
         assert!(screen.contains(told), "{told}: {screen}");
     }

@@ -27,7 +27,7 @@ fn an_undo_puts_back_the_newest_backup_and_a_second_one_takes_that_back() {
     assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
     assert_eq!(site.state(), before);
     assert!(
-        screen.contains("The client c2.example.com is not managed any more."),
+        screen.contains("The client c2.example.com is no longer managed."),
         "{screen}"
     );
     assert!(!site.exists("m", "var/opt/dsau/cfengine/ppkeys/root-10.0.0.3.pub"));
@@ -117,8 +117,8 @@ fn clients_that_failed_are_counted_and_a_retry_configures_them_and_nobody_else()
     };
     let (exit, screen) = site.replay(&answers);
     assert_eq!(exit.unwrap(), Exit::Unreachable, "{screen}");
-    let told = "1 of 2 clients are configured. 'csync_wizard --retry' configures the other one, once what is wrong has been \
-                put right.";
+    let told =
+        "1 of 2 clients are configured. 'csync_wizard --retry' configures the other one once the problem is fixed.";
     assert!(words(&screen).contains(told), "{screen}");
     let calls = site.read("c1", "called");
     let (exit, screen) = site.silent(|wizard| wizard.retry());
@@ -237,13 +237,13 @@ fn two_systems_cannot_have_one_address() {
     let screen = words(&screen);
     assert!(
         screen.contains(
-            "twin cannot be a client: twin.example.com has the address 10.0.0.2, which is that of c1.example.com."
+            "twin cannot be a client: twin.example.com has the address 10.0.0.2, which belongs to c1.example.com."
         ),
         "{screen}"
     );
     assert!(
         screen.contains(
-            "mirror cannot be a client: mirror.example.com has the address 10.0.0.1, which is that of m.example.com."
+            "mirror cannot be a client: mirror.example.com has the address 10.0.0.1, which belongs to m.example.com."
         ),
         "{screen}"
     );

@@ -44,12 +44,12 @@ fn highly_available_master_is_set_up_or_taken_back() {
     fails(
         &lab,
         &ANSWERS.replace("10.78.2.1", "10.78.1.4"),
-        "the address 10.78.1.4 is not free: another host",
+        "the address 10.78.1.4 is in use by another host",
     );
     fails(
         &lab,
         &ANSWERS.replace("10.78.2.1", "10.99.2.1"),
-        "10.99.2.1 is in no subnet of the cluster",
+        "10.99.2.1 is not in any subnet of the cluster",
     );
     fails(
         &lab,
@@ -64,7 +64,7 @@ fn highly_available_master_is_set_up_or_taken_back() {
     assert_eq!(state(), before);
     // Members, keys and the configuration of the cluster have changed when the package does not start.
     lab.ok("n1", "mv /opt/dsau/sbin/csync_mon /opt/dsau/sbin/gone");
-    fails(&lab, ANSWERS, "the configuration failed and was taken back");
+    fails(&lab, ANSWERS, "the configuration failed and was rolled back");
     lab.ok("n1", "mv /opt/dsau/sbin/gone /opt/dsau/sbin/csync_mon");
     lab.ok("n1", "! cmviewcl | grep csync && ! findmnt /csync");
     lab.ok("n2", "! test -e /etc/cmcluster/csync && ! findmnt /csync");

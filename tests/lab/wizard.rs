@@ -310,7 +310,7 @@ fn killed_wizard_is_completed_or_reverted() {
     let _ = terminal.exp_eof();
     let screen = lab.ok("master", "printf 'y\n\n\n9\n' | csync_wizard");
     assert!(
-        screen.contains("was interrupted while it set up the master server"),
+        screen.contains("was interrupted while it was setting up the master server"),
         "{screen}"
     );
     assert!(screen.contains("has completed the configuration"), "{screen}");
@@ -396,7 +396,7 @@ fn unwritable_path_is_reported_first() {
     lab.write("master", "/root/answers", "ACTION=master\n");
     let ran = lab.sh("master", "csync_wizard -f /root/answers");
     assert_eq!(ran.code, 1, "{}", ran.all());
-    assert!(ran.err.contains(&format!("cannot write in {place}: ")), "{}", ran.all());
+    assert!(ran.err.contains(&format!("cannot write to {place}: ")), "{}", ran.all());
     assert_eq!(lab.sh("master", "ls /var/opt/dsau/cfengine/backups").code, 2);
     lab.ok("master", &format!("umount {place} && csync_wizard -f /root/answers"));
 }

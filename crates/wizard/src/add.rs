@@ -86,7 +86,7 @@ impl Wizard<'_> {
             agent: None,
         };
         if run.clients.succeeded().next().is_some() {
-            let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+            let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
             self.dialog.say("")?;
             let asked = Answers {
                 action: Action::Add,

@@ -100,33 +100,34 @@ impl Answers {
                 }
             };
             match setting.key {
-                "ACTION" if action.is_some() => return Err(bad("ACTION is given a second time".to_string())),
+                "ACTION" if action.is_some() => return Err(bad("ACTION is set more than once".to_string())),
                 "ACTION" => {
                     let known = Action::ALL.iter().find(|(_, word)| word.eq_ignore_ascii_case(value));
-                    let (found, _) =
-                        known.ok_or_else(|| bad(format!("ACTION is master, add, remove or keys, not '{value}'")))?;
+                    let (found, _) = known
+                        .ok_or_else(|| bad(format!("ACTION must be master, add, remove or keys, not '{value}'")))?;
                     action = Some(*found);
                 }
                 "POLICYHOST" if answers.policy_host.is_some() => {
-                    return Err(bad("POLICYHOST is given a second time".to_string()));
+                    return Err(bad("POLICYHOST is set more than once".to_string()));
                 }
                 "POLICYHOST" => answers.policy_host = Some(name(value)?),
                 "MANAGE_CLIENTS" => {
                     let yes = super::question::yes(value)
-                        .ok_or_else(|| bad(format!("MANAGE_CLIENTS is y or n, not '{value}'")))?;
+                        .ok_or_else(|| bad(format!("MANAGE_CLIENTS must be y or n, not '{value}'")))?;
                     wanted = Some((yes, setting.line));
                 }
                 "HA" => {
-                    let yes = super::question::yes(value).ok_or_else(|| bad(format!("HA is y or n, not '{value}'")))?;
+                    let yes =
+                        super::question::yes(value).ok_or_else(|| bad(format!("HA must be y or n, not '{value}'")))?;
                     available = Some((yes, setting.line));
                 }
                 key if PackageSettings::has(key) => {
                     let value = PackageSettings::check(key, value).map_err(bad)?;
                     if package.insert(key.to_string(), value).is_some() {
-                        return Err(file.error(setting.line, format!("{key} is given a second time")));
+                        return Err(file.error(setting.line, format!("{key} is set more than once")));
                     }
                 }
-                "CLIENT" if value.is_empty() => return Err(bad("CLIENT names no host".to_string())),
+                "CLIENT" if value.is_empty() => return Err(bad("CLIENT is empty".to_string())),
                 "CLIENT" => {
                     for word in text::words(value) {
                         let (host, port) = ssh_ports::split(word);
@@ -142,7 +143,7 @@ impl Answers {
                         return Err(bad("more than 100000 clients".to_string()));
                     }
                 }
-                other => return Err(bad(format!("there is no answer named {other}"))),
+                other => return Err(bad(format!("unknown setting {other}"))),
             }
         }
         answers.action = action.unwrap_or_default();
@@ -209,19 +210,22 @@ mod tests {
     #[test]
     fn invalid_answers_are_errors_with_their_line() {
         for (text, error) in [
-            ("# x\nCLIENTS=a\n", "a:2: there is no answer named CLIENTS"),
+            ("# x\nCLIENTS=a\n", "a:2: unknown setting CLIENTS"),
             ("CLIENT=-rf\n", "a:1: '-rf' is not a host name"),
             (
                 "ACTION=reboot\n",
-                "a:1: ACTION is master, add, remove or keys, not 'reboot'",
+                "a:1: ACTION must be master, add, remove or keys, not 'reboot'",
             ),
             (
                 "MANAGE_CLIENTS=n\nCLIENT=c1\n",
                 "a:1: MANAGE_CLIENTS=n, but there are CLIENT lines",
             ),
-            ("MANAGE_CLIENTS=maybe\n", "a:1: MANAGE_CLIENTS is y or n, not 'maybe'"),
+            (
+                "MANAGE_CLIENTS=maybe\n",
+                "a:1: MANAGE_CLIENTS must be y or n, not 'maybe'",
+            ),
             ("manage clients\n", "a:1: expected NAME=VALUE or a comment"),
-            ("POLICYHOST=a\nPOLICYHOST=b\n", "a:2: POLICYHOST is given a second time"),
+            ("POLICYHOST=a\nPOLICYHOST=b\n", "a:2: POLICYHOST is set more than once"),
         ] {
             assert_eq!(parse(text).unwrap_err(), error);
         }

@@ -32,7 +32,7 @@ pub enum ClientError {
     #[error("ssh does not log in as root there")]
     NotRoot,
     /// Its /etc/hosts has another address for the master.
-    #[error("its /etc/hosts gives the master {master} the address {there}, here it is {here}")]
+    #[error("its /etc/hosts maps the master {master} to {there} instead of {here}")]
     OtherAddress {
         /// The name of the master.
         master: String,
@@ -229,7 +229,7 @@ fn archive_call(host: &str, script: &'static str, archive: Vec<u8>) -> ScriptCal
 /// The digest of a member's public key; `None`: it lacks the key, the policy or the files of the package.
 pub fn member_key(host: &str) -> ClientStep<Option<String>> {
     let call = call(host, scripts::MEMBER_KEY, Vec::new(), b"");
-    simple_step("looking at its keys", call, |output| {
+    simple_step("checking its keys", call, |output| {
         let text = String::from_utf8_lossy(&output.stdout);
         Ok(text.split_whitespace().next().map(str::to_string))
     })
@@ -246,7 +246,7 @@ pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
         let read = super::cluster::parse_read(&output.stdout);
         read.map(Some).ok_or_else(|| ClientError::Step {
             step: what,
-            why: "the file did not arrive whole".to_string(),
+            why: "the file arrived truncated".to_string(),
         })
     })
 }
@@ -366,7 +366,7 @@ pub(super) fn disable(host: &str, rc: &[u8]) -> Result<ClientStep<()>, ClientErr
 /// Creates the next key pair beside the current one.
 pub(super) fn stage_key(host: &str) -> ClientStep<()> {
     let call = call(host, scripts::STAGE_KEY, Vec::new(), b"");
-    simple_step("making a new key", call, |_| Ok(()))
+    simple_step("creating a new key", call, |_| Ok(()))
 }
 
 /// Removes the next key pair.

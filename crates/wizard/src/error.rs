@@ -151,7 +151,7 @@ impl WizardError {
                  'rm /var/opt/dsau/cfengine/inputs/update.conf'"
             ),
             WizardError::NoClientList(_) => {
-                "put it back, or run csync_wizard with the recorded answers, which name the clients".to_string()
+                "restore it, or run csync_wizard with the recorded answers, which name the clients".to_string()
             }
             WizardError::NoExample(_) => "'csync_wizard --examples' lists them".to_string(),
             WizardError::OtherMaster { .. } => {
@@ -164,21 +164,21 @@ impl WizardError {
             WizardError::Member(name) => {
                 let short = name.split('.').next().unwrap_or(name);
                 format!(
-                    "members come and go with 'cmapplyconf'; 'csync_dispatcher MEMBER_ADDED: {short}' on the master's node configures \
+                    "add and delete members with 'cmapplyconf'; 'csync_dispatcher MEMBER_ADDED: {short}' on the master's node configures \
                      this one again"
                 )
             }
             WizardError::AddressTaken { .. } => {
-                "a key belongs to an address: give each system one of its own in DNS or in /etc/hosts".to_string()
+                "a key belongs to an address: give each system its own address in DNS or in /etc/hosts".to_string()
             }
-            WizardError::Busy(_) => "wait until it has ended".to_string(),
-            WizardError::NoBackup(_) => "'csync_wizard --backups' lists those there are".to_string(),
+            WizardError::Busy(_) => "wait for it to finish".to_string(),
+            WizardError::NoBackup(_) => "'csync_wizard --backups' lists the available ones".to_string(),
             WizardError::PartialRekey(_) => {
                 "remove the cause and start csync_wizard again: it installs the new keys on all systems".to_string()
             }
             WizardError::RolledBack(cause) => {
                 let mut hints = cause.hints();
-                hints.push("everything is as it was before".to_string());
+                hints.push("all changes were rolled back".to_string());
                 return hints;
             }
             WizardError::RollbackFailed { dir, .. } => format!(
@@ -206,7 +206,7 @@ impl fmt::Display for WizardError {
             WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),
             WizardError::ManagedElsewhere(master) => write!(f, "this system is a managed client of {master}"),
             WizardError::NoClientList(path) => {
-                write!(f, "there is no {}: clients would be left out", path.display())
+                write!(f, "{} does not exist, so clients would be left out", path.display())
             }
             WizardError::NoExample(name) => write!(f, "cf.main has no example '{name}'"),
             WizardError::OtherMaster { file, own } => {
@@ -218,7 +218,7 @@ impl fmt::Display for WizardError {
             WizardError::Renamed { policy, own } => {
                 write!(
                     f,
-                    "the policy here is that of the master server {policy}, but this system is {own}"
+                    "the policy names the master server {policy}, but this system is {own}"
                 )
             }
             WizardError::NotClient(name) => write!(f, "{name} is not a managed client"),
@@ -230,7 +230,7 @@ impl fmt::Display for WizardError {
                 )
             }
             WizardError::AddressTaken { name, address, by } => {
-                write!(f, "{name} has the address {address}, which is that of {by}")
+                write!(f, "{name} has the address {address}, which belongs to {by}")
             }
             WizardError::NoBackup(None) => f.write_str("there is no backup"),
             WizardError::NoBackup(Some(name)) => write!(f, "there is no backup '{name}'"),
@@ -238,11 +238,11 @@ impl fmt::Display for WizardError {
             WizardError::Busy(who) => write!(f, "another csync_wizard is running on this system{who}"),
             WizardError::NotAll(1) => f.write_str("a managed client cannot take part, so no key was changed"),
             WizardError::NotAll(n) => write!(f, "{n} managed clients cannot take part, so no key was changed"),
-            WizardError::RolledBack(cause) => write!(f, "the configuration failed and was taken back: {cause}"),
+            WizardError::RolledBack(cause) => write!(f, "the configuration failed and was rolled back: {cause}"),
             WizardError::RollbackFailed { cause, source, .. } => {
                 write!(
                     f,
-                    "the configuration failed ({cause}) and could not be taken back: {source}"
+                    "the configuration failed ({cause}) and could not be rolled back: {source}"
                 )
             }
         }

@@ -139,20 +139,24 @@ impl Wizard<'_> {
         let failed = || WizardError::io(format!("cannot write {}", file.display()));
         fs::create_dir_all(file.parent().unwrap_or(Path::new("/"))).map_err(failed())?;
         sys::replace(&file, &text, MODE).map_err(failed())?;
-        let state = if on { "on" } else { "off" };
+        let state = if on { "enabled" } else { "disabled" };
         for name in names {
             self.dialog
-                .line(&format!("The example {name} is switched {state} in {}.", file.display()))?;
+                .line(&format!("The example {name} is {state} in {}.", file.display()))?;
         }
         for path in missing {
-            self.dialog
-                .line(&format!("Create {} before the next push: the example copies it.", path.display()))?;
+            self.dialog.line(&format!(
+                "Create {} before the next push: the example copies it.",
+                path.display()
+            ))?;
         }
         if on && names.iter().any(|name| name == FILES) {
             let dir = self.paths.master().join("master_files/all");
             fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
-            self.dialog
-                .line(&format!("Files below {} are kept on all clients from now on.", dir.display()))?;
+            self.dialog.line(&format!(
+                "Files below {} are kept on all clients from now on.",
+                dir.display()
+            ))?;
         }
         let is_scheduled = self.enabled_examples().iter().any(|name| name == "cron")
             || local::daemon_pid(self.paths, "cfexecd").is_some();
@@ -171,7 +175,10 @@ impl Wizard<'_> {
             let text = fs::read(self.paths.templates().join(format!("{name}.template"))).ok()?;
             Some((self.paths.master().join("inputs").join(name), text))
         };
-        names.filter(|name| name.starts_with("cf.")).filter_map(import).collect()
+        names
+            .filter(|name| name.starts_with("cf."))
+            .filter_map(import)
+            .collect()
     }
 
     /// Creates the missing files that an example imports. Returns its rules with those of the files.

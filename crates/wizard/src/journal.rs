@@ -137,14 +137,14 @@ impl Journal {
         }
     }
 
-    /// The action in the past tense, for messages.
+    /// The action in the past progressive, for messages.
     pub fn doing(&self) -> &'static str {
         match self.answers.as_ref().map(|answers| answers.action) {
-            Some(Action::Master) => "set up the master server",
-            Some(Action::Add) => "added clients",
-            Some(Action::Remove) => "removed clients",
-            Some(Action::Keys) => "made new keys",
-            None => "put back a backup",
+            Some(Action::Master) => "was setting up the master server",
+            Some(Action::Add) => "was adding clients",
+            Some(Action::Remove) => "was removing clients",
+            Some(Action::Keys) => "was creating new keys",
+            None => "was restoring a backup",
         }
     }
 }

@@ -180,7 +180,7 @@ pub(super) fn lock(paths: &Paths) -> Result<Flock<File>, WizardError> {
             .mode(0o600)
             .open(dir.join("csync_wizard.lock"))
     });
-    let file = held.map_err(WizardError::io("cannot make the lock file"))?;
+    let file = held.map_err(WizardError::io("cannot create the lock file"))?;
     let held = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(file, errno)| match errno {
         nix::errno::Errno::EWOULDBLOCK => WizardError::Busy(holder(file)),
         other => WizardError::io("cannot lock")(other.into()),
@@ -240,7 +240,7 @@ pub(super) fn check_writable(paths: &Paths) -> Result<(), WizardError> {
             continue;
         };
         nix::unistd::access(there, nix::unistd::AccessFlags::W_OK)
-            .map_err(|errno| WizardError::io(format!("cannot write in {}", there.display()))(errno.into()))?;
+            .map_err(|errno| WizardError::io(format!("cannot write to {}", there.display()))(errno.into()))?;
     }
     Ok(())
 }
@@ -272,7 +272,7 @@ pub(super) fn link_programs(paths: &Paths) -> Result<(), WizardError> {
         }
         Ok(())
     };
-    make().map_err(WizardError::io(format!("cannot make {}", bin.display())))
+    make().map_err(WizardError::io(format!("cannot create {}", bin.display())))
 }
 
 /// Returns the public key of the master. Creates the pair if there is none, never overwrites one, and trusts it at the

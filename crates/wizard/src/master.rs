@@ -43,7 +43,7 @@ impl<'w> Wizard<'w> {
         if package.is_none() && site.running.is_some() && !self.ask_yes(&question::STOP)? {
             let stop = self.paths.init_d().join("cfservd");
             self.dialog.say(&format!(
-                "Nothing was changed. Stop the service with '{} stop' and come back.",
+                "Nothing was changed. Stop the service with '{} stop' and try again.",
                 stop.display()
             ))?;
             return Ok(None);
@@ -75,7 +75,7 @@ impl<'w> Wizard<'w> {
             Some(package) => self.plan_package(answers, package)?,
             None => self.plan_single(answers)?,
         };
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         self.note(&match answers.package {
             Some(_) => format!("\n{}\n", text::WARNING),
             None => format!("\n{}\n\n{}\n", text::WARNING, text::STARTING),
@@ -195,11 +195,11 @@ impl<'w> Wizard<'w> {
             hosts.bytes = self.note_ssh_ports(&hosts.bytes);
         }
         files::private_dir(&self.paths.master().join("master_files"))
-            .map_err(WizardError::io("cannot make the directory of the golden files"))?;
+            .map_err(WizardError::io("cannot create the directory for golden files"))?;
         for made in &made {
             if made.replaced {
                 self.note(&format!(
-                    "{} had no line to change and was made anew from its template; the old one is in the backup.",
+                    "{} lacked the wizard's setting and was recreated from its template; the old file is in the backup.",
                     made.name
                 ));
             }
@@ -246,7 +246,7 @@ impl<'w> Wizard<'w> {
     /// Shows progress. Errors are ignored, because a closed terminal must not interrupt the changes.
     pub(super) fn note(&mut self, text: &str) {
         if let Err(DialogError::Io(error)) = self.dialog.say(text) {
-            ::log::debug!("cannot tell progress: {error}");
+            ::log::debug!("cannot print progress: {error}");
         }
     }
 }

@@ -163,7 +163,7 @@ impl Wizard<'_> {
                 let others = || taken.iter().chain(named.iter().map(|(_, host)| host));
                 match self.free_host(&name, master, others()) {
                     Ok(host) if others().any(|other| other.name == host.name) => {
-                        self.dialog.say(&format!("{} is named already.", host.name))?;
+                        self.dialog.say(&format!("{} is already listed.", host.name))?;
                     }
                     Ok(host) => named.push((name, host)),
                     Err(why) => self.dialog.say(&format!("{name} cannot be a client: {why}."))?,

@@ -37,7 +37,7 @@ pub enum NameError {
     #[error("the system {0} has no fully qualified name")]
     Unqualified(String),
     /// It has only loopback addresses.
-    #[error("the name {0} leads to loopback addresses only")]
+    #[error("the name {0} resolves only to loopback addresses")]
     Loopback(String),
     /// This system has no host name.
     #[error("this system has no host name")]

@@ -71,7 +71,7 @@ pub(super) fn wait_with_timeout(child: &mut Child, patience: Duration) -> io::Re
     child.wait()?;
     Err(io::Error::new(
         io::ErrorKind::TimedOut,
-        format!("it did not end within {} seconds", patience.as_secs()),
+        format!("timed out after {} seconds", patience.as_secs()),
     ))
 }
 

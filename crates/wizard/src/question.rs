@@ -21,7 +21,7 @@ pub const CHOICE: Question = Question {
 pub const CLIENTS: Question = Question {
     prompt: "Would you like to manage clients? [N]:",
     default: "N",
-    help: "Answer y to name the systems that this master is to manage, n to name none now: option 2 of the menu adds \
+    help: "Answer y to enter the systems that this master will manage, or n to skip this: option 2 of the menu adds \
            clients at any time. Root must be able to run commands on each of them by ssh without a password; csshsetup \
            arranges that.",
 };
@@ -30,7 +30,7 @@ pub const CLIENTS: Question = Question {
 pub const ADD: Question = Question {
     prompt: "Enter the name of the client to add:",
     default: "",
-    help: "Answer with the host name of the system, best fully qualified, or with several as in client[1-3]. An \
+    help: "Answer with the host name of the system, preferably fully qualified, or with several as in client[1-3]. An \
            empty answer ends the list.",
 };
 
@@ -52,7 +52,7 @@ pub const REMOVE: Question = Question {
 pub const REMOVE_HERE: Question = Question {
     prompt: "Remove it from the master only? [N]:",
     default: "N",
-    help: "Answer y when the system is gone for good. Its key is forgotten here, and it gets nothing from this master \
+    help: "Answer y when the system is gone for good. Its key is deleted here, and it gets nothing from this master \
            any more. If it comes back it still has its last policy and goes on applying it.",
 };
 
@@ -60,7 +60,7 @@ pub const REMOVE_HERE: Question = Question {
 pub const NEW_KEYS: Question = Question {
     prompt: "Create new keys for all systems? [N]:",
     default: "N",
-    help: "Answer y when a private key may have become known to somebody, or when keys and systems no longer match.",
+    help: "Answer y when a private key may have been compromised, or when keys and systems no longer match.",
 };
 
 /// Choice 1, if cfservd is running.
@@ -73,7 +73,7 @@ pub const STOP: Question = Question {
 
 /// `--undo`, after what follows from it.
 pub const UNDO: Question = Question {
-    prompt: "Put these files back? [N]:",
+    prompt: "Restore these files? [N]:",
     default: "N",
     help: "Answer y to go back to the backup. The current files are saved first: the next --undo restores them. \
            Clients that are not in the backup are no longer managed. If a later --undo brings them back, --retry \

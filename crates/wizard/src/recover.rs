@@ -82,7 +82,7 @@ impl<'w> Wizard<'w> {
         let new = match revert(name, versions, &run.journal.touched, &self.paths.templates()) {
             Revert::Keep => {
                 if old.is_none() && now.is_some() {
-                    self.note(&format!("{name} has been edited since and stays."));
+                    self.note(&format!("{name} was edited after the run and is kept."));
                 }
                 return Ok(());
             }
@@ -91,13 +91,13 @@ impl<'w> Wizard<'w> {
                 let kept = run.backups.keep_edited(name, now.as_deref().unwrap_or_default());
                 let kept = kept.map_err(WizardError::io(TAKE_BACK))?;
                 self.note(&format!(
-                    "{name} has been edited since. That version is kept as {}.",
+                    "{name} was edited after the run. That version is saved as {}.",
                     kept.display()
                 ));
                 old
             }
             Revert::Merge(ref merged) => {
-                self.note(&format!("{name} has been edited since: the edits stay."));
+                self.note(&format!("{name} was edited after the run; the edits are kept."));
                 return self.write_policy_at(place, name, Some(merged));
             }
         };
@@ -151,7 +151,7 @@ impl<'w> Wizard<'w> {
         if matches!(finish, Ok(true)) {
             self.can_finish(journal)?;
         }
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         self.roll_back(&run)?;
         let mut exit = Exit::Done;
         match (&journal.answers, &finish) {
@@ -252,7 +252,7 @@ impl<'w> Wizard<'w> {
 }
 
 /// What fails when a run cannot be taken back.
-pub(super) const TAKE_BACK: &str = "cannot take back the configuration that was interrupted";
+pub(super) const TAKE_BACK: &str = "cannot roll back the interrupted run";
 
 /// Puts a file of this system back. In the start-up file only the line of the wizard changes.
 fn restore_local(saved: &SavedFile) -> io::Result<()> {

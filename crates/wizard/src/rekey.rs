@@ -50,7 +50,7 @@ impl Wizard<'_> {
         fleet.all(|member| client::probe(&member.host.name));
         self.all_or_none(&fleet, lost.len())?;
 
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         self.note(&format!("\n{}", text::KEYS_MADE));
         let asked = Answers {
             action: Action::Keys,
@@ -91,7 +91,7 @@ impl Wizard<'_> {
         let (site, master) = self.managed()?;
         let (members, lost) = self.members(&run.journal.touched, &master, &site.clients)?;
         let mut fleet = Fleet::new(self.remote, members);
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         if run.is_copy {
             self.take_next_keys()?;
         }
@@ -129,7 +129,7 @@ impl Wizard<'_> {
             lost.push(member.host.name.clone());
             let name = &member.host.name;
             self.note(&format!(
-                "The client {name} was lost while its key was being changed: {fault}."
+                "The client {name} became unreachable while its key was being changed: {fault}."
             ));
         }
         if !lost.is_empty() {
@@ -154,7 +154,7 @@ impl Wizard<'_> {
         let next = store.dir().join("next.priv");
         match fs::rename(&next, store.dir().join("localhost.priv")) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(WizardError::io(format!("cannot take {} into use", next.display()))(e));
+                return Err(WizardError::io(format!("cannot activate {}", next.display()))(e));
             }
             _ => {}
         }

@@ -53,7 +53,7 @@ impl ScriptOutput {
                 let line = text.lines().map(str::trim).rfind(|line| !line.is_empty())?;
                 Some(line.chars().take(300).collect())
             })
-            .unwrap_or_else(|| format!("it ended with status {}", self.status))
+            .unwrap_or_else(|| format!("exit status {}", self.status))
     }
 }
 
@@ -328,7 +328,7 @@ fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, R
         }
         State::TimedOut(limit) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("it did not end within {} seconds", limit.as_secs()),
+            format!("timed out after {} seconds", limit.as_secs()),
         )
         .into()),
         State::Unreachable(trouble) => Err(RemoteError::Unreachable(trouble)),

@@ -111,7 +111,7 @@ impl Wizard<'_> {
         if alone.is_empty() && fleet.succeeded().next().is_none() {
             return Ok(fleet.exit());
         }
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let going: Vec<String> = fleet
             .succeeded_names()
             .into_iter()
@@ -188,7 +188,7 @@ impl Wizard<'_> {
         for member in fleet.members.iter().filter(|member| gone.contains(&member.host.name)) {
             if member.host.addresses.is_empty() {
                 self.note(&format!(
-                    "The name {} does not resolve any more: remove its key from {} by hand.",
+                    "The name {} no longer resolves: remove its key from {} by hand.",
                     member.host.name,
                     store.dir().display()
                 ));

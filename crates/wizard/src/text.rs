@@ -148,15 +148,15 @@ pub fn interrupted(doing: &str, elsewhere: Option<&str>) -> String {
 }
 
 /// After its rollback.
-pub const TAKEN_BACK: &str = "Its changes have been taken back.";
+pub const TAKEN_BACK: &str = "Its changes have been rolled back.";
 
 /// The same for a run without a journal.
 pub const FILES_TAKEN_BACK: &str = "\nThe last run of this wizard was interrupted. Its changes to the configuration files of this \
-                                    system have been taken back.";
+                                    system have been rolled back.";
 
 /// After a run that was interrupted while systems switched to new keys.
 pub const KEYS_GO_ON: &str =
-    "\nThe last run of this wizard was interrupted while it switched to new keys. This is being completed now.";
+    "\nThe last run of this wizard was interrupted while it was switching to new keys. This is being completed now.";
 
 /// After a change of keys in which clients were lost.
 pub const KEYS_RETRY: &str = "'csync_wizard --retry' gives them the new keys, when they can be reached again.";
@@ -165,7 +165,7 @@ pub const KEYS_RETRY: &str = "'csync_wizard --retry' gives them the new keys, wh
 pub fn remaining(done: usize, all: usize) -> String {
     let them = if all - done == 1 { "the other one" } else { "the others" };
     format!(
-        "{done} of {all} clients are configured. 'csync_wizard --retry' configures {them}, once what is wrong has been put right."
+        "{done} of {all} clients are configured. 'csync_wizard --retry' configures {them} once the problem is fixed."
     )
 }
 
@@ -173,7 +173,7 @@ pub fn remaining(done: usize, all: usize) -> String {
 pub const MISSPELLED: &str = "If a name is misspelled, remove it with choice 3 of the menu.";
 
 pub fn not_retried(name: &str) -> String {
-    format!("{name} was never a client, and --retry does not try it any more.")
+    format!("{name} was never configured, and is removed from the retry list.")
 }
 
 /// Folds lines at 80 columns and keeps their indent.

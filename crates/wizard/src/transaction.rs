@@ -214,7 +214,7 @@ fn restore_clients(wizard: &mut Wizard<'_>, run: &Interrupted) -> Result<(), Wiz
     let master = match master {
         Ok(master) => master,
         Err(error) => {
-            wizard.note(&format!("The clients could not be put back: {error}."));
+            wizard.note(&format!("The clients could not be restored: {error}."));
             return Ok(());
         }
     };
@@ -223,7 +223,7 @@ fn restore_clients(wizard: &mut Wizard<'_>, run: &Interrupted) -> Result<(), Wiz
     for (member, fault) in fleet.failed() {
         let name = &member.host.name;
         wizard.note(&format!(
-            "The client {name} could not be put back: {fault}. When it can be reached, add it or remove it."
+            "The client {name} could not be restored: {fault}. When it can be reached, add it or remove it."
         ));
     }
     Ok(())

@@ -46,7 +46,7 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         let before = self.recover()?;
         self.require_owner()?;
-        self.refuse_beside_package("putting a backup back")?;
+        self.refuse_beside_package("restoring a backup")?;
         let version = version.filter(|name| *name != NEWEST);
         let backups = Backups::at(self.paths.backups());
         let known = backups
@@ -77,7 +77,7 @@ impl Wizard<'_> {
             self.dialog.say("Nothing was changed.")?;
             return Ok(before);
         }
-        let hold = DeferredSignals::new().map_err(WizardError::io("cannot hold signals"))?;
+        let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let journal = Journal::new(None, left.clone(), site.running.is_some());
         let keys: Vec<_> = saved
             .iter()
@@ -141,14 +141,14 @@ impl Wizard<'_> {
             if key && saved.content.is_some() && saved.path.exists() {
                 continue;
             }
-            saved.put_back().map_err(WizardError::io("cannot put a file back"))?;
+            saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
         }
         if CurrentConfig::read(self.paths)?.policy_host.is_none() {
             self.remove_prepared()?;
         }
         // Without policy files this is no master: the directory would make cfservd take it for one.
         if std::fs::remove_dir(self.paths.master().join("inputs")).is_ok() {
-            self.note("This system is not a master any more.");
+            self.note("This system is no longer a master.");
         }
         let verb = if CurrentConfig::read(self.paths)?.at_boot {
             "restart"
@@ -167,12 +167,12 @@ fn local_time(at: std::time::SystemTime) -> String {
 
 /// What follows from a backup, before it is put back.
 fn consequences(made: &str, saved: &[SavedFile], left: &[String], back: &[String]) -> Vec<String> {
-    let mut lines = vec![format!("The backup is of {made}. With its configuration files")];
+    let mut lines = vec![format!("The backup was made on {made}. After restoring it,")];
     let is_master = saved
         .iter()
         .any(|saved| saved.name == "update.conf" && saved.content.is_some());
     if !is_master {
-        lines.push("  this system is not a master any more,".to_string());
+        lines.push("  this system is no longer a master,".to_string());
     }
     for (clients, what) in [(left, "no longer managed"), (back, "managed again")] {
         match clients {
@@ -181,7 +181,7 @@ fn consequences(made: &str, saved: &[SavedFile], left: &[String], back: &[String
             all => lines.push(format!("  {} clients are {what}: {},", all.len(), all.join(", "))),
         }
     }
-    lines.push("  the policy is the one of that time.".to_string());
+    lines.push("  the policy is as it was then.".to_string());
     lines
 }
 
@@ -208,12 +208,12 @@ fn report(fleet: &Fleet<'_>, back: &[String]) -> Vec<String> {
         "The files that were replaced are the newest backup: 'csync_wizard --undo' restores them.".to_string(),
     ];
     for name in fleet.succeeded_names() {
-        lines.push(format!("The client {name} is not managed any more."));
+        lines.push(format!("The client {name} is no longer managed."));
     }
     for (member, fault) in fleet.failed() {
         let name = &member.host.name;
         lines.push(format!(
-            "The client {name} is not managed any more, but could not be told: {fault}."
+            "The client {name} is no longer managed, but could not be unconfigured: {fault}."
         ));
     }
     for name in back {

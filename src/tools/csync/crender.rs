@@ -127,7 +127,7 @@ fn values(options: &Options) -> Result<Values, Fail> {
     for path in &options.rc {
         let file = RcFile::load(path, UnknownLines::Keep).map_err(|e| Fail::new(Exit::Policy, e))?;
         for line in file.commands() {
-            let what = "this is a command, not a setting; a value with blanks stands in quotes: NAME=\"VALUE\"";
+            let what = "this is a command, not a setting; quote values that contain spaces: NAME=\"VALUE\"";
             dsau_base::diag::stderr_line(&format!("crender: {}", file.error(line, what)));
         }
         for setting in file.settings() {

@@ -31,7 +31,7 @@ const KEEP: u32 = 60;
 
 #[derive(clap::Args)]
 struct Options {
-    /// Do what the answers in FILE say, without asking
+    /// Take the answers from FILE instead of asking
     #[arg(short, long, value_name = "FILE", value_hint = ValueHint::FilePath, group = "what")]
     file: Option<PathBuf>,
     /// Configure the clients that earlier runs could not
@@ -55,10 +55,10 @@ struct Options {
     /// List the examples in cf.main, and which are on
     #[arg(long, group = "what")]
     examples: bool,
-    /// Switch an example in cf.main on
+    /// Enable an example in cf.main
     #[arg(long, value_name = "EXAMPLE", conflicts_with = "what")]
     enable: Vec<String>,
-    /// Switch an example in cf.main off
+    /// Disable an example in cf.main
     #[arg(long, value_name = "EXAMPLE", group = "what")]
     disable: Vec<String>,
     /// Make this system the master of these clients, or add them to it, without asking
@@ -144,7 +144,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 fn recorded(path: &Path) -> Result<Answers, Fail> {
     let file = RcFile::load(path, UnknownLines::Refuse).map_err(invalid_answers)?;
     if file.settings().next().is_none() {
-        let fail = Fail::new(Exit::Policy, format!("there is no answer in {}", path.display()));
+        let fail = Fail::new(Exit::Policy, format!("{} contains no settings", path.display()));
         return Err(fail.hint("ACTION=master makes this system a master without clients"));
     }
     Answers::parse(&file).map_err(invalid_answers)

@@ -38,7 +38,7 @@ impl Wizard<'_> {
             _ => None,
         };
         if let Some(package) = package {
-            self.dialog.say("The package is there already and stays as it is:")?;
+            self.dialog.say("The package already exists and is left unchanged:")?;
             for line in package.to_text().lines() {
                 self.dialog.line(&format!("    {line}"))?;
             }
@@ -119,7 +119,7 @@ impl Wizard<'_> {
             };
             let Some((address, name)) = found else {
                 self.dialog
-                    .say(&format!("'{answer}' is neither an IP address nor a name that has one."))?;
+                    .say(&format!("'{answer}' is neither an IP address nor a resolvable name."))?;
                 continue;
             };
             let free = cluster.subnet_of(self.host, address);

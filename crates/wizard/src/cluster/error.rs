@@ -25,10 +25,10 @@ pub enum ClusterError {
     #[error("{} not running in the cluster, and all members must be", are(.0))]
     NodesDown(Vec<String>),
     /// MAX_CONFIGURED_PACKAGES
-    #[error("the cluster is configured for {0} packages at most, and it has them already")]
+    #[error("the cluster's package limit ({0}) is reached")]
     Full(u32),
     /// The package file system or address differ from those of the package there is.
-    #[error("the package csync exists already, with other answers about its storage or address")]
+    #[error("the package csync already exists with different storage or address settings")]
     OtherSettings,
     /// Its package does not run here.
     #[error("the package csync runs on {0}, not on this system")]
@@ -37,7 +37,7 @@ pub enum ClusterError {
     #[error("the package csync is halted")]
     Halted,
     /// The address cannot be reached on a network of the cluster.
-    #[error("{0} is in no subnet of the cluster")]
+    #[error("{0} is not in any subnet of the cluster")]
     NoSubnet(IpAddr),
     /// The members share no subnet.
     #[error(
@@ -57,7 +57,7 @@ pub enum ClusterError {
         subnet: String,
     },
     /// The address belongs to somebody.
-    #[error("the address {address} is not free: {by} has it")]
+    #[error("the address {address} is in use by {by}")]
     AddressInUse {
         /// The package's address.
         address: IpAddr,
@@ -138,7 +138,7 @@ impl ClusterError {
                     .to_string()
             }
             ClusterError::PackageExists(_) => {
-                "end the package first: 'cmhaltpkg csync && cmdeleteconf -f -p csync'; the wizard takes its policy and clients over \
+                "delete the package first: 'cmhaltpkg csync && cmdeleteconf -f -p csync'; the wizard takes over its policy and clients \
                  then"
                     .to_string()
             }
@@ -148,12 +148,12 @@ impl ClusterError {
             }
             ClusterError::RunsOn(node) => format!("run csync_wizard there: 'ssh -t {node} csync_wizard'"),
             ClusterError::Halted => {
-                "start it with 'cmmodpkg -e csync'; to give it up, delete it with 'cmdeleteconf -f -p csync'".to_string()
+                "start it with 'cmmodpkg -e csync'; to stop using it, delete it with 'cmdeleteconf -f -p csync'".to_string()
             }
             ClusterError::NoSubnet(_) | ClusterError::OtherSubnet { .. } => {
                 "'netstat -i' and 'cmviewcl -v' show the networks".to_string()
             }
-            ClusterError::AddressInUse { .. } => "choose an address that no system has".to_string(),
+            ClusterError::AddressInUse { .. } => "choose an unused address".to_string(),
             ClusterError::OtherAddress { .. } => "correct DNS or /etc/hosts".to_string(),
             ClusterError::Node { node, source } => return source.hint(node),
             ClusterError::NotServed => "see /var/adm/cmcluster/log/csync.log".to_string(),

@@ -38,7 +38,7 @@ pub(super) fn check(node: &str, what: &str, storage: &Storage) -> ClientStep<()>
         fs_type,
     } = storage.clone();
     let args = vec![what.to_string(), group, device, mount_point, fs_type];
-    client::node_step("looking at the storage", node, scripts::CHECK_STORAGE, args, &[])
+    client::node_step("checking the storage", node, scripts::CHECK_STORAGE, args, &[])
 }
 
 /// Stores the package files.

@@ -51,13 +51,13 @@ pub const IP_ADDRESS: Question = Question {
 pub const SUBNET: Question = Question {
     prompt: "Enter the Subnet []:",
     default: "",
-    help: "Answer with the subnet of that address, such as 192.10.25.0. An empty answer takes the one of the cluster's subnets \
+    help: "Answer with the subnet of that address, such as 192.10.25.0. An empty answer selects the cluster's subnet \
            that has it.",
 };
 
 /// If the file system of a deleted package cannot be read.
 pub const USE_COPY: Question = Question {
-    prompt: "Go on with the copy of the policy on this system? [N]:",
+    prompt: "Continue with the copy of the policy on this system? [N]:",
     default: "N",
     help: "Answer y when the package's file system is gone for good. This system has a copy of the policy files, and the list of \
            clients is one of them. It has no copy of the golden files.",

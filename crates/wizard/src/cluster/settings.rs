@@ -91,7 +91,7 @@ pub(super) const FS_TYPE: Field = Field {
         if !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric()) {
             Ok(value.to_string())
         } else {
-            Err(format!("'{value}' is not a type of file system"))
+            Err(format!("'{value}' is not a valid file system type"))
         }
     },
 };
@@ -167,10 +167,7 @@ impl PackageSettings {
     /// Checks one setting of an answer file.
     pub(crate) fn check(key: &str, value: &str) -> Result<String, String> {
         let field = FIELDS.iter().find(|field| field.key == key);
-        field.map_or_else(
-            || Err(format!("there is no answer named {key}")),
-            |field| field.check(value),
-        )
+        field.map_or_else(|| Err(format!("unknown setting {key}")), |field| field.check(value))
     }
 
     /// From checked values by the names of the answer file. An error names what is missing.

@@ -94,10 +94,10 @@ pub(crate) fn restore_members(wizard: &mut Wizard<'_>, run: &Interrupted) -> Res
     for (node, fault) in nodes.failed() {
         match fault {
             ClientError::Unreachable(_) => failed.push(format!(
-                "The member {} could not be put back: {fault}. Start csync_wizard there when it is up.",
+                "The member {} could not be restored: {fault}. Start csync_wizard there when it is up.",
                 node.host.name
             )),
-            _ => failed.push(format!("The member {} could not be put back: {fault}.", node.host.name)),
+            _ => failed.push(format!("The member {} could not be restored: {fault}.", node.host.name)),
         }
     }
     for line in failed {
@@ -125,7 +125,7 @@ pub(crate) fn fill_file_system(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Re
     }
     let inputs = place.join("inputs");
     for dir in [&inputs, &place.join("master_files")] {
-        fs::create_dir_all(dir).map_err(WizardError::io(format!("cannot make {}", dir.display())))?;
+        fs::create_dir_all(dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
     }
     for made in files::make(&paths.templates(), &inputs, &policy_values(&run.master, &run.members))? {
         local::write(&inputs.join(made.name), &made.bytes, files::MODE)?;
@@ -170,7 +170,7 @@ pub(crate) fn bring_edits_back(wizard: &mut Wizard<'_>, run: &Interrupted) -> Re
         Ok(mounted) => mounted,
         Err(error) => {
             if has_served {
-                wizard.note(&format!("Edits since then stay on the package's file system: {error}."));
+                wizard.note(&format!("Later edits remain on the package's file system: {error}."));
             }
             return Ok(());
         }
@@ -188,7 +188,7 @@ pub(crate) fn bring_edits_back(wizard: &mut Wizard<'_>, run: &Interrupted) -> Re
             let mut hosts = run.journal.touched.clone();
             hosts.extend(wizard.member_names()?);
             if let Revert::Merge(text) = revert(name, versions, &hosts, &paths.templates()) {
-                wizard.note(&format!("{name} has been edited since: the edits stay."));
+                wizard.note(&format!("{name} was edited after the run; the edits are kept."));
                 local::write(&master.join("inputs").join(name), &text, files::MODE)?;
             }
         }
@@ -355,7 +355,7 @@ fn reason(tool: &str, said: &str) -> String {
     let error = lines().find_map(|line| line.strip_prefix(&start));
     error
         .or_else(|| lines().next_back())
-        .unwrap_or("it gave no reason")
+        .unwrap_or("no error message")
         .to_string()
 }
 
@@ -384,7 +384,7 @@ mod tests {
             ),
             ("cmrunpkg: warning: old\ncmrunpkg: no quorum\n", "no quorum"),
             ("Running package csync on node n2\nThe log is full\n", "The log is full"),
-            ("", "it gave no reason"),
+            ("", "no error message"),
         ] {
             assert_eq!(reason("cmrunpkg", said), told);
         }

@@ -29,7 +29,7 @@ impl<'a> Mounted<'a> {
         };
         place.activate(true)?;
         let point = paths.at(&package.mount_point);
-        std::fs::create_dir_all(&point).map_err(WizardError::io(format!("cannot make {}", point.display())))?;
+        std::fs::create_dir_all(&point).map_err(WizardError::io(format!("cannot create {}", point.display())))?;
         let mut args = vec!["-t", package.fs_type.as_str()];
         args.extend(package.mount_options.split_whitespace());
         args.extend([package.device.as_str(), package.mount_point.as_str()]);

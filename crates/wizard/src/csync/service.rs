@@ -37,7 +37,7 @@ const RELEASE: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
     /// The package's file system has no policy.
-    #[error("{} is not there: it holds the policy of the master", .0.display())]
+    #[error("the master's policy directory {} does not exist", .0.display())]
     NoPolicy(PathBuf),
     /// Clients would refuse this node.
     #[error("the key of this node is not the one that clients know for {0}")]
@@ -136,7 +136,7 @@ impl<'a> MasterService<'a> {
     /// Policy and tools know the master's files under one path, on every kind of master.
     fn link(&self) -> Result<(), ServiceError> {
         let link = self.paths.master();
-        let failed = |error| WizardError::io(format!("cannot make the link {}", link.display()))(error);
+        let failed = |error| WizardError::io(format!("cannot create the link {}", link.display()))(error);
         match fs::symlink_metadata(&link) {
             Ok(found) if found.is_symlink() => fs::remove_file(&link).map_err(failed)?,
             Ok(_) => {
@@ -207,7 +207,7 @@ impl<'a> MasterService<'a> {
         completion::start(self.paths.clone());
         loop {
             if let Err(why) = self.ping_twice() {
-                ::log::warn!("cfservd does not answer at {} and is restarted: {why}", self.address);
+                ::log::warn!("cfservd does not answer at {} ({why}); restarting it", self.address);
                 local::service(self.paths, "restart")?;
                 self.await_answer()?;
             }

@@ -8,7 +8,7 @@ mkdir -p "$tmp"
 rm -rf "$new"
 mkdir "$new"
 cat >"$new/all"
-[ "$(wc -c <"$new/all")" -eq "$1" ] || { echo 'the files did not arrive whole' >&2; exit 1; }
+[ "$(wc -c <"$new/all")" -eq "$1" ] || { echo 'the files arrived truncated' >&2; exit 1; }
 tar -x -f "$new/all" --no-same-owner -C "$new"
 rm -f "$new/all"
 rm -rf "$tmp/csync_wizard.run"

@@ -25,7 +25,7 @@ key=$(cat)
 case $key in
 *'END PUBLIC KEY'*) ;;
 *)
-    echo 'the key did not arrive whole' >&2
+    echo 'the key arrived truncated' >&2
     exit 1
     ;;
 esac

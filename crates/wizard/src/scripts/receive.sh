@@ -10,7 +10,7 @@ new=$work/.member.$$
 trap 'rm -rf "$new"' EXIT
 mkdir -p "$new"
 cat >"$new/all"
-[ "$(wc -c <"$new/all")" -eq "$1" ] || { echo 'the files did not arrive whole' >&2; exit 1; }
+[ "$(wc -c <"$new/all")" -eq "$1" ] || { echo 'the files arrived truncated' >&2; exit 1; }
 tar -x -f "$new/all" --no-same-owner -C "$new"
 put() { # directory, place
     (umask 022; mkdir -p "$2")

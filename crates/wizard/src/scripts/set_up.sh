@@ -9,7 +9,7 @@ all=$work/.setup.$$
 new=$all
 trap 'rm -f "$all" "$new"' EXIT
 (umask 077; cat >"$all")
-[ "$(wc -c <"$all")" -eq $(($1 + $2 + $3)) ] || { echo 'the files did not arrive whole' >&2; exit 1; }
+[ "$(wc -c <"$all")" -eq $(($1 + $2 + $3)) ] || { echo 'the files arrived truncated' >&2; exit 1; }
 put() { # skip, length, mode, file
     new=${4%/*}/.${4##*/}.$$.new
     (umask 077; tail -c +$(($1 + 1)) "$all" | head -c "$2" >"$new")

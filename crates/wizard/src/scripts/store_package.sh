@@ -25,7 +25,7 @@ fi
 all=$dir/.new.$$
 trap 'rm -f "$all" "$all.conf" "$all.script"' EXIT
 (umask 077; cat >"$all")
-[ "$(wc -c <"$all")" -eq $(($2 + $3)) ] || { echo 'the files did not arrive whole' >&2; exit 1; }
+[ "$(wc -c <"$all")" -eq $(($2 + $3)) ] || { echo 'the files arrived truncated' >&2; exit 1; }
 head -c "$2" "$all" >"$all.conf"
 tail -c "$3" "$all" >"$all.script"
 chmod 644 "$all.conf"

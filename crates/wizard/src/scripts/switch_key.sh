@@ -10,7 +10,7 @@ umask 077
 new=$keys/.master.$$
 trap 'rm -f "$new" "$new.one"' EXIT
 cat >"$new"
-grep -q 'END PUBLIC KEY' "$new" || { echo 'the key did not arrive whole' >&2; exit 1; }
+grep -q 'END PUBLIC KEY' "$new" || { echo 'the key arrived truncated' >&2; exit 1; }
 for address in "$@"; do
     cmp -s "$new" "$keys/root-$address.pub" && continue
     cp "$new" "$new.one"

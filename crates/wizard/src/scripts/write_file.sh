@@ -6,7 +6,7 @@ mkdir -p "$(dirname "$file")"
 new=$(dirname "$file")/.$(basename "$file").$$.new
 trap 'rm -f "$new"' EXIT
 (umask 077; cat >"$new")
-[ "$(wc -c <"$new")" -eq "$3" ] || { echo 'the file did not arrive whole' >&2; exit 1; }
+[ "$(wc -c <"$new")" -eq "$3" ] || { echo 'the file arrived truncated' >&2; exit 1; }
 cmp -s "$new" "$file" && exit 0
 chmod "$2" "$new"
 mv -f "$new" "$file"
