@@ -6,6 +6,7 @@ use dsau::diag::Exit;
 use dsau::wizard::{Action, Answers};
 
 use crate::wizard_crash::{NEVER, killed};
+use crate::wizard_life::{enable, staged, write_draft};
 use support::wizard::Site;
 use support::wizard_cluster::{MEMBERS, PACKAGE};
 
@@ -462,4 +463,47 @@ fn check_lists_each_member_once_with_the_owner() {
         screen.lines().next().unwrap().contains("failed to keep 1 promise"),
         "{screen}"
     );
+}
+
+#[test]
+fn staging_needs_upgraded_members_and_survives_conversions() {
+    let mut site = Site::with_cluster();
+    let install =
+        |site: &Site, member, help| site.program(member, "opt/dsau/sbin/cfrun", &format!("#!/bin/sh\necho {help}\n"));
+    for member in MEMBERS {
+        install(&site, member, "--batch");
+    }
+    types(&site, ALONE);
+    enable(&site, "staging").unwrap();
+    write_draft(&site);
+
+    install(&site, "n3", "--retry");
+    let (_, screen) = site.menu(&available("c1"));
+    assert!(words(&screen).contains("does not support staging"), "{screen}");
+    assert_eq!(site.owner(), "");
+    install(&site, "n3", "--batch");
+
+    let check = |site: &Site, master: &str| {
+        let update = staged(site, "update.conf");
+        assert!(update.contains(&format!("( \"{master}.example.com\" )")), "{update}");
+        assert!(!update.contains("# draft"));
+        for host in ["m", "n2", "n3", "c1"] {
+            assert_eq!(
+                site.read(host, "var/opt/dsau/cfengine/inputs/update.conf"),
+                update,
+                "{host}"
+            );
+        }
+    };
+    types(&site, &available("c1"));
+    check(&site, "csync");
+    install(&site, "n3", "--retry");
+    let error = enable(&site, "staging").unwrap_err().to_string();
+    assert!(error.starts_with("n3.example.com: "), "{error}");
+
+    site.cm("cmhaltpkg csync");
+    site.cm("cmdeleteconf -f -p csync");
+    site.here = "n2".to_string();
+    types(&site, ALONE);
+    check(&site, "n2");
 }

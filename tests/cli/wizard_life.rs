@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use dsau::diag::Exit;
-use dsau::wizard::{Action, Answers};
+use dsau::master::{Master, staging};
+use dsau::wizard::{Action, Answers, WizardError};
 
 use support::wizard::Site;
 
@@ -369,4 +370,67 @@ fn restored_master_is_set_up_when_clients_are_named() {
     for client in ["c1", "c2"] {
         assert_eq!(site.read(client, "var/opt/dsau/cfengine/ppkeys/root-10.0.0.1.pub"), key);
     }
+}
+
+/// A policy file as the master on `site.here` serves it with staging.
+pub fn staged(site: &Site, name: &str) -> String {
+    let master = Master::find(&site.paths()).unwrap();
+    assert!(staging::is_enabled(&master));
+    let text = staging::read(&master, None, &format!("inputs/{name}")).unwrap();
+    String::from_utf8(text.unwrap()).unwrap()
+}
+
+pub fn enable(site: &Site, name: &str) -> Result<Exit, WizardError> {
+    site.silent(|wizard| wizard.switch_examples(&[name.to_string()], true))
+        .0
+}
+
+/// Adds an unpushed edit to the policy files.
+pub fn write_draft(site: &Site) {
+    for name in ["cf.main", "cfservd.conf", "update.conf"] {
+        let path = site.paths().master().join("inputs").join(name);
+        fs::write(&path, fs::read_to_string(&path).unwrap() + "# draft\n").unwrap();
+    }
+}
+
+#[test]
+fn staging_publishes_only_the_wizards_settings() {
+    let site = Site::new(&["m", "c1", "far"]);
+    enable(&site, "staging").unwrap();
+    site.menu("\n1\ny\nc1\n\n\n\n9\n");
+    write_draft(&site);
+    enable(&site, "motd").unwrap();
+    assert_eq!(site.replay(&adding(&["far"])).0.unwrap(), Exit::Done);
+    assert!(staged(&site, "cfservd.conf").contains("*.other.net"));
+    assert!(staged(&site, "cf.main").contains("#         dest=/etc/motd"));
+    for name in ["cfservd.conf", "update.conf"] {
+        assert!(site.read("m", &format!("{INPUTS}/{name}")).ends_with("# draft\n"));
+        assert!(!staged(&site, name).contains("# draft"), "{name}");
+        for host in ["m", "far"] {
+            let local = site.read(host, &format!("var/opt/dsau/cfengine/inputs/{name}"));
+            assert_eq!(local, staged(&site, name), "{host}");
+        }
+    }
+    let (_, screen) = site.silent(|wizard| wizard.check(false));
+    assert!(!screen.contains("update.conf"), "{screen}");
+
+    assert_eq!(site.silent(|wizard| wizard.undo(None)).0.unwrap(), Exit::Done);
+    assert!(!staged(&site, "cfservd.conf").contains("*.other.net"));
+    let (_, screen) = site.silent(|wizard| wizard.switch_examples(&["staging".to_string()], false));
+    assert!(!staging::is_enabled(&Master::single(&site.paths())), "{screen}");
+}
+
+#[test]
+fn example_brings_its_policy_file_and_names_missing_sources() {
+    let site = Site::new(&["m"]);
+    let (_, screen) = site.silent(|wizard| wizard.switch_examples(&["sshd".to_string()], true));
+    assert!(
+        screen.contains("master_files/etc/ssh/sshd_config before the next push"),
+        "{screen}"
+    );
+    let file = site.paths().master().join("inputs/cf.sshd");
+    assert!(fs::read_to_string(&file).unwrap().contains("validate="));
+    fs::write(&file, "# edited\n").unwrap();
+    enable(&site, "sshd").unwrap();
+    assert_eq!(fs::read_to_string(&file).unwrap(), "# edited\n");
 }

@@ -24,6 +24,7 @@ use super::local::USER;
 use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::remote::ScriptOutput;
+use super::staging;
 
 /// Seconds of clock difference. More breaks copies that compare times, and confuses readers of logs.
 const MAX_CLOCK_SKEW: u64 = 5;
@@ -101,6 +102,7 @@ impl Wizard<'_> {
         here.now = SystemTime::now();
         // In a cluster the package has a cfservd of its own.
         let is_down = site.running.is_none() && !is_package;
+        let is_staged = staging::staged_master(self.paths).is_some();
         let mut exit = Exit::Done;
         let names = others.iter().chain(is_package.then_some(&own));
         let width = names.map(String::len).max().unwrap_or(0);
@@ -113,6 +115,9 @@ impl Wizard<'_> {
                     } else {
                         self.names.addresses(name)
                     };
+                    if is_staged {
+                        here.policy = self.policy_digests(Some(name))?;
+                    }
                     evaluate(name, output, &here, self.known(&store, &addresses).as_deref())
                 }
                 (fault, _) => unreachable_client(name, fault.as_ref()),
@@ -164,21 +169,26 @@ impl Wizard<'_> {
 
     fn master_state(&self, store: &KeyStore) -> Result<MasterState, WizardError> {
         let key = store.load_local().ok().map(|key| digest(key.public().pem().as_bytes()));
+        Ok(MasterState {
+            now: SystemTime::now(),
+            key,
+            policy: self.policy_digests(None)?,
+        })
+    }
+
+    /// The policy files that a host should have, with their digests and ages.
+    fn policy_digests(&self, host: Option<&str>) -> Result<BTreeMap<String, (String, u64)>, WizardError> {
         let mut policy = BTreeMap::new();
         // Clients have no cfrun.hosts.
         for name in files::NAMES.into_iter().filter(|name| *name != "cfrun.hosts") {
             let path = self.paths.master().join("inputs").join(name);
             let failed = || WizardError::io(format!("cannot read {}", path.display()));
-            let bytes = fs::read(&path).map_err(failed())?;
+            let bytes = staging::served_policy(self.paths, host, name)?;
             let changed = fs::metadata(&path).and_then(|meta| meta.modified()).map_err(failed())?;
             let age = changed.elapsed().unwrap_or_default().as_secs();
             policy.insert(name.to_string(), (digest(&bytes), age));
         }
-        Ok(MasterState {
-            now: SystemTime::now(),
-            key,
-            policy,
-        })
+        Ok(policy)
     }
 
     /// The digest of the key that is trusted at one of the addresses.

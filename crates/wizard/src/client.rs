@@ -235,6 +235,12 @@ pub fn member_key(host: &str) -> ClientStep<Option<String>> {
     })
 }
 
+/// Checks that a member can serve revisions.
+pub(super) fn supports_staging(host: &str) -> ClientStep<()> {
+    let call = call(host, scripts::SUPPORTS_STAGING, Vec::new(), b"");
+    simple_step("checking the version", call, |_| Ok(()))
+}
+
 /// Reads a file; `None`: there is none.
 pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
     let what = "reading the policy";

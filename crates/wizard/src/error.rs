@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use dsau_base::diag::Exit;
 use dsau_base::rcconf::RcError;
 use dsau_base::text::FileError;
+use dsau_master::staging::StagingError;
 use dsau_transfer::keys::KeyError;
 
 use super::cluster::ClusterError;
@@ -46,6 +47,8 @@ pub enum WizardError {
     },
     /// The master cannot be a package of this cluster.
     Cluster(ClusterError),
+    /// The revisions cannot be read or changed.
+    Staging(StagingError),
     /// This system is not a master.
     NotMaster,
     /// This system is a client of the master with this name.
@@ -196,6 +199,7 @@ impl fmt::Display for WizardError {
         match self {
             WizardError::DialogError(e) => e.fmt(f),
             WizardError::Cluster(e) => e.fmt(f),
+            WizardError::Staging(e) => e.fmt(f),
             WizardError::Name(e) => e.fmt(f),
             WizardError::Files(e) => e.fmt(f),
             WizardError::Hosts(e) => e.fmt(f),
@@ -269,4 +273,5 @@ from!(
     Hosts(FileError),
     Key(KeyError),
     Rc(RcError),
+    Staging(StagingError),
 );

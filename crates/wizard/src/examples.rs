@@ -13,6 +13,7 @@ use super::error::WizardError;
 use super::files::MODE;
 use super::local;
 use super::menu::Wizard;
+use super::staging;
 
 /// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.
 const HEAD: &[u8] = b"## Example ";
@@ -99,19 +100,37 @@ impl Wizard<'_> {
         self.require_owner()?;
         let text = self.main_policy()?;
         let all = examples(&text);
-        let width = all.iter().map(|example| example.name.len()).max().unwrap_or(0);
-        for Example { name, about, is_on, .. } in all {
+        let mut all: Vec<_> = all.iter().map(|found| (found.name, found.about, found.is_on)).collect();
+        all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
+        let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
+        for (name, about, is_on) in all {
             let state = if is_on { "on " } else { "off" };
             self.dialog.line(&format!("{state}  {name:width$}  {about}"))?;
         }
         Ok(Exit::Done)
     }
 
-    /// Switches examples on or off. Before the master is set up this prepares its cf.main.
+    /// Enables or disables examples and staging. Before the master is set up this prepares it.
     pub fn switch_examples(&mut self, names: &[String], on: bool) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         self.require_owner()?;
         self.refuse_on_client()?;
+        let (staging, examples): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name == staging::NAME);
+        if !examples.is_empty() {
+            self.edit_examples(&examples, on)?;
+            if staging::staged_master(self.paths).is_some() {
+                self.dialog
+                    .line("With staging, this takes effect with the next push: run cfrun.")?;
+            }
+        }
+        // Last, so that the first revision has the examples.
+        if !staging.is_empty() {
+            self.switch_staging(on)?;
+        }
+        Ok(Exit::Done)
+    }
+
+    fn edit_examples(&mut self, names: &[String], on: bool) -> Result<(), WizardError> {
         let file = self.paths.master().join("inputs/cf.main");
         let mut text = self.main_policy()?;
         for name in names {
@@ -164,7 +183,7 @@ impl Wizard<'_> {
             self.dialog
                 .line("Alerts are sent after scheduled runs: enable those with 'csync_wizard --enable cron'.")?;
         }
-        Ok(Exit::Done)
+        Ok(())
     }
 
     /// The files that `rules` import and that have a template: their place in the policy, and the template's text.

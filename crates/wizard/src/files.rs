@@ -140,6 +140,15 @@ pub(super) fn with_domains(inputs: &Path, domains: &str) -> Result<Option<Vec<u8
     Ok(read(&inputs.join("cfservd.conf"))?.and_then(|old| set_line(&old, "domain_list", domains)))
 }
 
+/// The variable that the wizard sets in a policy file.
+pub(super) fn own_setting(name: &str) -> Option<&'static str> {
+    match name {
+        "cf.main" | "update.conf" => Some("policyhost"),
+        "cfservd.conf" => Some("domain_list"),
+        _ => None,
+    }
+}
+
 /// Replaces the value of the first `name = ( … )` line outside comments; `None` if there is none.
 pub(super) fn set_line(text: &[u8], name: &str, value: &str) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len() + value.len());

@@ -24,6 +24,7 @@
 //! | `master`, `add`, `remove`, `rekey` | choices 1 to 4 of the menu |
 //! | `leftovers` | what remains of a removed client |
 //! | `examples` | the examples in cf.main, `--enable` and `--disable` |
+//! | `staging` | `--enable staging`, and the wizard's settings in the revisions |
 //! | `cluster` | choice 1 where the master becomes a package of this cluster |
 //! | `retry`, `undo`, `check` | `--retry`, `--undo` and `--backups`, `--check` |
 
@@ -58,6 +59,7 @@ mod retry;
 mod revert;
 mod scripts;
 mod ssh_ports;
+mod staging;
 mod text;
 mod transaction;
 mod undo;

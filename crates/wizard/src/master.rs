@@ -1,7 +1,10 @@
 //! Choice 1 of the menu: set up a master, with or without clients.
 
+use std::path::PathBuf;
+
 use dsau_base::diag::Exit;
 use dsau_base::sys::{self, DeferredSignals, Paths};
+use dsau_master::Master;
 use dsau_transfer::keys::KeyStore;
 
 use super::answers::{Action, Answers};
@@ -17,6 +20,7 @@ use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::names::{ResolvedHost, domain_list};
 use super::question;
+use super::staging;
 use super::text;
 use super::transaction::Run;
 
@@ -81,6 +85,11 @@ impl<'w> Wizard<'w> {
             None => format!("\n{}\n\n{}\n", text::WARNING, text::STARTING),
         });
         self.set_up_run(&mut run)?;
+        staging::clear_request(self.paths)?;
+        if run.journal.new_package {
+            let retired = Master::single(self.paths).retire_records();
+            retired.map_err(WizardError::io("cannot rename the records of the single master"))?;
+        }
         hold.release();
 
         let (fleet, nodes) = (&run.clients, &run.nodes);
@@ -203,8 +212,9 @@ impl<'w> Wizard<'w> {
                     made.name
                 ));
             }
-            write_policy_file(self.paths, made.name, &made.bytes)?;
         }
+        let made = write_policy_files(self.paths, made)?;
+        staging::enable_requested(self.paths)?;
         Ok(made)
     }
 
@@ -262,17 +272,35 @@ pub(super) fn policy_values(master: &ResolvedHost, clients: &[String]) -> Policy
     }
 }
 
-/// Writes a policy file to the master's directory and to the local copy.
-pub fn write_policy_file(paths: &Paths, name: &str, bytes: &[u8]) -> Result<(), WizardError> {
-    for dir in [paths.master().join("inputs"), paths.inputs()] {
-        let path = dir.join(name);
+/// Writes policy files to the master's directory and to the local copy. Returns them as clients get them: with staging, those
+/// of the default revision with the wizard's settings.
+pub fn write_policy_files(paths: &Paths, mut made: Vec<PolicyFile>) -> Result<Vec<PolicyFile>, WizardError> {
+    let write = |path: PathBuf, bytes: &[u8]| {
         let noted = Backups::at(paths.backups()).note_written(&path, bytes);
         noted.map_err(WizardError::io("cannot write to the backup"))?;
-        std::fs::create_dir_all(&dir)
+        std::fs::create_dir_all(path.parent().unwrap_or(&path))
             .and_then(|()| sys::replace(&path, bytes, files::MODE))
-            .map_err(WizardError::io(format!("cannot write {}", path.display())))?;
+            .map_err(WizardError::io(format!("cannot write {}", path.display())))
+    };
+    for file in &made {
+        write(paths.master().join("inputs").join(file.name), &file.bytes)?;
     }
-    Ok(())
+    staging::publish_settings(paths)?;
+    for file in &mut made {
+        file.bytes = staging::served_policy(paths, None, file.name)?;
+        write(paths.inputs().join(file.name), &file.bytes)?;
+    }
+    Ok(made)
+}
+
+/// As [`write_policy_files`], for one file.
+pub fn write_policy_file(paths: &Paths, name: &'static str, bytes: &[u8]) -> Result<(), WizardError> {
+    let file = PolicyFile {
+        name,
+        bytes: bytes.to_vec(),
+        replaced: false,
+    };
+    write_policy_files(paths, vec![file]).map(drop)
 }
 
 /// The existing clients and those that are being added.

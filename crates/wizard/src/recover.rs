@@ -21,6 +21,7 @@ use super::menu::Wizard;
 use super::names::ResolvedHost;
 use super::question;
 use super::revert::{Revert, Versions, revert};
+use super::staging;
 use super::text;
 use super::transaction::{KEY_PREFIX, START_UP};
 
@@ -41,6 +42,7 @@ impl<'w> Wizard<'w> {
             self.undo_set_up(run)?;
         }
         self.restore_files(run)?;
+        staging::follow_restore(self.paths)?;
         if !run.is_copy {
             let verb = if run.journal.running { "restart" } else { "stop" };
             if let Err(error) = local::service(self.paths, verb) {

@@ -165,6 +165,7 @@ impl Wizard<'_> {
                 local::trust(&store, &member.host.addresses, key)?;
             }
         }
+        super::staging::publish_settings(self.paths)?;
         if self.package_of(master).is_some() {
             self.renew_member_keys()?;
         }

@@ -2,6 +2,8 @@
 
 use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
+use dsau_master::Master;
+use dsau_master::fleet::Archive;
 use dsau_transfer::keys::KeyStore;
 
 use super::answers::{Action, Answers};
@@ -158,12 +160,29 @@ impl Wizard<'_> {
             }
         }
         self.drop_retries(&gone)?;
+        self.retire_reports(&gone)?;
         let left: Vec<&Member> = fleet.members.iter().filter(|m| !gone.contains(&m.host.name)).collect();
         Ok(if left.is_empty() {
             Exit::Done
         } else {
             worst_exit(exit, fleet.exit())
         })
+    }
+
+    /// Takes removed clients out of the overview and the metrics.
+    pub(super) fn retire_reports(&self, names: &[String]) -> Result<(), WizardError> {
+        let records = Master::find(self.paths).map(|master| master.records().to_path_buf());
+        for dir in records
+            .into_iter()
+            .chain([self.paths.state()])
+            .filter(|dir| dir.exists())
+        {
+            for name in names {
+                let retired = Archive::below(&dir).retire(name);
+                retired.map_err(WizardError::io(format!("cannot remove the reports of {name}")))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the names of the removed clients.

@@ -11,7 +11,7 @@ use bstr::ByteSlice;
 use dsau_base::hosts::CfrunHostsFile;
 
 use super::current_config::value;
-use super::files::set_line;
+use super::files::{own_setting, set_line};
 
 /// The states of a file. `None`: it is not there.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
             _ => Revert::Keep,
         };
     };
-    let edited = match own_line(name) {
+    let edited = match own_setting(name) {
         Some(line) => value(old, line).and_then(|value| {
             let old = set_line(old, line, &value)?;
             Some((set_line(now, line, &value)?, old))
@@ -71,15 +71,6 @@ pub(super) fn revert(name: &str, file: Versions<'_>, clients: &[String], templat
         Some((text, _)) if text == now => Revert::Keep,
         Some((text, _)) => Revert::Merge(text),
         None => Revert::SetAside,
-    }
-}
-
-/// The variable that the wizard sets in a policy file.
-fn own_line(name: &str) -> Option<&'static str> {
-    match name {
-        "cf.main" | "update.conf" => Some("policyhost"),
-        "cfservd.conf" => Some("domain_list"),
-        _ => None,
     }
 }
 
@@ -101,7 +92,7 @@ fn is_from_template(name: &str, text: &[u8], templates: &Path) -> bool {
     let Ok(template) = fs::read(templates.join(format!("{name}.template"))) else {
         return false;
     };
-    let plain = |text: &[u8]| match own_line(name) {
+    let plain = |text: &[u8]| match own_setting(name) {
         Some(line) => set_line(text, line, "").unwrap_or_else(|| text.to_vec()),
         None if name == "cfrun.hosts" => {
             let lines = text.lines_with_terminator().filter(|line| {

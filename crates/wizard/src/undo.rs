@@ -16,6 +16,7 @@ use super::journal::Journal;
 use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::question;
+use super::staging;
 use super::transaction::KEY_PREFIX;
 
 /// The name of the newest backup on the command line.
@@ -95,6 +96,7 @@ impl Wizard<'_> {
             return Err(error);
         }
         self.add_retries(&back)?;
+        self.retire_reports(&left)?;
         for line in report(&fleet, &back) {
             self.dialog.say(&line)?;
         }
@@ -143,6 +145,7 @@ impl Wizard<'_> {
             }
             saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
         }
+        staging::follow_restore(self.paths)?;
         if CurrentConfig::read(self.paths)?.policy_host.is_none() {
             self.remove_prepared()?;
         }

@@ -55,10 +55,10 @@ struct Options {
     /// List the examples in cf.main, and which are on
     #[arg(long, group = "what")]
     examples: bool,
-    /// Enable an example in cf.main
+    /// Enable an example in cf.main, or staging
     #[arg(long, value_name = "EXAMPLE", conflicts_with = "what")]
     enable: Vec<String>,
-    /// Disable an example in cf.main
+    /// Disable an example in cf.main, or staging
     #[arg(long, value_name = "EXAMPLE", group = "what")]
     disable: Vec<String>,
     /// Make this system the master of these clients, or add them to it, without asking

@@ -11,6 +11,7 @@ use crate::journal::Journal;
 use crate::local;
 use crate::menu::Wizard;
 use crate::names::{self, ResolvedHost};
+use crate::staging;
 use crate::transaction::Run;
 
 use super::error::ClusterError;
@@ -59,6 +60,9 @@ impl<'w> Wizard<'w> {
         let mut nodes = node_step::nodes(self.remote, cluster.others());
         nodes.all(|node| client::probe(&node.host.name));
         node_step::all_done(&mut nodes)?;
+        if staging::is_wanted(self.paths) {
+            self.require_staging_support()?;
+        }
         let members = self.member_names()?;
         let asked = Answers {
             action: Action::Master,

@@ -14,9 +14,11 @@ use crate::master::policy_values;
 use crate::menu::Wizard;
 use crate::recover::Interrupted;
 use crate::revert::{Revert, Versions, revert};
+use crate::staging;
 use crate::transaction::Run;
 use dsau_base::rcconf;
 use dsau_base::sys::Paths;
+use dsau_master::Master;
 use dsau_transfer::keys::KeyStore;
 
 use super::error::ClusterError;
@@ -111,7 +113,17 @@ fn master_place(paths: &Paths, package: &PackageSettings) -> PathBuf {
     paths.at(&package.mount_point).join("dsau/cfengine_master")
 }
 
-/// Puts the policy on the package's file system: that of a master that was a single machine, else the one that is there, else the
+fn on_package(paths: &Paths, package: &PackageSettings) -> Master {
+    Master::on_package(paths, &paths.at(&package.mount_point))
+}
+
+/// Copies history, revisions and reports.
+fn copy_records(from: &Master, to: &Master) -> Result<(), WizardError> {
+    let what = format!("cannot copy {} to {}", from.records().display(), to.records().display());
+    from.copy_records_to(to).map_err(WizardError::io(what))
+}
+
+/// Puts the policy on the package's file system: that of a single master with its records, else the one that is there, else the
 /// templates.
 pub(crate) fn fill_file_system(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), WizardError> {
     let Some(package) = new_package(&run.journal) else {
@@ -122,14 +134,22 @@ pub(crate) fn fill_file_system(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Re
     let place = master_place(paths, package);
     if run.site.policy_host.is_some() {
         local::replace_tree(paths, &paths.master(), &place)?;
+        copy_records(&Master::single(paths), &on_package(paths, package))?;
     }
     let inputs = place.join("inputs");
     for dir in [&inputs, &place.join("master_files")] {
         fs::create_dir_all(dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
     }
-    for made in files::make(&paths.templates(), &inputs, &policy_values(&run.master, &run.members))? {
-        local::write(&inputs.join(made.name), &made.bytes, files::MODE)?;
-        local::write(&paths.inputs().join(made.name), &made.bytes, files::MODE)?;
+    let values = policy_values(&run.master, &run.members);
+    // With staging, the working tree may hold a draft, which this node must not run.
+    let own = match staging::staged_master(paths) {
+        Some(_) => paths.inputs(),
+        None => inputs.clone(),
+    };
+    for (from, to) in [(&inputs, &inputs), (&own, &paths.inputs())] {
+        for made in files::make(&paths.templates(), from, &values)? {
+            local::write(&to.join(made.name), &made.bytes, files::MODE)?;
+        }
     }
     local::write(&place.join(FILLED_BY), run.journal.run.as_bytes(), files::MODE)?;
     mounted.end()
@@ -298,8 +318,10 @@ impl Wizard<'_> {
         }
         match Mounted::new(self.host, paths, &package) {
             Ok(mounted) => {
-                local::replace_tree(paths, &master_place(paths, &package), &master)?;
+                copy_records(&on_package(paths, &package), &Master::single(paths))?;
                 self.take_over_retries(&master_place(paths, &package))?;
+                // Last: once the tree is here, the takeover is not repeated.
+                local::replace_tree(paths, &master_place(paths, &package), &master)?;
                 mounted.end()
             }
             Err(error) => {
@@ -307,6 +329,8 @@ impl Wizard<'_> {
                 if !self.ask_yes(&super::question::USE_COPY)? {
                     return Err(error);
                 }
+                let retired = Master::single(paths).retire_records();
+                retired.map_err(WizardError::io("cannot rename the records of an earlier master"))?;
                 local::replace_tree(paths, &paths.inputs(), &master.join("inputs"))
             }
         }
@@ -315,7 +339,9 @@ impl Wizard<'_> {
 
 /// What all members have alike: keys, policy and the files of the package, as a tar archive.
 pub fn member_files(paths: &Paths) -> Result<Vec<u8>, WizardError> {
-    let dirs = [paths.work(), paths.master(), paths.at("/etc/cmcluster")];
+    // With staging, this node's copy is a revision; the working tree may hold a draft.
+    let policy = staging::staged_master(paths).map_or_else(|| paths.master(), |_| paths.work());
+    let dirs = [paths.work(), policy, paths.at("/etc/cmcluster")];
     let [work, master, package] = dirs.map(|dir| dir.to_string_lossy().into_owned());
     local::archive(&[
         "-c",

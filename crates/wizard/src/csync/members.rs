@@ -1,6 +1,5 @@
 //! Members that come and go while the package `csync` runs here.
 
-use std::fs;
 use std::net::IpAddr;
 
 use crate::ScriptRunner;
@@ -9,6 +8,7 @@ use crate::files;
 use crate::local;
 use crate::master;
 use crate::names::{self, NameService, ResolvedHost};
+use crate::staging;
 use crate::{self as wizard, WizardError};
 use dsau_base::sys::Paths;
 use dsau_transfer::keys::{KeyStore, PublicKey};
@@ -72,6 +72,10 @@ impl Members<'_> {
         };
         let member = self.resolve(host)?;
         client::probe(host).run(self.remote).map_err(at_host)?;
+        if staging::staged_master(self.paths).is_some() {
+            // Without the package files it cannot become the master.
+            client::supports_staging(host).run(self.remote).map_err(at_host)?;
+        }
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
         local::trust(&store, &member.addresses, &key)?;
@@ -85,16 +89,14 @@ impl Members<'_> {
         let rc = client::receive(host, files).run(self.remote).map_err(at_host)?;
         // The policy that is handed over must be that of the last change.
         errors.extend(local::run_agent(self.paths).err().map(MemberError::from));
-        let read = |name: &str| {
-            let path = self.paths.master().join("inputs").join(name);
-            fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
-        };
+        let read = |name| staging::served_policy(self.paths, None, name);
         let (update, server) = (read("update.conf")?, read("cfservd.conf")?);
+        self.list(host, true)?;
         let warning = client::set_up(host, &update, &server, &rc)
             .and_then(|step| step.run(self.remote))
             .map_err(at_host)?;
         errors.extend(warning.map(at_host));
-        self.list(host, true)
+        Ok(())
     }
 
     /// Adds a member to cfrun.hosts, so that cfrun and `csync_wizard --check` know it, or removes it.

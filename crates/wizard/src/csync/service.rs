@@ -14,11 +14,13 @@ use nix::unistd::Pid;
 
 use super::completion;
 use super::trusted_keys::TrustedKeys;
-use crate::WizardError;
 use crate::files;
 use crate::local::{self, USER};
+use crate::{NameService, SystemNameService, WizardError};
 use dsau_base::sys::Paths;
 use dsau_cluster::package::address;
+use dsau_master::Master;
+use dsau_master::fleet::Archive;
 use dsau_transfer::keys::{KeyError, KeyStore};
 use dsau_transfer::sync::{self, Options};
 
@@ -205,7 +207,16 @@ impl<'a> MasterService<'a> {
 
     fn watch(&mut self, stop: &Receiver<()>) -> Result<(), ServiceError> {
         completion::start(self.paths.clone());
+        let master = Master::on_package(self.paths, &self.mount);
+        let adopting = master.clone();
+        // In a thread: it may wait for a push, or copy the whole tree.
+        thread::spawn(move || {
+            if let Err(error) = adopting.take_over() {
+                ::log::warn!("cannot import the history of this node: {error}");
+            }
+        });
         loop {
+            self.publish_reports(&master);
             if let Err(why) = self.ping_twice() {
                 ::log::warn!("cfservd does not answer at {} ({why}); restarting it", self.address);
                 local::service(self.paths, "restart")?;
@@ -217,6 +228,7 @@ impl<'a> MasterService<'a> {
                     Err(RecvTimeoutError::Timeout) => {}
                     Ok(()) | Err(RecvTimeoutError::Disconnected) => {
                         self.publish_keys();
+                        self.publish_reports(&master);
                         return Ok(());
                     }
                 }
@@ -227,6 +239,15 @@ impl<'a> MasterService<'a> {
     fn publish_keys(&mut self) {
         if let Err(error) = self.keys.publish() {
             ::log::warn!("cannot copy the trusted keys for the next master: {error}");
+        }
+    }
+
+    /// cfservd stores reports on this node, because it cannot write to the package's file system.
+    fn publish_reports(&self, master: &Master) {
+        let own = SystemNameService.own().unwrap_or_default();
+        let node = own.split('.').next().unwrap_or_default();
+        if let Err(error) = Archive::below(&self.paths.state()).publish(master.records(), node) {
+            ::log::warn!("cannot copy the reports for the next master: {error}");
         }
     }
 

@@ -40,3 +40,4 @@ pub const CHECK_STORAGE: &str = include_str!("check_storage.sh");
 pub const ACTIVATE_GROUP: &str = include_str!("activate_group.sh");
 pub const STORE_PACKAGE: &str = include_str!("store_package.sh");
 pub const RESTORE_MEMBER: &str = include_str!("restore_member.sh");
+pub const SUPPORTS_STAGING: &str = include_str!("supports_staging.sh");

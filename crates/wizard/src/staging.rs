@@ -1,0 +1,134 @@
+//! Staging: clients get the revision that was pushed to them instead of the working tree.
+//!
+//! The wizard's own settings must take effect at once, but the working tree may hold a colleague's draft. So they are also
+//! applied to each revision in use, and a new client starts with the files of the default revision.
+
+use std::fs;
+use std::path::PathBuf;
+
+use dsau_base::sys::Paths;
+use dsau_master::{Master, staging};
+
+use super::client;
+use super::current_config::{CurrentConfig, value};
+use super::error::WizardError;
+use super::files::{self, own_setting, set_line};
+use super::local;
+use super::menu::Wizard;
+
+/// The name for `--enable` and `--disable`.
+pub(super) const NAME: &str = "staging";
+/// Its line in `--examples`.
+pub(super) const ABOUT: &str = "clients get what was pushed to them, never the working tree.";
+
+/// The master, if it runs here and has staging.
+pub(super) fn staged_master(paths: &Paths) -> Option<Master> {
+    Master::find(paths).ok().filter(staging::is_enabled)
+}
+
+/// Exists if staging was enabled before the master was set up.
+fn request_file(paths: &Paths) -> PathBuf {
+    paths.wizard_answers().with_file_name("csync_wizard.staging")
+}
+
+/// Whether staging is on, or will be once the master is set up.
+pub(super) fn is_wanted(paths: &Paths) -> bool {
+    request_file(paths).exists() || staged_master(paths).is_some()
+}
+
+/// A policy file as a host gets it; `None`: as a new host does.
+pub(super) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Result<Vec<u8>, WizardError> {
+    if let Some(master) = staged_master(paths).filter(|_| name != "cfrun.hosts")
+        && let Some(text) = staging::read(&master, host, &format!("inputs/{name}"))?
+    {
+        return Ok(text);
+    }
+    let path = paths.master().join("inputs").join(name);
+    fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
+}
+
+/// Applies the wizard's settings in the working tree, and nothing else of it, to the revisions in use.
+pub(super) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
+    let Some(master) = staged_master(paths) else {
+        return Ok(());
+    };
+    let files = files::NAMES.map(|name| format!("inputs/{name}"));
+    let mut edit = |path: &str, old: &[u8]| {
+        let setting = own_setting(path.strip_prefix("inputs/")?)?;
+        let new = value(&fs::read(master.tree().join(path)).ok()?, setting)?;
+        (value(old, setting)? != new).then(|| set_line(old, setting, &new))?
+    };
+    staging::amend(
+        &master,
+        "csync_wizard",
+        &files.each_ref().map(String::as_str),
+        &mut edit,
+    )?;
+    Ok(staging::refresh_hosts(&master)?)
+}
+
+/// Enables staging that was requested before the master was set up, so that the first run of each client gets a revision.
+pub(super) fn enable_requested(paths: &Paths) -> Result<(), WizardError> {
+    if request_file(paths).exists() {
+        staging::enable(&find_master(paths)?)?;
+    }
+    Ok(())
+}
+
+/// Ends the request of [`enable_requested`], when the master is set up.
+pub(super) fn clear_request(paths: &Paths) -> Result<(), WizardError> {
+    local::remove(&request_file(paths))
+}
+
+/// Brings staging in line with policy files that were restored. A system that is no longer a master has none.
+pub(super) fn follow_restore(paths: &Paths) -> Result<(), WizardError> {
+    let Some(master) = staged_master(paths) else {
+        return Ok(());
+    };
+    match CurrentConfig::read(paths)?.policy_host {
+        Some(_) => publish_settings(paths),
+        None => Ok(staging::disable(&master)?),
+    }
+}
+
+fn find_master(paths: &Paths) -> Result<Master, WizardError> {
+    Master::find(paths).map_err(|_| WizardError::NotMaster)
+}
+
+impl Wizard<'_> {
+    /// `--enable staging` and `--disable staging`.
+    pub(super) fn switch_staging(&mut self, on: bool) -> Result<(), WizardError> {
+        let paths = self.paths;
+        let message = match (on, CurrentConfig::read(paths)?.policy_host) {
+            (true, None) => {
+                local::write(&request_file(paths), b"", files::MODE)?;
+                "Staging is enabled: clients will get only what cfrun has pushed to them.".to_string()
+            }
+            (true, Some(_)) => {
+                let master = find_master(paths)?;
+                if master.is_package() {
+                    self.require_staging_support()?;
+                }
+                let revision = staging::enable(&master)?;
+                format!("Staging is enabled: clients get revision {revision} until cfrun pushes another one to them.")
+            }
+            (false, _) => {
+                clear_request(paths)?;
+                if let Some(master) = staged_master(paths) {
+                    staging::disable(&master)?;
+                }
+                "Staging is disabled: clients get the working tree, and each can read all of it.".to_string()
+            }
+        };
+        Ok(self.dialog.line(&message)?)
+    }
+
+    /// Fails unless every other member can serve revisions. An older one would serve the working tree after a failover.
+    pub(super) fn require_staging_support(&self) -> Result<(), WizardError> {
+        let mut others = self.member_names()?;
+        others.retain(|name| !self.is_own(name));
+        let mut members = self.named(&others);
+        members.all(|member| client::supports_staging(&member.host.name));
+        Ok(super::cluster::all_done(&mut members)?)
+    }
+}
