@@ -23,6 +23,9 @@ fn rendered() -> tempfile::TempDir {
             .unwrap();
         assert!(done.success(), "{name}");
     }
+    for name in ["cf.sshd", "cf.ntp", "cf.nginx", "cf.user"] {
+        fs::copy(templates.join(format!("{name}.template")), dir.path().join(name)).unwrap();
+    }
     dir
 }
 
@@ -118,7 +121,12 @@ fn enable(dir: &Path, names: Option<&[&str]>) {
 fn every_example_of_the_main_policy_is_correct() {
     let dir = rendered();
     enable(dir.path(), None);
-    let program = read(dir.path(), "cfagent.conf", Phase::Main, &["linux", "node1"]);
+    let program = read(
+        dir.path(),
+        "cfagent.conf",
+        Phase::Main,
+        &["linux", "node1", "dsau_services"],
+    );
     for section in [
         Section::Copy,
         Section::EditFiles,
@@ -130,7 +138,8 @@ fn every_example_of_the_main_policy_is_correct() {
         Section::Disable,
         Section::Packages,
         Section::Processes,
-        Section::ShellCommands,
+        Section::Services,
+        Section::Users,
     ] {
         assert!(program.section(section).count() > 0, "{section:?}");
     }
@@ -150,16 +159,17 @@ fn example_is_switched_on_by_its_name() {
 }
 
 #[test]
-fn a_daemon_is_restarted_only_after_its_file_was_copied() {
+fn new_syntax_is_hidden_from_older_agents() {
     let dir = rendered();
-    enable(dir.path(), Some(&["sshd"]));
-    let program = read(dir.path(), "cfagent.conf", Phase::Main, &["linux"]);
-    let copy = program.section(Section::Copy).next().unwrap();
-    let command = program.section(Section::ShellCommands).next().unwrap();
-    assert_eq!(copy.attrs.get("define").unwrap().value, "sshd_changed");
-    assert_eq!(command.class.text(), "sshd_changed");
-    let at = |word: &str| program.sequence.iter().position(|entry| entry.text == word).unwrap();
-    assert!(at("copy") < at("shellcommands"));
+    enable(dir.path(), Some(&["sshd", "ntp", "reload", "user"]));
+    let files = |classes: &[&str]| read(dir.path(), "cfagent.conf", Phase::Main, classes).files.len();
+    assert_eq!((files(&["linux"]), files(&["linux", "dsau_services"])), (2, 6));
+    enable(dir.path(), None);
+    let main = fs::read_to_string(dir.path().join("cf.main")).unwrap();
+    for line in main.lines().filter(|line| !line.trim_start().starts_with('#')) {
+        let is_new = ["services:", "users:"].contains(&line.trim()) || line.contains("validate=");
+        assert!(!is_new, "{line}");
+    }
 }
 
 #[test]
