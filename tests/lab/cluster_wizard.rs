@@ -2,24 +2,29 @@
 
 use std::process::Command;
 
+use crate::master_daily::Site;
 use support::lab::Lab;
 
-const ANSWERS: &str = "HA=y\nVOLUME_GROUP=none\nLOGICAL_VOLUME=/dev/shared0\nFILE_SYSTEM=/csync\nMOUNT_OPTIONS=\"-o rw\"\n\
+pub const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
+pub const ANSWERS: &str = "HA=y\nVOLUME_GROUP=none\nLOGICAL_VOLUME=/dev/shared0\nFILE_SYSTEM=/csync\nMOUNT_OPTIONS=\"-o rw\"\n\
                        FILE_SYSTEM_TYPE=ext4\nIP_ADDRESS=10.78.2.1\nSUBNET=10.78.0.0/16\nMANAGE_CLIENTS=y\nCLIENT=client1\n";
 const ASK: &str = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys";
 /// What a member has of the package and of keys.
 const STATE: &str = "ls /etc/cmcluster/csync 2>/dev/null; cd /var/opt/dsau/cfengine && sha256sum ppkeys/* inputs/* 2>/dev/null; \
                      grep CSYNC_CONFIGURED /etc/rc.config.d/cfservd; findmnt /csync; ls -d /var/opt/dsau/cfengine_master*";
 
-/// A running cluster of n1, n2 and n3, and client1.
-fn cluster() -> Option<Lab> {
-    let lab = Lab::rebooting(&["n1:member", "n2:member", "n3:member", "client1"])?;
-    lab.write("n1", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("n1", &format!("chmod 755 /root/ask; {ASK} -r n[1-3] && {ASK} client1"));
+/// A running cluster of n1, n2 and n3, which can log in to client1 and client2.
+pub fn cluster() -> Option<Lab> {
+    let lab = Lab::rebooting(&["n1:member", "n2:member", "n3:member", "client1", "client2"])?;
+    for member in MEMBERS {
+        lab.write(member, "/root/ask", "#!/bin/sh\necho lab\n");
+        lab.ok(member, &format!("chmod 755 /root/ask; {ASK} client[1-2]"));
+    }
+    lab.ok("n1", &format!("{ASK} -r n[1-3]"));
     lab.ok(
         "n1",
         "cd /root && cmquerycl -C c.ascii -n n1 -n n2 -n n3 --fence fence_lab
-        sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 2000000/' c.ascii
+        sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 4000000/' c.ascii
         cmapplyconf -f -C c.ascii && cmruncl",
     );
     Some(lab)
@@ -94,27 +99,7 @@ fn highly_available_master_is_set_up_or_taken_back() {
     fails(&lab, ANSWERS, "the package csync runs on n2, not on this system");
     lab.wait("n2", "test -e /var/opt/dsau/cfengine_master/inputs/cf.main");
     lab.ok("client1", "cfagent --no-splay --no-lock");
-    lab.write("n2", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok(
-        "n2",
-        &format!("chmod 755 /root/ask; {ASK} client1 && csync_wizard --check"),
-    );
-    lab.ok("n2", "cfrun -- --inform");
-
-    // To a single machine, with policy and clients.
-    lab.ok("n2", "echo '# mine' >>/var/opt/dsau/cfengine_master/inputs/cf.main");
-    lab.ok("n2", "cmhaltpkg csync && cmdeleteconf -f -p csync");
-    let main = "grep -x '# mine' /var/opt/dsau/cfengine_master/inputs/cf.main";
-    lab.write("n2", "/root/single", "ACTION=master\n");
-    lab.ok("n2", &format!("csync_wizard -f /root/single && {main}"));
-    lab.ok(
-        "client1",
-        "cfagent --no-splay --no-lock && grep n2.lab /var/opt/dsau/cfengine/inputs/update.conf",
-    );
-    // And a package again.
-    lab.write("n2", "/root/answers", ANSWERS);
-    lab.ok("n2", &format!("csync_wizard -f /root/answers && {main}"));
-    lab.ok("n2", "cmviewcl -p csync | grep -E 'csync +up +running +enabled +n2'");
+    Site::new(&lab, "n2", true).daily_work(true);
 }
 
 #[test]
