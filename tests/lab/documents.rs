@@ -16,12 +16,17 @@ fn typed(name: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Runs lines that must all succeed. A `cd` applies to the lines after it.
+/// Runs lines that must succeed, unless they end in `# fails: MESSAGE`. A `cd` applies to the lines after it.
 fn type_in(lab: &Lab, lines: &[(String, String)]) {
     let mut places: HashMap<&str, &str> = HashMap::new();
     for (host, line) in lines {
         let place = places.get(host.as_str()).copied().unwrap_or("/root");
-        lab.ok(host, &format!("cd {place} && {line}"));
+        let ran = lab.sh(host, &format!("cd {place} && {line}"));
+        let as_documented = match line.split_once("# fails: ") {
+            Some((_, message)) => ran.code != 0 && ran.all().contains(message),
+            None => ran.code == 0,
+        };
+        assert!(as_documented, "{host}# {line}\n{}", ran.all());
         if let Some(dir) = line.strip_prefix("cd ") {
             places.insert(host, dir.split(' ').next().unwrap_or(dir));
         }
@@ -90,4 +95,26 @@ fn manual_setup_works_as_written() {
     lab.write("master", "/root/answers", "CLIENT=client1\n");
     lab.ok("master", "csync_wizard -f /root/answers && csync_wizard --check");
     assert_eq!(lab.ok("master", state), before);
+}
+
+#[test]
+fn master_is_restored_as_written() {
+    let Some(lab) = Lab::trusted(3) else { return };
+    let motd = "/var/opt/dsau/cfengine_master/master_files/all/etc/motd";
+    lab.write("master", motd, "one\n");
+    lab.ok("master", "csync_wizard --enable files --enable staging client[1-2]");
+    lab.ok("master", &format!("echo two >{motd} && cfrun --exit-status"));
+    let lines = typed("backup.md");
+    let (backup, restore) = lines.split_at(1);
+    type_in(&lab, backup);
+    lab.ok(
+        "master",
+        "/sbin/init.d/cfservd stop && rm -r /var/opt/dsau/* && sed -i 's/^CSYNC_CONFIGURED=1/CSYNC_CONFIGURED=0/' /etc/rc.config.d/cfservd",
+    );
+    type_in(&lab, restore);
+    lab.ok(
+        "master",
+        "csync_wizard --examples | grep '^on  *staging' && cfrun --rollback --exit-status",
+    );
+    assert_eq!(lab.read("client2", "/etc/motd"), "one\n");
 }
