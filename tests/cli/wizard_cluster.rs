@@ -338,7 +338,7 @@ fn wrong_answers_are_asked_again_at_once() {
         "m: there is no volume group /dev/wrong.",
         "m: there is no logical volume /dev/vgcsync/wrong.",
         "n2: /data is not a directory.",
-        "the address 10.0.0.2 is in use by another host has it.",
+        "the address 10.0.0.2 is in use by another host.",
         "10.9.9.9 is not in any subnet of the cluster.",
         "the address 10.0.0.6 is in use by n2.",
     ] {

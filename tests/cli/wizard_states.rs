@@ -49,9 +49,7 @@ fn backup_of_a_deleted_package_is_not_put_back() {
     let error = exit.unwrap_err();
     assert_eq!(error.exit(), Exit::Policy);
     assert!(
-        error
-            .to_string()
-            .contains("that of the master server csync.example.com"),
+        error.to_string().contains("names the master server csync.example.com"),
         "{error}"
     );
 }
@@ -105,7 +103,7 @@ fn client_that_is_lost_during_a_change_of_keys_gets_them_later() {
     *site.broken.lock().unwrap() = Some(("c2".to_string(), "next.priv\" \"$keys/localhost.priv"));
     let (_, screen) = site.menu("\n4\ny\n\n9\n");
     assert!(
-        words(&screen).contains("The client c2.example.com was lost"),
+        words(&screen).contains("The client c2.example.com became unreachable"),
         "{screen}"
     );
     *site.broken.lock().unwrap() = None;

@@ -117,4 +117,14 @@ fn master_is_restored_as_written() {
         "csync_wizard --examples | grep '^on  *staging' && cfrun --rollback --exit-status",
     );
     assert_eq!(lab.read("client2", "/etc/motd"), "one\n");
+
+    // A dead client is removed with its key, even if its name no longer resolves.
+    lab.kill("client2");
+    lab.ok(
+        "master",
+        "grep -v client2 /etc/hosts >/root/hosts; cat /root/hosts >/etc/hosts; echo 'hosts: files' >/etc/nsswitch.conf",
+    );
+    lab.ok("master", "csync_wizard --remove client2");
+    let key = format!("/var/opt/dsau/cfengine/ppkeys/root-{}.pub", lab.address("client2"));
+    lab.ok("master", &format!("test ! -e {key} && ! cfshow --fleet | grep client2"));
 }

@@ -1,5 +1,8 @@
 //! Choice 3 of the menu: remove clients.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
 use dsau_master::Master;
@@ -86,8 +89,10 @@ impl Wizard<'_> {
             if self.package_of(&master).is_some() && self.is_node(&name) {
                 return Err(WizardError::Member(name));
             }
-            // The name may not resolve any more; the client can be removed all the same.
-            let addresses = self.names.addresses(&name);
+            let mut addresses = self.names.addresses(&name);
+            if addresses.is_empty() {
+                addresses = self.reported_addresses(&name, &site, &master);
+            }
             if members.iter().any(|member: &Member| member.host.name == name) {
                 continue;
             }
@@ -169,16 +174,34 @@ impl Wizard<'_> {
         })
     }
 
+    fn archives(&self) -> Vec<Archive> {
+        let records = Master::find(self.paths).map(|master| master.records().to_path_buf());
+        let dirs = records.into_iter().chain([self.paths.state()]);
+        dirs.filter(|dir| dir.exists())
+            .map(|dir| Archive::below(&dir))
+            .collect()
+    }
+
+    /// For a client whose name no longer resolves: the addresses that it has reported from, unless another host has them now.
+    fn reported_addresses(&self, name: &str, site: &CurrentConfig, master: &ResolvedHost) -> Vec<IpAddr> {
+        let reports = self
+            .archives()
+            .into_iter()
+            .flat_map(|archive| archive.all().unwrap_or_default());
+        let own = reports.filter(|stored| stored.name.eq_ignore_ascii_case(name));
+        let mut addresses: BTreeSet<IpAddr> = own.filter_map(|stored| stored.address.parse().ok()).collect();
+        let clients = site.clients.iter().flat_map(|client| self.names.addresses(client));
+        for used in clients.chain(master.addresses.iter().copied()) {
+            addresses.remove(&used);
+        }
+        addresses.into_iter().collect()
+    }
+
     /// Takes removed clients out of the overview and the metrics.
     pub(super) fn retire_reports(&self, names: &[String]) -> Result<(), WizardError> {
-        let records = Master::find(self.paths).map(|master| master.records().to_path_buf());
-        for dir in records
-            .into_iter()
-            .chain([self.paths.state()])
-            .filter(|dir| dir.exists())
-        {
+        for archive in self.archives() {
             for name in names {
-                let retired = Archive::below(&dir).retire(name);
+                let retired = archive.retire(name);
                 retired.map_err(WizardError::io(format!("cannot remove the reports of {name}")))?;
             }
         }

@@ -60,7 +60,7 @@ pub(super) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
     };
     staging::amend(
         &master,
-        "csync_wizard",
+        "settings changed",
         &files.each_ref().map(String::as_str),
         &mut edit,
     )?;
