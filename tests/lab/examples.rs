@@ -3,11 +3,11 @@
 use support::lab::Lab;
 use support::lab_site::{FILES, INPUTS};
 
-/// Golden files for all examples, and the placeholders of cf.main replaced as an administrator would.
+/// Golden files for all examples in /root/golden, and old files in /var/tmp.
 const PREPARE: &str = r#"
 set -e
-golden() { install -D -m 644 /dev/stdin "$FILES/$1"; }
-echo everywhere | golden all/etc/site.conf
+golden() { install -D -m 644 /dev/stdin "/root/golden/$1"; }
+echo everywhere | install -D -m 644 /dev/stdin "$FILES/all/etc/site.conf"
 echo welcome | golden etc/motd
 { cat /etc/hosts; echo '192.0.2.9 golden'; } | golden etc/hosts
 echo one | golden opt/site/one
@@ -42,13 +42,24 @@ const RESULTS: [&str; 15] = [
     "! command -v chronyd || grep stratum /etc/chrony/chrony.conf",
 ];
 
+/// Enables examples, and creates the golden files that the wizard asks for.
+fn enable(lab: &Lab, names: &[&str]) {
+    let options: String = names.iter().map(|name| format!(" --enable '{name}'")).collect();
+    let output = lab.ok("master", &format!("csync_wizard{options}"));
+    let request = format!("Create {FILES}/");
+    for line in output.lines().filter_map(|line| line.strip_prefix(&request)) {
+        let file = line.split(' ').next().unwrap();
+        lab.ok("master", &format!("cd /root/golden && cp -a --parents {file} {FILES}"));
+    }
+}
+
 /// Pushes the policy, which must work without a warning; a second run must find nothing to do.
 #[track_caller]
 fn converges(lab: &Lab, what: &str) {
     let push = lab.sh("master", "cfrun --exit-status");
     let output = push.all().to_lowercase();
     assert!(
-        push.code == 0 && !output.contains("warning") && !output.contains("did you mean"),
+        push.code == 0 && !output.contains("warning") && !output.contains("hint:") && !output.contains("no host has"),
         "{what}: {}",
         push.all()
     );
@@ -78,12 +89,14 @@ fn examples_work_alone_and_together() {
     let names: Vec<&str> = listed.lines().filter_map(|line| line[5..].split("  ").next()).collect();
     assert!(names.len() >= 27, "{listed}");
     for name in &names {
-        lab.ok("master", &format!("csync_wizard --enable '{name}'"));
+        enable(&lab, &[name]);
         converges(&lab, name);
-        lab.ok("master", &format!("csync_wizard --disable '{name}'"));
+        lab.ok(
+            "master",
+            &format!("csync_wizard --disable '{name}'; cd {FILES}; rm -rf etc home opt"),
+        );
     }
-    let all: String = names.iter().map(|name| format!(" --enable '{name}'")).collect();
-    lab.ok("master", &format!("csync_wizard{all}"));
+    enable(&lab, &names);
     converges(&lab, "all examples");
     for result in RESULTS {
         lab.ok("master", result);
