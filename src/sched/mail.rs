@@ -101,7 +101,7 @@ fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
         why,
         again: Some(mail.to.clone()),
     };
-    let program = sendmail().ok_or_else(|| failed("there is no sendmail(8) on this host".into()))?;
+    let program = sendmail().ok_or_else(|| failed("sendmail(8) not found".into()))?;
     let mut child = Command::new(program)
         .args(["-oi", "-t"])
         .stdin(Stdio::piped())

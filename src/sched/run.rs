@@ -43,7 +43,7 @@ pub fn agent(paths: &Paths) -> Result<PathBuf, SchedError> {
             why: why.to_string(),
         };
         if meta.uid() != 0 && meta.uid() != geteuid().as_raw() {
-            return Err(untrusted("it belongs to another user"));
+            return Err(untrusted("owned by another user"));
         }
         if meta.mode() & 0o022 != 0 {
             return Err(untrusted("others may write to it"));

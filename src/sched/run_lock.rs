@@ -13,6 +13,7 @@ use nix::unistd::{Pid, getpgid};
 
 use super::SchedError;
 use dsau_base::sys::at::try_lock;
+use dsau_base::sys::procfs::{Stat, processes};
 
 /// Seconds between the starts of two runs.
 const IF_ELAPSED: i64 = 5 * 60;
@@ -91,28 +92,15 @@ const PACKAGE_MANAGERS: &[&str] = &[
     "apt", "apt-get", "aptitude", "dpkg", "rpm", "dnf", "dnf5", "yum", "microdnf", "zypper", "emerge",
 ];
 
-/// Name and parent of a process, see proc_pid_stat(5).
-fn name_and_parent(pid: i32) -> Option<(String, i32)> {
-    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
-    Some((name.to_string(), rest.split(' ').nth(1)?.parse().ok()?))
-}
-
 /// Whether a descendant of this process is a package manager.
 fn handles_packages(run: i32) -> bool {
     let is_below = |mut pid: i32| {
         while pid > 1 && pid != run {
-            pid = name_and_parent(pid).map_or(0, |(_, parent)| parent);
+            pid = Stat::of(pid).map_or(0, |stat| stat.parent);
         }
         pid == run
     };
-    let Ok(processes) = std::fs::read_dir("/proc") else {
-        return false;
-    };
-    processes
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-        .any(|pid| name_and_parent(pid).is_some_and(|(name, _)| PACKAGE_MANAGERS.contains(&&*name)) && is_below(pid))
+    processes().any(|stat| PACKAGE_MANAGERS.contains(&&*stat.name) && is_below(stat.pid))
 }
 
 /// Kills an expired run and its agent, unless it handles packages. Returns whether the lock is taken.

@@ -109,7 +109,7 @@ pub(super) fn send(server: &SmtpServer, host: &str, mail: &Mail) -> Result<(), F
 
 /// Whether the server has answered with a permanent failure, a reply 5yz.
 fn is_final(why: &str) -> bool {
-    why.contains(" with '5") || why.ends_with("is no mail address")
+    why.contains(" with '5") || why.ends_with("is not a valid mail address")
 }
 
 /// Sends a message to all recipients that the server accepts; `refused` gets the others, with one clause each.
@@ -181,9 +181,7 @@ struct SmtpSession {
 impl SmtpSession {
     /// The time-out for the next system call. The total is limited too, so that a server cannot delay byte by byte.
     fn left(&self) -> Result<Option<Duration>, String> {
-        time_left(self.end, self.step)
-            .map(Some)
-            .ok_or("it takes too long".to_string())
+        time_left(self.end, self.step).map(Some).ok_or("timed out".to_string())
     }
 
     fn write(&mut self, mut bytes: &[u8]) -> Result<(), String> {
@@ -214,7 +212,7 @@ impl SmtpSession {
                 }
             };
             if got.is_empty() || room == 0 {
-                return Err("it hung up, or its reply has no end".to_string());
+                return Err("connection closed, or unterminated reply".to_string());
             }
             let end = got.find_byte(b'\n').map_or(got.len(), |at| at + 1).min(room);
             line.extend_from_slice(&got[..end]);
@@ -242,7 +240,7 @@ impl SmtpSession {
                 Some(code) if code == wanted || (code == 251 && wanted == 250) => Ok(()),
                 _ => {
                     let said = dsau_base::log::clean(&line.trim_end().to_str_lossy());
-                    Err(format!("it answers {to} with '{said}'"))
+                    Err(format!("reply to {to}: '{said}'"))
                 }
             };
         }
@@ -253,7 +251,7 @@ impl SmtpSession {
 fn timeout_or(error: io::Error) -> Result<(), String> {
     match error.kind() {
         io::ErrorKind::Interrupted => Ok(()),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Err("it does not answer".to_string()),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Err("no response".to_string()),
         _ => Err(error.to_string()),
     }
 }
@@ -266,7 +264,7 @@ fn mailbox(text: &str) -> Result<&str, String> {
     };
     let odd = |c: char| c.is_control() || c.is_whitespace() || matches!(c, '<' | '>');
     if inner.is_empty() || inner.contains(odd) {
-        return Err(format!("{text:?} is no mail address"));
+        return Err(format!("{text:?} is not a valid mail address"));
     }
     Ok(inner)
 }
@@ -378,10 +376,7 @@ mod tests {
         });
         let end = Instant::now() + Duration::from_millis(300);
         let why = send_until(&server, "c1", &mail("x"), end, &mut Vec::new()).unwrap_err();
-        assert!(
-            ["it takes too long", "it does not answer"].contains(&why.as_str()),
-            "{why}"
-        );
+        assert!(["timed out", "no response"].contains(&why.as_str()), "{why}");
         drip.join().unwrap();
     }
 
@@ -396,10 +391,7 @@ mod tests {
             step: STEP_TIMEOUT,
         };
         let why = session.write(&vec![b'x'; 64 << 20]).unwrap_err();
-        assert!(
-            ["it takes too long", "it does not answer"].contains(&why.as_str()),
-            "{why}"
-        );
+        assert!(["timed out", "no response"].contains(&why.as_str()), "{why}");
     }
 
     #[test]

@@ -203,7 +203,7 @@ fn file_system_without_acls_fails_promise() {
     );
     assert_eq!(
         said.out,
-        ["cfengine:HOST: Cannot check /proc/sys/kernel/hostname: its file system has no access lists"]
+        ["cfengine:HOST: Cannot check /proc/sys/kernel/hostname: the file system does not support access lists"]
     );
     assert_eq!(said.status, 1);
 }

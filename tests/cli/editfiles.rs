@@ -98,7 +98,7 @@ fn a_link_of_somebody_else_is_not_followed() {
     let said = fixture.run(&[], &policy);
     assert_eq!(
         said.out,
-        ["cfengine:HOST: Cannot edit T/f: it is a link that user 4711 made, and is not followed"]
+        ["cfengine:HOST: Cannot edit T/f: refusing to follow a link that belongs to user 4711"]
     );
     assert_eq!(fixture.read("secret"), "a\n");
     std::os::unix::fs::lchown(fixture.path("f"), Some(0), None).unwrap();

@@ -208,7 +208,7 @@ fn failed_change_is_not_told_as_done() {
     immutable("-i");
     let said = said.out.join("\n") + &said.err;
     assert!(
-        said.contains("its permission cannot be changed") && !said.contains("changed it to"),
+        said.contains("cannot change its mode") && !said.contains("changed it to"),
         "{said}"
     );
 }

@@ -18,7 +18,7 @@ use dsau_master::Master;
 use dsau_policy::PolicyError;
 use dsau_policy::facts::HostFacts;
 
-/// Lines of one run that go to syslog if there is no mail address.
+/// Lines of one run that go to syslog if there is not a valid mail address.
 const SYSLOG_LINES: usize = 100;
 
 pub static TOOL: Tool = Tool {
@@ -55,10 +55,10 @@ struct Options {
     /// Keep the output files of this many runs; 0 keeps all
     #[arg(long, value_name = "RUNS", default_value = "1000")]
     keep: usize,
-    /// Say what is done
+    /// Log what is done
     #[arg(short, long)]
     verbose: bool,
-    /// Say more
+    /// Log more than with -v
     #[arg(short, long)]
     debug: bool,
     /// Give the agent this LD_LIBRARY_PATH
@@ -133,7 +133,7 @@ fn detach(options: &Options, once: bool) -> Result<(), Fail> {
         return Ok(());
     }
     nix::unistd::daemon(false, false)
-        .map_err(|e| Fail::new(Exit::Internal, "cannot go to the background").because(e))?;
+        .map_err(|e| Fail::new(Exit::Internal, "cannot detach from the terminal").because(e))?;
     dsau_base::log::to_syslog();
     Ok(())
 }
@@ -191,7 +191,7 @@ impl Scheduler {
         let now = Zoned::now();
         let state = self.paths.state();
         fs::create_dir_all(&state)
-            .map_err(|e| Fail::new(Exit::Failed, format!("cannot make {}", state.display())).because(e))?;
+            .map_err(|e| Fail::new(Exit::Failed, format!("cannot create {}", state.display())).because(e))?;
         let second = now.timestamp().as_second();
         let guard = match RunLock::take(&state.join("cfexecd.lock"), second, self.no_lock) {
             Ok(guard) => guard,

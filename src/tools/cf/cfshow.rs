@@ -39,7 +39,7 @@ struct Options {
     /// Show this state file instead of the one of this machine
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     /// Refused; use --json
@@ -48,7 +48,7 @@ struct Options {
     /// Refused; use --json
     #[arg(short = 'X', long)]
     xml: bool,
-    /// Say which files are read
+    /// Print which files are read
     #[arg(short, long)]
     verbose: bool,
     #[command(flatten)]
@@ -77,10 +77,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
     for (option, given) in [("html", options.html), ("xml", options.xml)] {
         if given {
-            let fail = Fail::usage(format!(
-                "--{option} is not supported: the only format for programs is JSON"
-            ));
-            return Err(fail.hint("--json prints one object a line, which jq and every language can read"));
+            let fail = Fail::usage(format!("--{option} is not supported"));
+            return Err(fail.hint("use --json, which prints one object per line"));
         }
     }
     if options.fleet.fleet {
@@ -96,11 +94,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return purge(&options, &query, &named);
     }
     match (named.as_slice(), &query.file) {
-        ([], _) => Err(Fail::usage("no view was given")
+        ([], _) => Err(Fail::usage("no view selected")
             .hint("one of -l -c -C -p -s -a -A --last --fleet; 'cfshow --help' lists them")),
-        ([_, _, ..], Some(_)) => Err(Fail::usage(
-            "a state file has the records of one view: give only this view with -f",
-        )),
+        ([_, _, ..], Some(_)) => Err(Fail::usage("-f requires exactly one view")),
         _ => show(&options, &query, &named),
     }
 }
@@ -119,7 +115,7 @@ fn show(options: &Options, query: &Query, views: &[&View]) -> Result<Exit, Fail>
             match error.kind() {
                 std::io::ErrorKind::PermissionDenied => fail.hint("only root can read the state of a machine"),
                 std::io::ErrorKind::InvalidData => {
-                    fail.hint("is it a state file of this kind? the next run of cfagent sets a damaged one aside")
+                    fail.hint("it may belong to another view; the next run of cfagent renames a damaged file")
                 }
                 _ => fail,
             }
@@ -141,9 +137,7 @@ fn show(options: &Options, query: &Query, views: &[&View]) -> Result<Exit, Fail>
 
 fn purge(options: &Options, query: &Query, named: &[&View]) -> Result<Exit, Fail> {
     if query.file.is_some() || options.regex.is_some() {
-        return Err(Fail::usage(
-            "--purge works on the state of this machine and by age: not with -f or -r",
-        ));
+        return Err(Fail::usage("--purge cannot be used with -f or -r"));
     }
     if !query.dir.is_dir() {
         return Ok(Exit::Done);

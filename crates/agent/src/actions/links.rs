@@ -421,7 +421,7 @@ fn clear_name(
     keep.stamp = Some(run.query.now.clone());
     keep.made = run.effects.backups_made.clone();
     let saved = keep.name_of(place.name());
-    run.effects.report.verbose(format_args!("It is called {saved} now"));
+    run.effects.report.verbose(format_args!("The backup is {saved}"));
     let aside = place.path.with_file_name(saved.as_path());
     match (old.is_dir(), run.effects.dry) {
         (true, true) => run.effects.plan_move(&place.path, &aside)?,

@@ -150,7 +150,7 @@ impl<'a> Run<'a> {
     ) -> Result<T, SourceError> {
         // Taken out of the run, which is borrowed as a whole while the source lives.
         let Some(sources) = self.query.sources.take() else {
-            let why = "this program has no way to reach others";
+            let why = "no connection to servers is available";
             return Err(SourceError::Unreachable(why.into()));
         };
         let result = sources.open(server, options).map(|mut source| {
@@ -260,7 +260,7 @@ impl Run<'_> {
     pub fn is_absolute(&mut self, job: &Job) -> bool {
         let fits = job.object.starts_with(b"/");
         if !fits {
-            let why = format!("{} is no absolute path: left alone", job.object);
+            let why = format!("{} is not an absolute path; skipped", job.object);
             self.effects.bad_attr(job, &BadAttr(why));
             self.record(job, Outcome::Failed);
         }

@@ -31,7 +31,7 @@ pub struct FleetOptions {
     /// With --fleet: write OpenMetrics text to this file; '-' is standard output
     #[arg(long, value_name = "FILE", requires = "fleet")]
     metrics: Option<PathBuf>,
-    /// With --fleet: exit with status 3 unless all hosts shown are in sync
+    /// With --fleet: exit with status 1 unless all hosts shown are in sync
     #[arg(long, requires = "fleet")]
     exit_status: bool,
     /// With --fleet: send an alert if hosts have become failing or silent, or have recovered
@@ -47,9 +47,6 @@ pub struct FleetOptions {
     #[arg(value_name = "HOST", requires = "fleet")]
     host: Option<String>,
 }
-
-/// The exit status of `--exit-status`. 1 means that there is no overview.
-const NOT_IN_SYNC: u8 = 3;
 
 /// Answers `--fleet`.
 pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool) -> Result<Exit, Fail> {
@@ -103,7 +100,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
     }
     let is_in_sync = hosts.iter().all(|host| host.state == HostState::InSync);
     Ok(if options.exit_status && !is_in_sync {
-        Exit::Code(NOT_IN_SYNC)
+        Exit::Failed
     } else {
         Exit::Done
     })

@@ -95,7 +95,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
             .unwrap_or_default();
         run.effects
             .report
-            .error(format_args!("{place}{file} is no absolute path: left alone"));
+            .error(format_args!("{place}{file} is not an absolute path; skipped"));
         return Some(Outcome::Failed);
     }
     let umask = run.query.umask();
@@ -105,8 +105,8 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
             options.padding = world.padding();
             options
         }
-        Err(why) => {
-            run.effects.report.error(why);
+        Err(bad) => {
+            run.effects.report.error(bad.0);
             run.effects.broken = true;
             return Some(Outcome::Failed);
         }
@@ -238,9 +238,9 @@ fn try_edit_file(
             if !options.auto_create {
                 let name = save::name_of(&place.path);
                 warn_missing(name.as_bstr(), blocks, &mut save::Machine::asking(run));
-                run.effects.report.verbose(format_args!(
-                    "File {shown} does not exist and is not to be made (no AutoCreate)"
-                ));
+                run.effects
+                    .report
+                    .verbose(format_args!("File {shown} does not exist, and AutoCreate is not set"));
                 return Ok(None);
             }
             let mode = 0o644 & !options.umask;

@@ -306,9 +306,9 @@ fn refuse_empty(text: &Text<'_>, slot: &Slot<'_>, value: &BString) -> EditResult
             && Ere::new(value).is_ok_and(|ere| ere.matches(b"") && ere.matches(some_text) != name.contains("Not"))
     };
     let why = if value.is_empty() {
-        "this text is empty, so it chooses no lines"
+        "the text is empty and selects no lines"
     } else if is_any() {
-        "a variable is empty, so it chooses no lines"
+        "a variable is empty, so no lines are selected"
     } else {
         return Ok(());
     };

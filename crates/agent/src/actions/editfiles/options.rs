@@ -5,6 +5,7 @@ use bstr::{BString, ByteSlice};
 use super::table::{self, Op, Setting};
 use super::text::number;
 use super::{Block, EditWorld};
+use crate::BadAttr;
 
 /// `Backup`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,9 +86,8 @@ impl Default for EditOptions {
 }
 
 impl EditOptions {
-    /// Reads the options of all groups whose class holds. `umask` is the default. The error is one sentence about an invalid
-    /// value.
-    pub fn read(blocks: &[Block<'_>], world: &dyn EditWorld, umask: u32) -> Result<EditOptions, String> {
+    /// Reads the options of all groups whose class holds. `umask` is the default.
+    pub fn read(blocks: &[Block<'_>], world: &dyn EditWorld, umask: u32) -> Result<EditOptions, BadAttr> {
         let mut options = EditOptions {
             umask,
             ..EditOptions::default()
@@ -98,7 +98,7 @@ impl EditOptions {
                     let arg = world.expand(command.arg.as_bstr());
                     options
                         .set(setting, arg)
-                        .map_err(|arg| format!("{}: {} cannot be \"{arg}\"", command.pos, command.name))?;
+                        .map_err(|arg| BadAttr(format!("{}: {} cannot be \"{arg}\"", command.pos, command.name)))?;
                 }
             }
         }

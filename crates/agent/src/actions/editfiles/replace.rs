@@ -14,7 +14,7 @@ impl Text<'_> {
             Replace::With => {
                 let Some((all, pattern)) = self.pending.take() else {
                     return Err(EditError::Fail(vec![
-                        "With stands without ReplaceAll or ReplaceFirst".into(),
+                        "With must follow ReplaceAll or ReplaceFirst".into(),
                     ]));
                 };
                 let ere = Ere::new(&pattern)?;

@@ -504,6 +504,7 @@ fn options_are_read_and_checked() {
             &file,
             0o077,
         )
+        .map_err(|bad| bad.0)
     };
     let options =
         read("AutoCreate\nUmask \"022\"\nBackup \"single\"\nRecurse \"inf\"\nInclude \"*.c\"\nInform \"on\"").unwrap();

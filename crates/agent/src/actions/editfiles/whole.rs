@@ -27,7 +27,7 @@ impl Text<'_> {
                 }
                 _ => {
                     return Err(EditError::Fail(vec![format!(
-                        "{name} knows dos and unix, not \"{arg}\""
+                        "{name} must be dos or unix, not \"{arg}\""
                     )]));
                 }
             },

@@ -84,13 +84,13 @@ impl Acl {
 
     /// Refuses bytes that the kernel would not have written.
     pub fn decode(bytes: &[u8]) -> Result<Acl, &'static str> {
-        let (version, entries) = bytes.split_first_chunk::<4>().ok_or("the access list is cut off")?;
+        let (version, entries) = bytes.split_first_chunk::<4>().ok_or("truncated access list")?;
         if u32::from_le_bytes(*version) != VERSION {
-            return Err("the access list is of an unknown kind");
+            return Err("unknown version of access list");
         }
         let (entries, rest) = entries.as_chunks::<8>();
         if !rest.is_empty() {
-            return Err("the access list is cut off");
+            return Err("truncated access list");
         }
         let mut acl = Acl::default();
         let mut last = (0, 0);
@@ -99,11 +99,11 @@ impl Acl {
             let (tag, perms) = (u16::from_le_bytes([*t0, *t1]), u16::from_le_bytes([*p0, *p1]));
             let id = u32::from_le_bytes(*id);
             let perms = u8::try_from(perms).ok().filter(|perms| *perms <= 7);
-            let perms = perms.ok_or("the access list has permissions that are none")?;
+            let perms = perms.ok_or("invalid permissions in access list")?;
             let named = matches!(tag, USER | GROUP);
             let place = (tag, if named { id } else { 0 });
             if place <= last || named == (id == NOBODY) {
-                return Err("the access list is in disorder");
+                return Err("access list entries are out of order");
             }
             last = place;
             tags |= tag;
@@ -114,7 +114,7 @@ impl Acl {
                 GROUP => drop(acl.groups.insert(id, perms)),
                 MASK => acl.mask = Some(perms),
                 OTHER => acl.other = perms,
-                _ => return Err("the access list has an entry of an unknown kind"),
+                _ => return Err("unknown type of entry in access list"),
             }
         }
         if tags & (USER_OBJ | GROUP_OBJ | OTHER) != USER_OBJ | GROUP_OBJ | OTHER {

@@ -41,7 +41,7 @@ enum PermChange {
 
 impl DesiredAcl {
     /// `None`: the list is for another system (`fstype:`).
-    pub fn parse<'a>(words: impl Iterator<Item = &'a BStr>) -> Result<Option<DesiredAcl>, String> {
+    pub(super) fn parse<'a>(words: impl Iterator<Item = &'a BStr>) -> Result<Option<DesiredAcl>, String> {
         let mut desired = DesiredAcl::default();
         let mut ours = true;
         for word in words {
@@ -53,14 +53,12 @@ impl DesiredAcl {
                 text if text.starts_with(b"fstype:") => {
                     let known = [&b"solaris"[..], b"dfs", b"afs", b"hpux", b"nt"];
                     if !known.contains(&text.strip_prefix(b"fstype:").unwrap_or_default()) {
-                        return Err(format!(
-                            "{word}: the file systems are posix, solaris, dfs, afs, hpux and nt"
-                        ));
+                        return Err(format!("{word}: fstype must be posix, solaris, dfs, afs, hpux or nt"));
                     }
                     ours = false;
                 }
                 text if text.starts_with(b"method:") => {
-                    return Err(format!("{word}: the methods are append and overwrite"));
+                    return Err(format!("{word}: method must be append or overwrite"));
                 }
                 // Their syntax may be another one.
                 _ if !ours => {}
@@ -89,14 +87,16 @@ impl DesiredAcl {
             b"group" => AclTag::Group(owner::gid(name)?),
             b"mask" if nobody => AclTag::Mask,
             b"other" if nobody => AclTag::Other,
-            b"mask" | b"other" => return Err(format!("{word}: nobody is named in such an entry, write *")),
+            b"mask" | b"other" => return Err(format!("{word}: this type of entry takes no name; use *")),
             _ => return Err(form()),
         };
         let change = change(perms).ok_or_else(|| {
             format!("{word}: permissions are letters of rwx, with + - or = before them, noaccess or default")
         })?;
         if change == PermChange::Gone && !matches!(tag, AclTag::User(_) | AclTag::Group(_)) {
-            return Err(format!("{word}: only the entry of a named user or group can go"));
+            return Err(format!(
+                "{word}: only the entry of a named user or group can be removed"
+            ));
         }
         match prefix {
             Some(_) => self.default.push(AclEntry { tag, change }),

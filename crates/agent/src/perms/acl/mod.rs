@@ -150,7 +150,7 @@ fn read(held: &Object, attribute: &str) -> io::Result<Option<Acl>> {
 
 fn unsupported(error: io::Error) -> io::Error {
     if error.raw_os_error() == Some(nix::libc::EOPNOTSUPP) {
-        return io::Error::new(error.kind(), "its file system has no access lists");
+        return io::Error::new(error.kind(), "the file system does not support access lists");
     }
     error
 }
