@@ -51,7 +51,7 @@ pub enum ControlError {
     Configuration(Vec<Problem>),
     /// The running configuration of Pacemaker is not understood.
     #[error("cannot read the running configuration: {0}")]
-    Cib(String),
+    Cib(crate::plan::XmlError),
     /// It cannot be changed while it runs.
     #[error("cannot change {what} while it runs")]
     MustBeHalted {
@@ -172,9 +172,12 @@ pub enum ControlError {
         /// Their names.
         packages: String,
     },
+    /// The connection to the quorum server cannot be started or stopped.
+    #[error("quorum server: {0}")]
+    QuorumDevice(String),
     /// What this node knows of the others cannot be kept for the next start.
     #[error("cannot remember which nodes are halted: {0}")]
-    Memory(String),
+    Memory(std::io::Error),
     /// The nodes did not become a cluster in time.
     #[error("the cluster has not formed within {seconds} s: {why}")]
     NotFormed {

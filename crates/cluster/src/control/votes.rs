@@ -2,7 +2,7 @@
 
 use super::ControlError;
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineError, LocalRunner, attributes};
+use crate::engine::{Engine, LocalRunner, attributes};
 use crate::history::Recorder;
 use crate::node::{HaltedNodes, follow_quorum_server, this_node};
 use dsau_base::sys::Paths;
@@ -25,9 +25,7 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
             .into_iter()
             .for_each(|node| halted.remove(node));
     }
-    halted
-        .write(paths)
-        .map_err(|error| ControlError::Memory(error.to_string()))?;
+    halted.write(paths).map_err(ControlError::Memory)?;
     if whole {
         return Ok(());
     }
@@ -40,5 +38,5 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     if let Some(configuration) = Configuration::load(paths) {
         Recorder::new(paths, &configuration, &here).maintain(&state);
     }
-    connected.map_err(|why| ControlError::Engine(EngineError::Member(why)))
+    connected.map_err(ControlError::QuorumDevice)
 }

@@ -6,6 +6,7 @@ use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
 use super::attributes;
+use crate::plan::XmlError;
 
 /// The state of the cluster, as crm_mon(8) gives it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -241,11 +242,11 @@ impl EngineState {
 struct Attributes(BTreeMap<String, String>);
 
 impl Attributes {
-    fn of(element: &BytesStart<'_>) -> Result<Attributes, String> {
+    fn of(element: &BytesStart<'_>) -> Result<Attributes, XmlError> {
         let mut found = BTreeMap::new();
         for attribute in element.attributes() {
-            let attribute = attribute.map_err(|error| error.to_string())?;
-            let value = quick_xml::escape::unescape(&attribute.value).map_err(|error| error.to_string())?;
+            let attribute = attribute.map_err(XmlError::new)?;
+            let value = quick_xml::escape::unescape(&attribute.value).map_err(XmlError::new)?;
             found.insert(attribute.key.as_ref().to_string(), value.into_owned());
         }
         Ok(Attributes(found))
@@ -264,8 +265,8 @@ impl Attributes {
 /// Reads the answer of `crm_mon --output-as=xml --one-shot --inactive`.
 ///
 /// # Errors
-/// A sentence when it is not XML or not an answer of crm_mon.
-pub fn parse(xml: &str) -> Result<EngineState, String> {
+/// It is not XML, or not the output of crm_mon.
+pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
     let mut reader = Reader::from_str(xml);
     let mut state = EngineState::default();
     let mut open: Vec<String> = Vec::new();
@@ -273,7 +274,7 @@ pub fn parse(xml: &str) -> Result<EngineState, String> {
     loop {
         let event = reader
             .read_event()
-            .map_err(|error| format!("byte {}: {error}", reader.error_position()))?;
+            .map_err(|error| XmlError::new(format!("byte {}: {error}", reader.error_position())))?;
         let (element, empty) = match &event {
             Event::Start(element) => (element, false),
             Event::Empty(element) => (element, true),
@@ -363,6 +364,6 @@ pub fn parse(xml: &str) -> Result<EngineState, String> {
     if answered {
         Ok(state)
     } else {
-        Err("it has no <pacemaker-result>".to_string())
+        Err(XmlError::new("missing element <pacemaker-result>"))
     }
 }

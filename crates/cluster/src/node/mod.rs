@@ -20,4 +20,4 @@ pub use agent::NodeAgent;
 pub use daemons::missing;
 pub use halted::HaltedNodes;
 pub use member::{Member, MemberError, connect, root_ssh, this_node};
-pub use quorum_device::follow_quorum_server;
+pub(crate) use quorum_device::follow_quorum_server;

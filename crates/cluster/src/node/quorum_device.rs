@@ -22,7 +22,7 @@ fn quorum_server(conf: &str) -> Option<String> {
 }
 
 /// Starts, restarts or ends the connection to the quorum server, as corosync.conf says. Corosync must run.
-pub fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
+pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths)).unwrap_or_default();
     let server = quorum_server(&conf);
     if runs(DAEMON) {

@@ -2,7 +2,7 @@
 
 use super::cib::configuration;
 use super::package::no_auto;
-use super::xml::Element;
+use super::xml::{Element, XmlError};
 use crate::applied::Applied;
 use crate::model::{ClusterConfig, PackageConfig};
 
@@ -24,10 +24,10 @@ pub fn difference(
     cluster: &ClusterConfig,
     packages: &[PackageConfig],
     applied: &Applied,
-) -> Result<String, String> {
+) -> Result<String, XmlError> {
     let running = Element::parse(running)?;
     let current = running.child("configuration").filter(|_| running.name == "cib");
-    let current = current.ok_or("this is not the configuration of a cluster")?;
+    let current = current.ok_or(XmlError::new("missing element <configuration>"))?;
     let mut changes = vec![version_change(&running, applied.generation)];
     let mut deletions = Vec::new();
     for mut wanted in configuration(cluster, packages, applied).children {

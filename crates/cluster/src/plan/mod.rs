@@ -32,6 +32,7 @@ pub use cib::cib;
 pub use corosync::{CONF_HEADER, corosync_conf, corosync_conf_adding};
 pub use difference::difference;
 pub use fencing::{LOCK_AGENT, WatchdogError, is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};
+pub use xml::XmlError;
 
 use crate::model::{ClusterConfig, Subnet};
 

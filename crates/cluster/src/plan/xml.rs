@@ -9,6 +9,17 @@ use quick_xml::events::{BytesStart, Event};
 /// Deeper nesting is refused.
 const DEPTH_MAX: usize = 64;
 
+/// XML that is malformed, or is not the expected document.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct XmlError(String);
+
+impl XmlError {
+    pub(crate) fn new(why: impl fmt::Display) -> XmlError {
+        XmlError(why.to_string())
+    }
+}
+
 /// An element.
 #[derive(Clone, Debug)]
 pub(crate) struct Element {
@@ -85,21 +96,21 @@ impl Element {
     }
 
     /// Reads a document.
-    pub fn parse(text: &str) -> Result<Element, String> {
+    pub fn parse(text: &str) -> Result<Element, XmlError> {
         let mut reader = Reader::from_str(text);
         let mut open: Vec<Element> = Vec::new();
         loop {
-            let closed = match reader.read_event().map_err(|error| error.to_string())? {
+            let closed = match reader.read_event().map_err(XmlError::new)? {
                 Event::Start(start) => {
                     open.push(element(&start)?);
                     if open.len() > DEPTH_MAX {
-                        return Err("it is nested too deeply".to_string());
+                        return Err(XmlError::new("elements are nested too deeply"));
                     }
                     continue;
                 }
                 Event::Empty(start) => element(&start)?,
-                Event::End(_) => open.pop().ok_or("an element ends that never began")?,
-                Event::Eof => return Err("it ends too early".to_string()),
+                Event::End(_) => open.pop().ok_or(XmlError::new("unmatched end tag"))?,
+                Event::Eof => return Err(XmlError::new("unexpected end of the document")),
                 _ => continue,
             };
             match open.last_mut() {
@@ -123,11 +134,11 @@ impl Element {
     }
 }
 
-fn element(start: &BytesStart<'_>) -> Result<Element, String> {
+fn element(start: &BytesStart<'_>) -> Result<Element, XmlError> {
     let mut element = Element::new(start.name().as_ref());
     for attribute in start.attributes() {
-        let attribute = attribute.map_err(|error| error.to_string())?;
-        let value = unescape(&attribute.value).map_err(|error| error.to_string())?;
+        let attribute = attribute.map_err(XmlError::new)?;
+        let value = unescape(&attribute.value).map_err(XmlError::new)?;
         element
             .attributes
             .push((attribute.key.as_ref().to_string(), value.into_owned()));
