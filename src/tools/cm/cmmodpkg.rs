@@ -144,7 +144,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict()?.print(&TOOL);
     }
-    if options.service.is_none() {
+    if options.action.enable || options.action.maintenance == Some(Maintenance::Off) {
         // Enabling a node can cause a failback.
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;
         super::record(&TOOL, args, &options.packages, [&member]);

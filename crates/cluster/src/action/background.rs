@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::configuration::Configuration;
 use crate::control::ClusterView;
 use crate::engine::{Engine, EngineError, EngineState, LocalRunner, attributes};
+use crate::history::Recorder;
 use crate::model::{DependencyLocation, PackageConfig};
 use crate::package::{Parameters, Refusal, Status};
 use dsau_base::sys::Paths;
@@ -118,10 +119,11 @@ impl<'a> Start<'a> {
     }
 
     /// Ends a worker that is still running. The halt then releases what the start has taken so far.
-    pub fn cancel(&self) {
+    /// False: there was none.
+    pub fn cancel(&self) -> bool {
         let running = self.read().filter(|progress| progress.failure.is_none());
         let Some(worker) = running.map(|progress| progress.worker) else {
-            return;
+            return false;
         };
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
             if is_running(worker) {
@@ -132,6 +134,7 @@ impl<'a> Start<'a> {
                 std::thread::sleep(Duration::from_millis(50));
             }
         }
+        true
     }
 
     /// The package is no longer starting.
@@ -177,12 +180,12 @@ impl<'a> Start<'a> {
         self.phase.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The worker: runs the start, passes on its result, and calls `record` with it.
+    /// The worker: runs the start, passes on its result, and records it.
     pub fn work(
         &self,
         configuration: &Configuration,
         agent: impl FnOnce() -> Result<(), Refusal>,
-        record: impl FnOnce(&Result<(), Refusal>),
+        recorder: &Recorder<'_>,
     ) -> Result<(), Refusal> {
         // A new DC repeats a start that is in progress.
         self.await_previous_worker();
@@ -195,9 +198,11 @@ impl<'a> Start<'a> {
                 self.await_dependencies(package);
             }
             let result = agent();
+            // A halt that follows at once must be recorded after this start.
+            let _lock = recorder.lock_package(&self.parameters.package);
             self.finish(&result);
             drop(done);
-            record(&result);
+            recorder.started(&self.parameters.package, super::reason(&result));
             result
         })
     }

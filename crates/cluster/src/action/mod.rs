@@ -30,22 +30,22 @@ pub fn run(
     let package = &parameters.package;
     if action == "stop" {
         // The cause must be read while it is still visible, and must not delay the halt.
+        let cancelled = start.cancel();
         let (observation, result) = std::thread::scope(|scope| {
-            let observation = scope.spawn(|| Observation::now(&recorder));
-            start.cancel();
+            let observation = scope.spawn(|| Observation::now(&recorder, package));
             let result = agent();
             (observation.join().unwrap_or_default(), result)
         });
         start.clear();
-        recorder.halted(package, &observation, reason(&result));
+        if !cancelled || result.is_err() {
+            recorder.halted(package, &observation, reason(&result));
+        }
         return result;
     }
     if !background::is_worker() {
         return start.spawn_worker();
     }
-    start.work(&configuration, agent, |result| {
-        recorder.started(package, reason(result));
-    })
+    start.work(&configuration, agent, &recorder)
 }
 
 fn reason(result: &Result<(), Refusal>) -> Option<&str> {

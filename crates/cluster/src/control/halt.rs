@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{ClusterNodes, ControlError, Progress};
-use crate::engine::{Engine, EngineError, EngineState, Mode, attributes};
+use crate::engine::{Engine, EngineError, EngineState, Mode};
 use crate::node::Member;
 use crate::node::protocol::Request;
 
@@ -86,7 +86,7 @@ pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Opti
 /// Stops Pacemaker on a node that is in standby.
 pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<String>, ControlError> {
     let (engine, node) = (Engine::new(member), member.name.as_str());
-    engine.node_attribute(attributes::LEFT, node, Some("1"))?;
+    engine.set_left(node, true)?;
     member.ask(&Request::StopPacemaker)?;
     // If this fails, the halted node still counts, and the cluster may lose quorum with the next node that fails.
     if let Err(error) = engine.adjust_votes(state, Some(node)) {

@@ -202,7 +202,7 @@ pub fn run_node(
         engine.set_standby(&member.name, false)?;
     }
     if state.attribute(&member.name, attributes::LEFT).is_some() {
-        engine.node_attribute(attributes::LEFT, &member.name, None)?;
+        engine.set_left(&member.name, false)?;
     }
     detach::reattach(&engine, &member.name)?;
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
@@ -222,7 +222,10 @@ pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), Cont
         let name = node.name.as_str();
         match (nodes.contains(&name), node.online) {
             (true, true) => engine.set_standby(name, false)?,
-            (true, false) => events.push((name, NodeEvent::Up)),
+            (true, false) => {
+                engine.set_left(name, false)?;
+                events.push((name, NodeEvent::Up));
+            }
             (false, false) if state.dc.is_none() => events.push((name, NodeEvent::Down)),
             (false, _) => {}
         }

@@ -1,8 +1,10 @@
-//! The names of the node attributes through which commands and agents share state. They end with the node's membership.
+//! The names of the node attributes through which commands and agents share state. All but [`LEFT`] end with the node's membership.
 
 /// Set on nodes whose agents support starts in the background.
 pub const FEATURES: &str = "sg-features";
-/// Set on a node that has halted its packages and is leaving. Pacemaker does not wait for probes on it.
+/// The nodes that were halted when this node was last in the cluster. Every version sets it when the node starts.
+pub const HALTED_NODES: &str = "sg-halted";
+/// Set from `cmhaltnode` to `cmrunnode`. Pacemaker does not wait for probes on such a node.
 pub const LEFT: &str = "sg-left";
 
 /// The package runs on this node.

@@ -208,6 +208,13 @@ impl<'a> Engine<'a> {
         }
     }
 
+    /// Notes that a node runs nothing that Pacemaker has to probe for, or takes that back. It outlasts the membership.
+    pub fn set_left(&self, node: &str, left: bool) -> Result<(), EngineError> {
+        let args = ["--node", node, "--name", attributes::LEFT, "--lifetime", "forever"];
+        let change: &[&str] = if left { &["--update", "1"] } else { &["--delete"] };
+        self.delete(EngineTool::CrmAttribute, &[&args[..], change].concat())
+    }
+
     /// Halts all resources, or lets them run again.
     pub fn stop_everything(&self, stop: bool) -> Result<(), EngineError> {
         let value = if stop { "true" } else { "false" };

@@ -89,7 +89,8 @@ impl Facts<'_> {
             return (!self.state.is_stopping(name, node)).then_some(failed);
         }
         let last = self.latest(package, node);
-        let named = self.command(&["cmrunpkg", "cmmodpkg"], Some(name), last);
+        let by_name = |program| self.command(&[program], Some(name), last);
+        let named = by_name("cmrunpkg").or(by_name("cmmodpkg"));
         let general = self.command(STARTING_COMMANDS, None, last);
         let started = |from: Option<&str>, cause| event(EventKind::Started, Some(name), from, Some(node), cause);
         let moved = |from: &str, cause, follows| Event {
@@ -157,8 +158,13 @@ impl Facts<'_> {
     fn halt_cause(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Cause {
         let (state, name) = (self.state, package.name.as_str());
         let here = state.instances(name).find(|one| one.nodes.iter().any(|on| on == node));
+        // A start is recorded with a delay, so a command that came right after it may precede it in the history.
+        let halted = |event: &&Event| {
+            event.kind == EventKind::Halted && event.package.as_deref() == Some(name) && event.origin == node
+        };
+        let previous_halt = self.events.iter().rfind(halted);
         let by = |programs: &[&str], target, otherwise: String| {
-            let command = self.command(programs, target, last);
+            let command = self.command(programs, target, previous_halt);
             command.map_or(automatic(otherwise), cause_of)
         };
         if last.is_some_and(|last| last.kind == EventKind::HaltFailed) {

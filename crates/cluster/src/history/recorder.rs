@@ -28,9 +28,10 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Without ssh, which could hold up an action.
-    pub fn now(recorder: &Recorder<'_>) -> Observation {
+    /// What is known when a package halts. It uses no ssh, which could hold up the halt.
+    pub fn now(recorder: &Recorder<'_>, package: &str) -> Observation {
         let state = Engine::new(&LocalRunner).state().unwrap_or_default();
+        drop(recorder.lock_package(package));
         let unconnected = recorder.import(recorder.published());
         let mut events = recorder.events();
         events.extend(unconnected);
@@ -56,6 +57,11 @@ impl<'a> Recorder<'a> {
             node,
             history: History::new(paths),
         }
+    }
+
+    /// Keeps other events of a package on this node waiting until the result is dropped.
+    pub fn lock_package(&self, package: &str) -> Option<std::fs::File> {
+        self.history.lock(&format!("package-{package}")).ok()
     }
 
     fn events(&self) -> Vec<Event> {

@@ -19,6 +19,7 @@ const SLACK: usize = 500;
 #[derive(Clone, Debug)]
 pub struct History {
     file: PathBuf,
+    locks: PathBuf,
 }
 
 impl History {
@@ -26,6 +27,7 @@ impl History {
     pub fn new(paths: &Paths) -> History {
         History {
             file: paths.at("/var/adm/cmcluster/history"),
+            locks: paths.at("/run/dsau/history"),
         }
     }
 
@@ -43,10 +45,8 @@ impl History {
 
     /// Takes a lock that ends when the file is closed.
     pub(super) fn lock(&self, purpose: &str) -> io::Result<File> {
-        if let Some(directory) = self.file.parent() {
-            fs::create_dir_all(directory)?;
-        }
-        let path = self.file.with_file_name(format!(".history.{purpose}"));
+        fs::create_dir_all(&self.locks)?;
+        let path = self.locks.join(purpose);
         let file = File::options().create(true).append(true).mode(0o600).open(path)?;
         file.lock()?;
         Ok(file)
@@ -83,6 +83,9 @@ impl History {
     }
 
     fn write(&self, mut known: Vec<Event>, new: Vec<Event>) -> io::Result<()> {
+        if let Some(directory) = self.file.parent() {
+            fs::create_dir_all(directory)?;
+        }
         if known.len() + new.len() > KEPT + SLACK {
             known.extend(new);
             known.sort_by_key(|event| event.order);

@@ -8,8 +8,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::boot_units;
-use super::halted::{self, HaltedNodes};
+use super::halted::HaltedNodes;
 use super::quorum_device;
+use crate::engine::attributes;
 use dsau_base::sys::Paths;
 use dsau_base::sys::replace;
 
@@ -198,7 +199,13 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
         return Err("Pacemaker does not answer; see /var/log/pacemaker/pacemaker.log".to_string());
     }
     let halted = HaltedNodes::read(paths).to_string();
-    let tell = || run("attrd_updater", &["--name", halted::ATTRIBUTE, "--update", &halted]).is_ok();
+    let tell = || {
+        run(
+            "attrd_updater",
+            &["--name", attributes::HALTED_NODES, "--update", &halted],
+        )
+        .is_ok()
+    };
     if !wait_for_answer("pacemakerd", deadline, tell) {
         return Err("Pacemaker takes no node attributes; see /var/log/pacemaker/pacemaker.log".to_string());
     }

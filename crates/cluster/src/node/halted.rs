@@ -7,12 +7,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use crate::engine::EngineState;
+use crate::engine::{EngineState, attributes};
 use dsau_base::sys::Paths;
 use dsau_base::sys::replace;
-
-/// The node attribute by which a node that starts tells the others what it knows.
-pub const ATTRIBUTE: &str = "sg-halted";
 
 /// The names of nodes, and when that was known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,7 +82,11 @@ impl HaltedNodes {
     pub fn known(state: &EngineState) -> Option<BTreeSet<String>> {
         let online = state.nodes.iter().filter(|node| node.online);
         let told: Option<Vec<HaltedNodes>> = online
-            .map(|node| state.attribute(&node.name, ATTRIBUTE).map(HaltedNodes::parse))
+            .map(|node| {
+                state
+                    .attribute(&node.name, attributes::HALTED_NODES)
+                    .map(HaltedNodes::parse)
+            })
             .collect();
         let latest = told?.into_iter().max_by_key(|known| known.as_of)?;
         let absent = state

@@ -163,14 +163,19 @@ fn vote_keeper() -> Element {
 /// A halted node stays a member of Corosync, and Pacemaker would start no new resource before it has probed that node too.
 fn no_probes_on_halted_nodes() -> Element {
     let id = "sg-halted-nodes";
-    let defined = |attribute: &str| {
+    let test = |attribute: &str, operation: &str| {
         let expression = Element::with_id("expression", format!("{id}-{attribute}"));
-        expression.set("attribute", attribute).set("operation", "defined")
+        expression.set("attribute", attribute).set("operation", operation)
     };
+    // An older version does not delete the first attribute when it starts the node, and the second one can be missing for some
+    // seconds. So the score must neither stop a resource nor admit one.
     let rule = Element::with_id("rule", format!("{id}-rule"))
-        .set("score", "-INFINITY")
+        .set("score", -1)
         .set("boolean-op", "and")
-        .with([defined("standby"), defined(attributes::LEFT)]);
+        .with([
+            test(attributes::LEFT, "defined"),
+            test(attributes::HALTED_NODES, "not_defined"),
+        ]);
     Element::with_id("rsc_location", id)
         .set("rsc-pattern", ".*")
         .set("resource-discovery", "never")
