@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, FromArgMatches};
 
 use super::probes::{DiskProbe, NetworkProbe};
 use crate::tools::{InstallDir, Tool};
@@ -13,7 +13,7 @@ use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
 use dsau_cluster::control::{ClusterNodes, ControlError, discovery, distribute};
 use dsau_cluster::files::{unfenced_nodes, write_cluster};
-use dsau_cluster::model::{ClusterConfig, FenceDevice, Node, QuorumServer, Spanned};
+use dsau_cluster::model::{AddressFamily, ClusterConfig, FenceDevice, Inert, Node, QuorumServer, Spanned};
 use dsau_cluster::node::protocol::NodeInfo;
 use dsau_cluster::node::{connect, root_ssh, this_node};
 
@@ -37,12 +37,24 @@ struct Options {
     /// A node of the cluster; the default is all nodes of the existing cluster, or this node
     #[arg(short = 'n', value_name = "NODE")]
     nodes: Vec<String>,
-    /// The quorum server, outside the cluster
-    #[arg(short = 'q', value_name = "HOST")]
-    server: Option<String>,
-    /// The lock LUN: a small disk that all nodes can open
+    /// The quorum server, outside the cluster, and its second address
+    #[arg(short = 'q', value_name = "HOST", num_args = 1..=2, action = clap::ArgAction::Set)]
+    server: Vec<String>,
+    /// The lock LUN: a small disk that all nodes can open; if its name differs, one after each -n
     #[arg(short = 'L', value_name = "DEVICE")]
-    lun: Option<PathBuf>,
+    luns: Vec<PathBuf>,
+    /// The address family of the heartbeat; without a value, print help
+    #[arg(short = 'h', value_name = "FAMILY", num_args = 0..=1)]
+    family: Option<Option<Family>>,
+    /// Print the networks in this format instead of a cluster file
+    #[arg(short, value_name = "FORMAT", conflicts_with = "file")]
+    format: Option<Format>,
+    /// Query only the networks; without -C, print them instead of a cluster file
+    #[arg(short, value_name = "LIMIT", value_parser = ["net"])]
+    limit: Option<String>,
+    /// Print help
+    #[arg(long, action = clap::ArgAction::Help)]
+    help: Option<bool>,
     /// The fence agent of each node with its parameters, '%' for the node's name: 'fence_ipmilan ip=%-ipmi'
     #[arg(long, value_name = "AGENT", value_parser = fence_device)]
     fence: Vec<FenceDevice>,
@@ -55,11 +67,63 @@ struct Options {
     verbose: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum Format {
+    Table,
+    Line,
+}
+
 fn command() -> clap::Command {
     Options::augment_args(crate::tools::base(
         "cmquerycl",
         "Create a cluster file from the networks of the nodes",
     ))
+    .disable_help_flag(true)
+}
+
+/// The lock LUN of each named node, if several are given: each `-L` belongs to the `-n` before it.
+fn luns_by_node(matches: &clap::ArgMatches, options: &Options) -> Result<Vec<(String, PathBuf)>, Fail> {
+    if options.luns.len() < 2 {
+        return Ok(Vec::new());
+    }
+    let positions = |id: &str| matches.indices_of(id).into_iter().flatten().collect::<Vec<_>>();
+    let (nodes, luns) = (positions("nodes"), positions("luns"));
+    let alternating: Vec<usize> = nodes.iter().zip(&luns).flat_map(|(node, lun)| [*node, *lun]).collect();
+    if nodes.len() != luns.len() || !alternating.is_sorted() {
+        return Err(Fail::usage("give -L once for all nodes, or once after each -n"));
+    }
+    Ok(options
+        .nodes
+        .iter()
+        .cloned()
+        .zip(options.luns.iter().cloned())
+        .collect())
+}
+
+/// The addresses of the nodes, one a line.
+fn networks(cluster: &ClusterConfig, format: Format) -> String {
+    let row = |fields: [&str; 4]| format!("{:<15} {:<15} {:<11} {}\n", fields[0], fields[1], fields[2], fields[3]);
+    let mut text = match format {
+        Format::Table => row(["NODE", "INTERFACE", "USE", "ADDRESS"]),
+        Format::Line => String::new(),
+    };
+    for node in &cluster.nodes {
+        for (interface, address) in node.addresses() {
+            let (node, interface, ip) = (&node.name, &interface.name, address.ip.to_string());
+            let heartbeat = address.heartbeat;
+            text += &match format {
+                Format::Table => row([node, interface, if heartbeat { "heartbeat" } else { "stationary" }, &ip]),
+                Format::Line => format!("node:{node}|interface:{interface}|ip_address:{ip}|heartbeat={heartbeat}\n"),
+            };
+        }
+    }
+    text
 }
 
 /// `fence_ipmilan ip=%-ipmi username=admin`
@@ -107,7 +171,13 @@ fn known(paths: &Paths, name: Option<&str>, names: &[String]) -> Result<Option<C
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {
-    let options: Options = crate::tools::options(&TOOL, args)?;
+    let matches = crate::tools::parse(&TOOL, args)?;
+    let options = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
+    if options.family == Some(None) {
+        super::print(command().render_help().to_string().trim_end());
+        return Ok(Exit::Done);
+    }
+    let luns = luns_by_node(&matches, &options)?;
     let paths = Paths::from_env();
     super::require_engine(&paths)?;
     let here = this_node();
@@ -163,16 +233,32 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some(fail) = failed {
         return Err(fail);
     }
+    let family = options.family.flatten();
+    for interface in infos.iter_mut().flat_map(|info| &mut info.interfaces) {
+        interface
+            .addresses
+            .retain(|(ip, _)| family.is_none_or(|family| ip.is_ipv6() == (family == Family::Ipv6)));
+    }
     let mut cluster = match &known {
         Some(known) => discovery::changed_cluster(known, &infos),
         None => discovery::new_cluster(name, &infos),
     };
     options.networks.check(&nodes, &cluster)?;
-    if let Some(host) = &options.server {
+    if family == Some(Family::Ipv6) {
+        cluster.address_family = AddressFamily::Ipv6;
+    }
+    if let Some(host) = options.server.first() {
         cluster.quorum_server = Some(QuorumServer::new(host.clone()));
     }
-    if let Some(lun) = &options.lun {
-        for node in &mut cluster.nodes {
+    if let Some(address) = options.server.get(1) {
+        super::warner(&TOOL)("Corosync uses only the first address of the quorum server");
+        let (keyword, value) = ("QS_ADDR", address.clone().into());
+        cluster.inert.retain(|inert| inert.keyword != keyword);
+        cluster.inert.push(Inert { keyword, value });
+    }
+    for node in &mut cluster.nodes {
+        let own = luns.iter().find(|(name, _)| *name == *node.name).map(|(_, lun)| lun);
+        if let Some(lun) = own.or(options.luns.first().filter(|_| luns.is_empty())) {
             node.lock_lun = Some(lun.clone().into());
         }
     }
@@ -195,7 +281,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             node.name
         ));
     }
-    let text = write_cluster(&cluster, true);
+    let listing = options.format.or(options.limit.map(|_| Format::Table));
+    let text = match listing.filter(|_| options.file.is_none()) {
+        Some(format) => networks(&cluster, format),
+        None => write_cluster(&cluster, true) + &discovery::suggestions(&cluster, &infos),
+    };
     match &options.file {
         Some(path) => {
             super::write_new(path, &text, 0o600)?;
@@ -211,6 +301,19 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lock_lun_belongs_to_the_node_before_it() {
+        let luns = |line: &str| {
+            let matches = command().try_get_matches_from(line.split(' ')).unwrap();
+            luns_by_node(&matches, &Options::from_arg_matches(&matches).unwrap()).ok()
+        };
+        let expected = vec![("n1".into(), "/dev/a".into()), ("n2".into(), "/dev/b".into())];
+        assert_eq!(luns("cmquerycl -n n1 -L /dev/a -n n2 -L /dev/b"), Some(expected));
+        assert_eq!(luns("cmquerycl -n n1 -n n2 -L /dev/a"), Some(Vec::new()));
+        assert_eq!(luns("cmquerycl -L /dev/a -n n1 -L /dev/b -n n2"), None);
+        assert_eq!(luns("cmquerycl -n n1 -L /dev/a -n n2 -L /dev/b -n n3"), None);
+    }
 
     #[test]
     fn fence_parameters_name_their_node() {

@@ -4,7 +4,10 @@ pub mod cmapplyconf;
 pub mod cmcheckconf;
 pub mod cmclconfd;
 pub mod cmdeleteconf;
+pub mod cmdeploycl;
+pub mod cmdo;
 pub mod cmeval;
+pub mod cmexec;
 pub mod cmgetconf;
 pub mod cmhaltcl;
 pub mod cmhaltnode;
@@ -14,6 +17,7 @@ pub mod cmquerycl;
 pub mod cmruncl;
 pub mod cmrunnode;
 pub mod cmrunpkg;
+pub mod cmscancl;
 pub mod cmversion;
 pub mod cmviewcl;
 pub mod package;
@@ -48,7 +52,10 @@ pub static TOOLS: &[&Tool] = &[
     &cmcheckconf::TOOL,
     &cmclconfd::TOOL,
     &cmdeleteconf::TOOL,
+    &cmdeploycl::TOOL,
+    &cmdo::TOOL,
     &cmeval::TOOL,
+    &cmexec::TOOL,
     &cmgetconf::TOOL,
     &cmhaltcl::TOOL,
     &cmhaltnode::TOOL,
@@ -58,6 +65,7 @@ pub static TOOLS: &[&Tool] = &[
     &cmruncl::TOOL,
     &cmrunnode::TOOL,
     &cmrunpkg::TOOL,
+    &cmscancl::TOOL,
     &cmversion::TOOL,
     &cmviewcl::TOOL,
 ];
@@ -171,6 +179,15 @@ impl Site {
             .iter()
             .map(|name| self.check_node(name).map(|()| name.as_str()))
             .collect()
+    }
+
+    /// The nodes of a command line; without any, all nodes.
+    pub(super) fn nodes_or_all<'a>(&'a self, names: &'a [String]) -> Result<Vec<&'a str>, Fail> {
+        if names.is_empty() {
+            Ok(self.node_names())
+        } else {
+            self.nodes_or_here(names)
+        }
     }
 
     /// The names of all nodes.

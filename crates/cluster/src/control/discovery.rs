@@ -1,6 +1,6 @@
 //! A cluster file made of what the nodes have: a new one, or that of a known cluster with nodes added and removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnetwork::IpNetwork;
@@ -86,6 +86,40 @@ pub fn changed_cluster(known: &ClusterConfig, infos: &[NodeInfo]) -> ClusterConf
         nodes: nodes.collect(),
         ..known.clone()
     }
+}
+
+/// Optional lines for the end of a cluster file, as comments: monitoring of each subnet, and a role.
+pub fn suggestions(cluster: &ClusterConfig, infos: &[NodeInfo]) -> String {
+    let used = |network: &IpNetwork| cluster.nodes.iter().flat_map(Node::ips).any(|ip| network.contains(ip));
+    let listed = |network: &IpNetwork| {
+        cluster
+            .subnets
+            .iter()
+            .any(|listed| listed.subnet.address == network.network())
+    };
+    let found: BTreeSet<IpNetwork> = infos
+        .iter()
+        .flat_map(networks)
+        .filter(used)
+        .filter(|one| !listed(one))
+        .collect();
+    let mut text = String::new();
+    if !found.is_empty() {
+        text.push_str(
+            "\n# To monitor a subnet beyond the link, uncomment its lines and name a router as the target.\n",
+        );
+    }
+    for network in found {
+        text.push_str(&format!(
+            "#SUBNET {}\n#  IP_MONITOR ON\n#  POLLING_TARGET\n",
+            network.network()
+        ));
+    }
+    if cluster.access.is_empty() {
+        text.push_str("\n# To give other users than root a role: MONITOR, PACKAGE_ADMIN or FULL_ADMIN.\n");
+        text.push_str("#USER_NAME\n#USER_HOST CLUSTER_MEMBER_NODE\n#USER_ROLE MONITOR\n");
+    }
+    text
 }
 
 /// The fence devices of a new node, if those of the existing nodes differ only in the node's name. A wrong guess would fence

@@ -3,12 +3,14 @@
 mod detail;
 mod export;
 mod lines;
+mod scan;
 mod table;
 mod troubles;
 
 pub use detail::{Details, NodeReport, Quorum, details};
 pub use export::{events_json, json, metrics};
 pub use lines::lines;
+pub use scan::scan;
 pub use table::{Selection, table};
 pub use troubles::{Trouble, troubles, unmanaged};
 

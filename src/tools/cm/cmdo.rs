@@ -1,0 +1,56 @@
+//! `cmdo`: runs a command on one node after the other.
+
+use clap::Args;
+
+use super::Site;
+use super::cmexec::RemoteCommand;
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail};
+
+/// See cmdo(8).
+pub static TOOL: Tool = Tool {
+    name: "cmdo",
+    section: 8,
+    place: InstallDir::Sbin,
+    command,
+    main,
+};
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base(
+        "cmdo",
+        "Run a command on each node of the cluster in turn",
+    ))
+}
+
+#[derive(clap::Args)]
+struct Options {
+    /// Only on this node
+    #[arg(short = 'n', value_name = "NODE")]
+    nodes: Vec<String>,
+    #[command(flatten)]
+    command: RemoteCommand,
+}
+
+fn main(args: &super::Args) -> Result<Exit, Fail> {
+    let options: Options = crate::tools::options(&TOOL, args)?;
+    let site = Site::open(None)?;
+    let mut failed = Vec::new();
+    for node in site.nodes_or_all(&options.nodes)? {
+        super::print(&format!("## Executing on node {node}:"));
+        let status = options.command.run(&site, node);
+        if !status
+            .inspect_err(|fail| fail.report(TOOL.name))
+            .is_ok_and(|status| status == 0)
+        {
+            failed.push(node);
+        }
+    }
+    if failed.is_empty() {
+        return Ok(Exit::Done);
+    }
+    Err(Fail::new(
+        Exit::Failed,
+        format!("the command failed on {}", failed.join(", ")),
+    ))
+}

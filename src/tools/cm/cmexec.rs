@@ -1,0 +1,89 @@
+//! `cmexec`: runs a command on a node.
+
+use std::ffi::OsString;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+
+use super::Site;
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail};
+use dsau_base::hosts::Host;
+use dsau_cluster::node::root_ssh;
+
+/// See cmexec(8).
+pub static TOOL: Tool = Tool {
+    name: "cmexec",
+    section: 8,
+    place: InstallDir::Sbin,
+    command,
+    main,
+};
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base("cmexec", "Run a command on a node of the cluster"))
+}
+
+#[derive(clap::Args)]
+struct Options {
+    /// The node
+    node: String,
+    #[command(flatten)]
+    command: RemoteCommand,
+}
+
+// A doc comment would replace the one of the tool.
+#[derive(clap::Args)]
+pub(super) struct RemoteCommand {
+    /// Give up after this time
+    #[arg(short, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    timeout: Option<u32>,
+    /// The command; the shell of root on the node reads it
+    #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
+    pub words: Vec<OsString>,
+}
+
+impl RemoteCommand {
+    /// Runs it with the input and output of this process, and returns its exit status.
+    pub fn run(&self, site: &Site, node: &str) -> Result<u8, Fail> {
+        let launch = if node == site.here {
+            dsau_fanout::ssh::local(&self.words)
+        } else {
+            let host = Host::named(node).map_err(|error| Fail::new(Exit::Failed, error))?;
+            root_ssh().launch(&host, &self.words)
+        };
+        let failed = |error| Fail::new(Exit::Failed, format!("cannot run the command on {node}")).because(error);
+        let mut words = launch.argv.iter();
+        let mut command = Command::new(words.next().cloned().unwrap_or_default());
+        let mut child = command.args(words).envs(launch.env).spawn().map_err(failed)?;
+        let begun = Instant::now();
+        loop {
+            if let Some(status) = child.try_wait().map_err(failed)? {
+                return Ok(status.code().map_or(255, |code| code as u8));
+            }
+            if let Some(seconds) = self
+                .timeout
+                .filter(|seconds| begun.elapsed().as_secs() >= u64::from(*seconds))
+            {
+                let _ = child.kill();
+                let _ = child.wait();
+                return Err(Fail::new(
+                    Exit::Failed,
+                    format!("the command on {node} timed out after {seconds} s"),
+                ));
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+fn main(args: &super::Args) -> Result<Exit, Fail> {
+    let options: Options = crate::tools::options(&TOOL, args)?;
+    let site = Site::open(None)?;
+    site.check_node(&options.node)?;
+    Ok(match options.command.run(&site, &options.node)? {
+        0 => Exit::Done,
+        status => Exit::Code(status),
+    })
+}

@@ -1,0 +1,60 @@
+//! `cmscancl`: reports the software, networks and configuration of each node.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::Site;
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail};
+use dsau_cluster::status;
+
+/// See cmscancl(8).
+pub static TOOL: Tool = Tool {
+    name: "cmscancl",
+    section: 8,
+    place: InstallDir::Sbin,
+    command,
+    main,
+};
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base(
+        "cmscancl",
+        "Report the software, networks and configuration of each node",
+    ))
+}
+
+#[derive(clap::Args)]
+struct Options {
+    /// Only this node
+    #[arg(short = 'n', value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Write to standard output; this is the default
+    #[arg(short = 's', conflicts_with = "output")]
+    _screen: bool,
+    /// Write to this new file
+    #[arg(short, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+fn main(args: &super::Args) -> Result<Exit, Fail> {
+    let options: Options = crate::tools::options(&TOOL, args)?;
+    let site = Site::open(None)?;
+    let nodes = site.connect_all(&site.nodes_or_all(&options.nodes)?)?;
+    let mut exit = Exit::Done;
+    let section = |report: Result<String, _>| {
+        report.unwrap_or_else(|error: dsau_cluster::node::MemberError| {
+            exit = Exit::Failed;
+            super::warner(&TOOL)(&error.to_string());
+            format!("NODE {}\n  {error}\n", error.node())
+        })
+    };
+    let sections: Vec<String> = nodes.for_each(status::scan).into_iter().map(section).collect();
+    let text = sections.join("\n");
+    match &options.output {
+        Some(path) => super::write_new(path, &text, 0o600)?,
+        None => super::print(text.trim_end()),
+    }
+    Ok(exit)
+}
