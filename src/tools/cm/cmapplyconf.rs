@@ -30,7 +30,7 @@ struct Options {
     /// Allow packages on nodes that cannot be fenced; two nodes may then write to the same disk
     #[arg(long)]
     unfenced: bool,
-    /// Say what is being done
+    /// Print progress messages
     #[arg(short)]
     verbose: bool,
 }
@@ -61,7 +61,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             stderr_line(&format!("{}: warning: {risk}", TOOL.name))
         } else {
             let fail = Fail::new(Exit::Failed, risk);
-            return Err(fail.hint("give each node a FENCE_AGENT, see cmclconf(5); --unfenced applies it all the same"));
+            return Err(fail.hint("give each node a FENCE_AGENT, see cmclconf(5); use --unfenced to apply it anyway"));
         }
     }
     if !options.unfenced {

@@ -49,7 +49,7 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
     let site = Site::open(None)?;
     site.check_node(node)?;
     if node == site.here {
-        return Err(Fail::new(Exit::Failed, "a node does not reset itself").hint("call this on another node"));
+        return Err(Fail::new(Exit::Failed, "cannot reset the local node").hint("run this command on another node"));
     }
     let member = site.running_member()?;
     let running = site.running_packages(&member);

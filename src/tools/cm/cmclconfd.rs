@@ -25,6 +25,6 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     crate::tools::parse(&TOOL, args)?;
     let agent = NodeAgent::new(Paths::from_env());
     let served = agent.serve(std::io::stdin().lock(), std::io::stdout().lock());
-    served.map_err(|error| Fail::new(Exit::Failed, "the connection broke").because(error))?;
+    served.map_err(|error| Fail::new(Exit::Failed, "connection lost").because(error))?;
     Ok(Exit::Done)
 }

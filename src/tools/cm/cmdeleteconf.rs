@@ -28,7 +28,7 @@ struct Options {
     /// Do not ask for confirmation
     #[arg(short)]
     force: bool,
-    /// Say what is being done
+    /// Print progress messages
     #[arg(short)]
     verbose: bool,
 }

@@ -28,7 +28,7 @@ struct Options {
     detach: bool,
     #[command(flatten)]
     preview: Preview,
-    /// Say what is being done
+    /// Print progress messages
     #[arg(short)]
     verbose: bool,
 }

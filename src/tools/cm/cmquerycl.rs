@@ -62,7 +62,7 @@ struct Options {
     _disks: DiskProbe,
     #[command(flatten)]
     networks: NetworkProbe,
-    /// Say what is being done
+    /// Print progress messages
     #[arg(short)]
     verbose: bool,
 }
@@ -133,7 +133,7 @@ fn fence_device(text: &str) -> Result<FenceDevice, String> {
     let agent = words
         .next()
         .filter(plain)
-        .ok_or("the name of a fence agent comes first")?;
+        .ok_or("expected the name of a fence agent first")?;
     let parameters = words.map(|word| match word.split_once('=') {
         Some((name, value)) if !name.is_empty() && plain(&name) => {
             Ok((Spanned::from(name.to_string()), value.to_string()))

@@ -30,7 +30,7 @@ struct Options {
     networks: NetworkProbe,
     #[command(flatten)]
     preview: Preview,
-    /// Say what is being done
+    /// Print progress messages
     #[arg(short)]
     verbose: bool,
     /// Start only the nodes given with -n, without waiting for the others

@@ -25,7 +25,7 @@ struct Options {
     networks: NetworkProbe,
     #[command(flatten)]
     preview: Preview,
-    /// Say what is being done
+    /// Print progress messages
     #[arg(short)]
     verbose: bool,
     /// The nodes; without one, this node

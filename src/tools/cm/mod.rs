@@ -100,7 +100,7 @@ impl Site {
         let applied = Applied::read(&path).map_err(|error| Fail::new(Exit::Failed, error))?;
         let applied = applied.ok_or_else(|| {
             Fail::new(Exit::Failed, "this node is not configured in a cluster").hint(
-                "make a cluster file with 'cmquerycl -C FILE -n NODE -n NODE' and apply it with 'cmapplyconf -C FILE'",
+                "create a cluster file with 'cmquerycl -C FILE -n NODE -n NODE' and apply it with 'cmapplyconf -C FILE'",
             )
         })?;
         let Configuration { cluster, packages } = Configuration::read(&applied).map_err(ControlError::Configuration)?;
@@ -379,7 +379,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Fail> {
     let answered = input.lock().read_line(&mut answer).is_ok_and(|bytes| bytes > 0);
     match answer.trim() {
         "" | "y" | "Y" | "yes" if answered => Ok(()),
-        _ => Err(Fail::new(Exit::Failed, "nothing was changed").hint("-f does it without asking")),
+        _ => Err(Fail::new(Exit::Failed, "nothing was changed").hint("use -f to skip the confirmation")),
     }
 }
 
@@ -427,7 +427,7 @@ impl Files {
         match self.clusters.as_slice() {
             [] => Ok(None),
             [file] => Ok(Some(file.clone())),
-            _ => Err(Fail::usage("-C is given twice: a cluster has one file")),
+            _ => Err(Fail::usage("-C may be given only once")),
         }
     }
 
@@ -443,7 +443,7 @@ impl Files {
             let before = packages.len();
             packages.extend(named.map(|name| PathBuf::from(OsStr::from_bytes(name))));
             if packages.len() == before {
-                return Err(failed(FileError::new(list, 0, "it names no package file")));
+                return Err(failed(FileError::new(list, 0, "no package files listed")));
             }
         }
         Ok(packages)
@@ -462,7 +462,7 @@ pub(super) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), Fail> 
         file.sync_all()
     };
     write().map_err(|error: std::io::Error| {
-        let fail = Fail::new(Exit::Failed, format!("cannot make {}", path.display())).because(&error);
+        let fail = Fail::new(Exit::Failed, format!("cannot create {}", path.display())).because(&error);
         match error.kind() {
             std::io::ErrorKind::AlreadyExists => fail.hint("name another file, or remove this one"),
             _ => fail,

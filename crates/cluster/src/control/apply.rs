@@ -325,7 +325,7 @@ fn tell_csync(
     let Some(master) = master else {
         let word = event.word();
         let hosts = hosts.join(", ");
-        log::warn!("the package csync does not run: when it does, call 'csync_dispatcher {word}' there for {hosts}");
+        log::warn!("package csync is not running; when it is, run 'csync_dispatcher {word}' there for {hosts}");
         return;
     };
     for host in hosts {
@@ -335,7 +335,7 @@ fn tell_csync(
             master.name
         ));
         if let Err(error) = master.ask(&Request::Dispatch { event, host }) {
-            log::warn!("the configuration master was not told: {error}");
+            log::warn!("cannot notify the configuration master: {error}");
         }
     }
 }

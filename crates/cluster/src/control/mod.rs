@@ -176,7 +176,7 @@ pub enum ControlError {
     #[error("quorum server: {0}")]
     QuorumDevice(String),
     /// What this node knows of the others cannot be kept for the next start.
-    #[error("cannot remember which nodes are halted: {0}")]
+    #[error("cannot save the list of halted nodes: {0}")]
     Memory(std::io::Error),
     /// The nodes did not become a cluster in time.
     #[error("the cluster has not formed within {seconds} s: {why}")]
@@ -209,7 +209,7 @@ impl ControlError {
             ControlError::NotEligible { why, .. } => Some(why.clone()),
             ControlError::StartFailed { node, log, .. } => {
                 let log = log.as_ref()?.display();
-                Some(format!("more is in the package's log on {node}, {log}"))
+                Some(format!("see {log} on {node}"))
             }
             ControlError::Needed { package, by } => {
                 let by = by.replace(',', "");
@@ -227,7 +227,9 @@ impl ControlError {
             ControlError::Unfinished(_) => Some("apply the same file again to finish it".to_string()),
             ControlError::NoQuorum => Some("start the other nodes, or halt this part first: 'cmhaltcl'".to_string()),
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),
-            ControlError::Deleted { node, .. } => Some(format!("a cluster file with {node} adds it again")),
+            ControlError::Deleted { node, .. } => {
+                Some(format!("to add it again, apply a cluster file that lists {node}"))
+            }
             ControlError::PackagesRun { .. } => Some("halt them first, or use -f".to_string()),
             ControlError::NotFormed { present, .. } if !present.is_empty() => {
                 Some(start::start_without_others(present))

@@ -34,7 +34,7 @@ impl ClusterNodes {
                 thread.join().unwrap_or_else(|_| {
                     Err(MemberError::NoAgent {
                         node: member.name.clone(),
-                        why: "the request was given up".to_string(),
+                        why: "the request was aborted".to_string(),
                     })
                 })
             };

@@ -25,7 +25,7 @@ impl ClusterView<'_> {
         match self.state.node(node) {
             Some(member) if member.online && member.standby => {
                 return Some(format!(
-                    "{node} is in standby; it takes packages again after 'cmrunnode {node}'"
+                    "{node} is in standby; it accepts packages again after 'cmrunnode {node}'"
                 ));
             }
             Some(member) if member.online && !member.shutdown => {}

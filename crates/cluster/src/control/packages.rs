@@ -157,7 +157,7 @@ impl Packages<'_> {
             None => {
                 let view = self.view(&state);
                 let found = view.obstacle(package, node).or_else(|| view.exhausted(package, node));
-                found.unwrap_or_else(|| "Pacemaker does not start it there; 'crm_mon -1' shows its view".to_string())
+                found.unwrap_or_else(|| "Pacemaker did not start it there; see 'crm_mon -1'".to_string())
             }
         };
         Err(ControlError::StartFailed {

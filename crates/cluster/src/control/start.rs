@@ -100,7 +100,7 @@ fn restart_ended(nodes: &ClusterNodes, late: &[&str]) {
             Err(error) => matches!(error, EngineError::NotRunning),
         };
         if ended && let Err(error) = member.ask(&Request::Start) {
-            log::warn!("{} is not started again: {error}", member.name);
+            log::warn!("cannot restart {}: {error}", member.name);
         }
     }
 }
@@ -131,7 +131,7 @@ fn form(
         let why = match &running {
             None => "Pacemaker does not answer".to_string(),
             Some((_, state)) if state.dc.is_none() => "no DC is elected".to_string(),
-            Some(_) if !late.is_empty() => format!("it waits for {}", late.join(", ")),
+            Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((_, state)) if state.quorate => return Ok(()),
             Some((member, state)) => {
                 let waited = patience.begun.elapsed() >= patience.limit / 2;
@@ -140,7 +140,7 @@ fn form(
                     (Err(error @ (EngineError::Failed { .. } | EngineError::Silent { .. })), _) => error.to_string(),
                     (Err(error), _) => return Err(error.into()),
                     (Ok(()), missing) if missing.is_empty() => "there is no quorum".to_string(),
-                    (Ok(()), missing) => format!("it waits for {}", missing.join(", ")),
+                    (Ok(()), missing) => format!("waiting for {}", missing.join(", ")),
                 }
             }
         };

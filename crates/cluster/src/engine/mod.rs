@@ -282,7 +282,7 @@ fn failed(tool: EngineTool, status: i32, output: &ToolOutput) -> EngineError {
     let said = [&output.stderr, &output.stdout]
         .into_iter()
         .find_map(|text| text.lines().map(str::trim).find(|line| !line.is_empty()))
-        .unwrap_or("it gave no reason");
+        .unwrap_or("no error message");
     EngineError::Failed {
         program: tool.program(),
         status,

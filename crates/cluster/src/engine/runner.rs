@@ -98,7 +98,7 @@ pub enum EngineError {
         error: io::Error,
     },
     /// The program waits for a daemon that hangs.
-    #[error("{program} gave no answer within {seconds} s and was ended; a daemon of Corosync or Pacemaker hangs")]
+    #[error("{program} timed out after {seconds} s; a Corosync or Pacemaker daemon is not responding")]
     Silent {
         /// The program.
         program: &'static str,
@@ -119,7 +119,7 @@ pub enum EngineError {
         said: String,
     },
     /// The tool's answer is not what its documentation says.
-    #[error("cannot read the answer of {program}: {why}")]
+    #[error("cannot parse the output of {program}: {why}")]
     Answer {
         /// The program.
         program: &'static str,

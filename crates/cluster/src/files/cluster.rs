@@ -148,7 +148,7 @@ impl Reader {
             "CLUSTER_LOCK_LUN" => {
                 let path = entry.spanned(entry.path()?);
                 if self.node(entry)?.lock_lun.replace(path).is_some() {
-                    return Err(entry.wrong("this node has a second CLUSTER_LOCK_LUN; it can have one"));
+                    return Err(entry.wrong("duplicate CLUSTER_LOCK_LUN for this node"));
                 }
             }
             "CAPACITY_NAME" => {

@@ -63,7 +63,7 @@ pub(super) fn restore(paths: &Paths) -> Result<(), String> {
     let conf = ConfigKind::Corosync.path(paths);
     match fs::rename(saved_conf(paths), &conf) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(format!("cannot put {} back: {error}", conf.display()));
+            return Err(format!("cannot restore {}: {error}", conf.display()));
         }
         _ => {}
     }

@@ -126,7 +126,7 @@ impl Change {
                 remove(path)
             };
             if let Err(error) = restored.and_then(|()| sync_directory(path)) {
-                failed.push(format!("cannot put {} back: {error}", path.display()));
+                failed.push(format!("cannot restore {}: {error}", path.display()));
             }
         }
         if failed.is_empty() {
@@ -177,7 +177,7 @@ impl Change {
             let path = kind.path(paths);
             match fs::rename(beside(&path, "previous"), &path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(format!("cannot put {} back: {error}", path.display()));
+                    return Err(format!("cannot restore {}: {error}", path.display()));
                 }
                 _ => {}
             }

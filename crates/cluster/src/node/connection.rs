@@ -100,10 +100,7 @@ impl Connection {
         let broken = |why: &str| ConnectionError::Broken(why.to_string());
         let mut line = serde_json::to_vec(request).map_err(|error| broken(&error.to_string()))?;
         line.push(b'\n');
-        let requests = self
-            .requests
-            .as_ref()
-            .ok_or_else(|| broken("the connection has ended"))?;
+        let requests = self.requests.as_ref().ok_or_else(|| broken("connection closed"))?;
         let limit = request.time_limit();
         let deadline = Instant::now() + limit;
         // An ssh that has ended shows below.
@@ -150,7 +147,7 @@ impl Connection {
                     .and_then(|heard| last(&heard))
                     .map(|heard| format!("it says '{heard}'"));
                 let why = last(&said).or(heard);
-                ConnectionError::Broken(why.unwrap_or_else(|| "it ended without an answer".to_string()))
+                ConnectionError::Broken(why.unwrap_or_else(|| "the agent exited without a reply".to_string()))
             }
         }
     }
@@ -221,6 +218,6 @@ mod tests {
             failure("echo 'This account is closed.'; exit 1"),
             "it says 'This account is closed.'"
         );
-        assert_eq!(failure("exit 0"), "it ended without an answer");
+        assert_eq!(failure("exit 0"), "the agent exited without a reply");
     }
 }

@@ -109,7 +109,7 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
     let said = [output.stderr, output.stdout].concat();
     let said = String::from_utf8_lossy(&said);
     let first = said.lines().map(str::trim).find(|line| !line.is_empty());
-    let reason = first.unwrap_or("it gave no reason");
+    let reason = first.unwrap_or("no error message");
     Err(format!("{program} {} failed: {reason}", args.join(" ")))
 }
 
@@ -139,7 +139,7 @@ fn start_corosync() -> Result<(), String> {
         return run("systemctl", &["start", "corosync.service"]);
     }
     for directory in ["/run/corosync", "/var/log/corosync", "/var/lib/corosync"] {
-        fs::create_dir_all(directory).map_err(|error| format!("cannot make {directory}: {error}"))?;
+        fs::create_dir_all(directory).map_err(|error| format!("cannot create {directory}: {error}"))?;
     }
     run("corosync", &[])
 }
@@ -177,7 +177,7 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
             return Err(why);
         }
         // Version 3.1.7 can abort when another node registers with the quorum server at the same moment.
-        log::warn!("{why}; it is started again");
+        log::warn!("{why}; restarting it");
         // corosync-qdevice ends without Corosync. Until then, it would pass for the one of the new start.
         wait_until(STOP, || !runs(quorum_device::DAEMON));
         start_corosync()?;
@@ -187,7 +187,7 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
         return Ok(());
     }
     install_initial_cib(Path::new("/var/lib/pacemaker/cib"), cib)
-        .map_err(|error| format!("cannot write the first CIB: {error}"))?;
+        .map_err(|error| format!("cannot write the initial CIB: {error}"))?;
     if systemd() {
         run("systemctl", &["start", "pacemaker.service"])?
     } else {
@@ -207,7 +207,7 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
         .is_ok()
     };
     if !wait_for_answer("pacemakerd", deadline, tell) {
-        return Err("Pacemaker takes no node attributes; see /var/log/pacemaker/pacemaker.log".to_string());
+        return Err("cannot set a node attribute in Pacemaker; see /var/log/pacemaker/pacemaker.log".to_string());
     }
     if systemd() && unit_state(NODE_UNIT) == "inactive" {
         // Where it is not installed, the units of the daemons halt the node.
@@ -263,7 +263,7 @@ pub(super) fn stop_pacemaker() -> Result<(), String> {
     // Not with systemctl: at shutdown, systemd would stop Pacemaker only after the unit that is waiting for this function.
     run("pacemakerd", &["--shutdown"])?;
     if !wait_until(STOP, || !runs("pacemakerd")) {
-        return Err("Pacemaker does not end".to_string());
+        return Err("timed out waiting for Pacemaker to stop".to_string());
     }
     if systemd() && unit_state(NODE_UNIT) == "active" {
         let _ = run("systemctl", &["--no-block", "stop", NODE_UNIT]);
@@ -294,7 +294,7 @@ pub(super) fn stop_sample() -> Result<(), String> {
     if wait_until(STOP, || !runs("corosync") && !runs("pacemakerd")) {
         Ok(())
     } else {
-        Err("the sample cluster of the distribution does not end".to_string())
+        Err("timed out waiting for the distribution's sample cluster to stop".to_string())
     }
 }
 
@@ -314,7 +314,7 @@ pub(super) fn stop_corosync() -> Result<(), String> {
     if wait_until(STOP, || !runs("corosync")) {
         Ok(())
     } else {
-        Err("Corosync does not end".to_string())
+        Err("timed out waiting for Corosync to stop".to_string())
     }
 }
 

@@ -42,7 +42,7 @@ pub enum MemberError {
         why: String,
     },
     /// Another machine answers under this name.
-    #[error("node {node} calls itself {name}; NODE_NAME must be its hostname")]
+    #[error("node {node} has the hostname {name}; NODE_NAME must be its hostname")]
     OtherName {
         /// The node.
         node: String,
@@ -88,10 +88,10 @@ impl MemberError {
                 let hint = trouble.cause.hint()?;
                 Some(hint.replace("HOST", node))
             }
-            MemberError::Silent { node, .. } => Some(format!("see what 'ssh root@{node} true' waits for")),
+            MemberError::Silent { node, .. } => Some(format!("check why 'ssh root@{node} true' hangs")),
             MemberError::NoAgent { node, .. } => Some(format!("dsau must be installed on {node} too")),
             MemberError::OtherName { node, .. } => {
-                Some(format!("see which machine the name leads to: 'getent hosts {node}'"))
+                Some(format!("check what the name resolves to: 'getent hosts {node}'"))
             }
             MemberError::Refused { .. } => None,
         }

@@ -44,7 +44,7 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
         }
         stop()?;
         if !wait_until(STOP, || !runs(DAEMON)) {
-            return Err("corosync-qdevice does not end".to_string());
+            return Err("timed out waiting for corosync-qdevice to stop".to_string());
         }
     }
     if server.is_none() {
@@ -55,7 +55,7 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
         return run("systemctl", &["start", "corosync-qdevice.service"]);
     }
     let directory = "/run/corosync-qdevice";
-    fs::create_dir_all(directory).map_err(|error| format!("cannot make {directory}: {error}"))?;
+    fs::create_dir_all(directory).map_err(|error| format!("cannot create {directory}: {error}"))?;
     run("corosync-qdevice", &[])
 }
 

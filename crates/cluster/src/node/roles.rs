@@ -83,7 +83,7 @@ pub(super) fn apply(paths: &Paths, configuration: Option<&Configuration>, here: 
     };
     match done {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            log::warn!("roles of users have no effect here: {}: {error}", path.display());
+            log::warn!("cannot install the user roles: {}: {error}", path.display());
         }
         _ => {}
     }
@@ -105,7 +105,7 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
         fs::rename(&staged, path)
     } else {
         let _ = fs::remove_file(&staged);
-        Err(io::Error::other("visudo refuses the rules"))
+        Err(io::Error::other("visudo rejected the rules"))
     }
 }
 

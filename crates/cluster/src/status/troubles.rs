@@ -45,7 +45,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
         let name = &node.name;
         trouble(
             format!("node {name} has not joined yet: no package starts before that"),
-            format!("if it lasts: 'cmrunnode {name}'"),
+            format!("if this persists: 'cmrunnode {name}'"),
         )
     }));
     troubles.extend(packages.iter().flat_map(|package| failures(state, package)));
@@ -56,7 +56,7 @@ fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
     let mut troubles = Vec::new();
     if state.maintenance {
         troubles.push(trouble(
-            "the cluster is in maintenance mode: no package is started, moved or watched",
+            "the cluster is in maintenance mode: no package is started, moved or monitored",
             "end it: 'crm_attribute --name maintenance-mode --delete'",
         ));
     }
@@ -64,7 +64,7 @@ fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
     troubles.extend(nodes.map(|node| {
         let name = &node.name;
         trouble(
-            format!("node {name} is in maintenance mode: its packages are neither moved nor watched"),
+            format!("node {name} is in maintenance mode: its packages are neither moved nor monitored"),
             format!("end it: 'crm_attribute --node {name} --name maintenance --delete'"),
         )
     }));
@@ -149,7 +149,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
                     "node {name} failed and is not fenced: {why}; until then its packages start nowhere else"
                 ),
                 hint: format!(
-                    "only if {name} has no power, say so on a running node: 'stonith_admin --confirm {name}'"
+                    "only if {name} is powered off, confirm that on a running node: 'stonith_admin --confirm {name}'"
                 ),
             }
         })
