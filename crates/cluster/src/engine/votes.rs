@@ -99,11 +99,13 @@ impl Votes {
                 (node.online || node.unclean || node.expected_up) && leaving != Some(node.name.as_str())
             })
         };
-        // It may still run somewhere: until it is fenced it counts.
+        // It may still run somewhere: until it is fenced it counts. While Corosync waits for the quorum server, it has dropped the
+        // node but still reports the old quorum, and for Pacemaker the node is still online.
         let lost = state
             .nodes
             .iter()
-            .filter(|node| node.unclean && !present(node.id))
+            .filter(|node| !present(node.id) && leaving != Some(node.name.as_str()))
+            .filter(|node| node.unclean || node.online)
             .count() as u32;
         let expected = self.total + lost * unit;
         if self.expected > expected {
@@ -370,6 +372,18 @@ mod tests {
         cluster.device = 0;
         cluster.count(false);
         assert!(cluster.votes.quorate, "the last one does not need it");
+    }
+
+    #[test]
+    fn node_that_is_cut_off_does_not_make_itself_a_majority() {
+        let mut cluster = Cluster::new(2, 2, 1);
+        // The quorum server has not answered yet, and Pacemaker has not heard of the change.
+        cluster.votes.members.truncate(1);
+        cluster.count(false);
+        cluster.adjust(None);
+        cluster.device = 0;
+        cluster.count(false);
+        assert!(!cluster.votes.quorate, "{:?}", cluster.votes);
     }
 
     #[test]
