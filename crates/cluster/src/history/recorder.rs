@@ -4,7 +4,6 @@
 //! have missed the event before it, they fetch the whole history of that node over ssh.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use super::cause::Facts;
 use super::{Command, Event, EventKind, History, store, trap};
@@ -205,7 +204,7 @@ fn escape_non_ascii(json: &str) -> String {
     for unit in json.encode_utf16() {
         match u8::try_from(unit) {
             Ok(byte) if byte.is_ascii() => escaped.push(char::from(byte)),
-            _ => drop(write!(escaped, "\\u{unit:04x}")),
+            _ => escaped.push_str(&format!("\\u{unit:04x}")),
         }
     }
     escaped

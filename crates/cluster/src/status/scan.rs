@@ -1,7 +1,5 @@
 //! The report of cmscancl(8) on one node.
 
-use std::fmt::Write;
-
 use crate::applied::Applied;
 use crate::engine::{EngineTool, Runner};
 use crate::node::protocol::{Reply, Request};
@@ -13,7 +11,7 @@ pub fn scan(member: &Member) -> Result<String, MemberError> {
     let Reply::Node(info) = member.ask(&Request::Probe)? else {
         return Ok(text);
     };
-    let mut line = |name: &str, value: &str| drop(writeln!(text, "  {name:<16}{value}"));
+    let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<16}{value}\n"));
     let running = |running: bool| if running { "running" } else { "stopped" };
     line("dsau", &info.version);
     line("corosync", running(info.corosync));
@@ -44,7 +42,7 @@ pub fn scan(member: &Member) -> Result<String, MemberError> {
         .filter(|_| info.corosync)
     {
         line("heartbeat links", "(corosync-cfgtool -s)");
-        links.stdout.lines().for_each(|link| drop(writeln!(text, "    {link}")));
+        text.extend(links.stdout.lines().map(|link| format!("    {link}\n")));
     }
     Ok(text)
 }
