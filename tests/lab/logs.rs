@@ -1,1 +1,122 @@
-//! logs
+//! Log consolidation on machines with systemd. `tests/lab/logs-faults` has the faults at full size, and the cluster package.
+
+use support::lab::Lab;
+
+#[test]
+fn logs_are_collected_from_setup_to_removal() {
+    if !testkit::has_program("rsyslogd") {
+        return;
+    }
+    let Some(lab) = Lab::of(&["log:machine", "web:machine"]) else {
+        return;
+    };
+    for host in ["log", "web"] {
+        lab.sh(
+            host,
+            "systemctl -q mask corosync pacemaker; systemctl kill -s KILL corosync pacemaker",
+        );
+    }
+    let key = lab.ok(
+        "log",
+        "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub",
+    );
+    lab.write("web", "/root/.ssh/authorized_keys", key);
+    let host_key = lab.read("web", "/etc/ssh/ssh_host_ed25519_key.pub");
+    lab.write("log", "/root/.ssh/known_hosts", format!("web {host_key}"));
+    lab.ok("web", "echo Storage=volatile >>/etc/systemd/journald.conf; systemctl restart systemd-journald; rm -r /var/log/journal");
+    lab.ok(
+        "web",
+        "mkdir /var/log/app; echo 'CLOG_ADDITIONAL_LOG_DIRS[0]=/var/log/app' >>/etc/rc.config.d/clog",
+    );
+
+    let setup = lab.sh("log", "printf '\\n\\n\\n\\nweb,absent\\n' | clog_wizard");
+    assert!(
+        setup.code == 1 && setup.err.contains("absent: cannot resolve"),
+        "{}",
+        setup.all()
+    );
+    lab.wait("log", "clog --check && [ \"$(ps -o user= -C clogd)\" = clogd ]");
+    assert_ne!(lab.sh("log", "runuser -u nobody -- clog").code, 0);
+    lab.ok("log", "setpriv --reuid nobody --regid adm --clear-groups clog --check");
+
+    key_only_reads_the_journal(&lab);
+    lines_survive_a_power_cut(&lab);
+    rsyslog_receives_and_forwards(&lab);
+
+    lab.ok("log", "clog_wizard --remove web && clog -w web -g before");
+    lab.ok(
+        "web",
+        "[ ! -e ~clog/.ssh/authorized_keys ] && ! systemctl -q is-active clog_tail",
+    );
+    client_authorizes_the_server(&lab);
+    lab.ok(
+        "log",
+        "clog_wizard --remove web; clog_wizard --disable && ! systemctl -q is-active clogd",
+    );
+    lab.ok("log", "! systemctl -q is-enabled clogd && clog -w web -g before");
+}
+
+fn key_only_reads_the_journal(lab: &Lab) {
+    let ssh = "install -m 600 /clog/.clog/key /root/key; ssh -i /root/key -o IdentitiesOnly=yes -l clog";
+    for command in ["id", "'s=1; id'", ""] {
+        let ran = lab.sh("log", &format!("{ssh} web {command}"));
+        assert!(
+            ran.code == 2 && ran.err.contains("can only read the journal"),
+            "{}",
+            ran.all()
+        );
+    }
+    assert!(
+        lab.sh("log", &format!("{ssh} -W localhost:22 web"))
+            .err
+            .contains("prohibited")
+    );
+    assert_ne!(lab.sh("log", "runuser -u clogd -- touch /clog/.clog/hosts").code, 0);
+}
+
+fn lines_survive_a_power_cut(lab: &Lab) {
+    lab.ok("web", "logger -t test before; seq 1 3 >/var/log/app/app.log");
+    lab.wait("log", "clog -t app -g 3");
+    lab.ok("log", "/sbin/init.d/clog stop");
+    lab.ok("web", "logger -t test unseen; journalctl --sync; cd /var/log/app; echo 4 >>app.log; mv app.log app.log.1; echo 5 >app.log");
+    lab.kill("web");
+    lab.boot("web");
+    lab.ok(
+        "web",
+        "logger -t test after; mkdir -p /var/adm/cmcluster/log; echo started >/var/adm/cmcluster/log/db.log",
+    );
+    lab.ok("log", "/sbin/init.d/clog start");
+    lab.wait(
+        "log",
+        "clog -t test -g after && clog -t app -g 5 && clog --package db -g started",
+    );
+    assert_eq!(lab.ok("log", "clog -t test -o cat"), "before\nunseen\nafter\n");
+    assert_eq!(lab.ok("log", "clog -t app -o cat"), "1\n2\n3\n4\n5\n");
+    assert!(!lab.sh("log", "clog --check").out.contains("missing"));
+}
+
+/// Runs the two configurations of the guide. The server sends itself a message from an address without a name.
+fn rsyslog_receives_and_forwards(lab: &Lab) {
+    let store = "module(load=\"imtcp\") input(type=\"imtcp\" port=\"514\")\n\
+        template(name=\"t\" type=\"string\" string=\"%hostname% %syslogseverity-text% %app-name% %msg%\\n\")\n\
+        action(type=\"omfile\" file=\"/var/log/store\" template=\"t\")\n";
+    lab.write("web", "/etc/rsyslog.conf", store);
+    lab.ok("web", "systemctl start rsyslog");
+    lab.ok("log", "cp /opt/dsau/share/doc/logging/*.conf /etc/rsyslog.d; sed -i s/logstore.example.com/web/ /etc/rsyslog.d/forward.conf");
+    lab.ok("log", "ip addr add 10.78.9.9/16 dev eth0; systemctl start rsyslog");
+    lab.wait("log", "logger -n 10.78.9.9 --rfc3164 -p local0.err -t link port 7 is down; clog -w 10.78.9.9 -p err -t link -g '^port 7'");
+    lab.wait(
+        "web",
+        "grep -x '10.78.9.9 err link port 7 is down' /var/log/store && grep -x 'web notice test unseen' /var/log/store",
+    );
+    lab.ok("log", "systemctl stop rsyslog");
+}
+
+fn client_authorizes_the_server(lab: &Lab) {
+    let key = lab.read("log", "/clog/.clog/key.pub");
+    let dialog = lab.ok("web", &format!("printf 'y\\nn\\nlog\\n{key}' | clog_wizard"));
+    lab.ok("web", "rm /root/.ssh/authorized_keys; logger -t test again");
+    lab.ok("log", &format!("{} --relay", dialog.lines().last().unwrap()));
+    lab.wait("log", "clog -t test -g again");
+    assert_eq!(lab.ok("log", "clog -t test -o cat"), "before\nunseen\nafter\nagain\n");
+}

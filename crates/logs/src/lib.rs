@@ -1,3 +1,34 @@
-//! Consolidated logging: collects the journals of hosts and searches them.
+//! Consolidated logging: journald stores, OpenSSH transports, and this crate collects and searches. See share/doc/logging.md.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `settings` | `/etc/rc.config.d/clog` |
+//! | `export` | the parser of `journalctl -o export` |
+//! | `record` | the line format of the collected files |
+//! | `store` | the log directory: host list, day files, state, expiry |
+//! | `collect` | clogd(8): one ssh connection for each host |
+//! | `query` | clog(1): filters, the merge by time, output formats, the health check |
+//! | `tail` | clog_tail(8): text logs into the journal |
+//! | `setup` | clog_wizard(1) |
 
 #![forbid(unsafe_code)]
+
+pub mod collect;
+mod error;
+pub mod export;
+pub mod query;
+pub mod record;
+pub mod settings;
+pub mod setup;
+pub mod store;
+pub mod tail;
+
+pub use error::Error;
+
+/// Raises the limit of open files as far as allowed: each host needs some.
+pub fn raise_file_limit() {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+    }
+}

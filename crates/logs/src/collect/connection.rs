@@ -1,0 +1,258 @@
+//! The thread of one host: runs ssh, stores what arrives, and reconnects.
+
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bstr::ByteSlice;
+use dsau_base::diag::plain;
+use dsau_base::log::clean;
+use dsau_fanout::ssh::{self, SshFailure};
+use jiff::Timestamp;
+use nix::poll::{PollFd, PollFlags, poll};
+
+use super::ingest::Ingest;
+use super::{Shared, sequence, sleep};
+use crate::Error;
+use crate::export::Parser;
+use crate::store::{HostEntry, Writer};
+
+/// The user on each host whose only command is `clog_source`.
+const LOGIN: &str = "clog";
+/// The shortest time between two commits, each of which syncs two files.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(200);
+/// The time for a login and the greeting.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// A host may exceed its rate by this much traffic at once.
+const BURST: Duration = Duration::from_secs(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
+/// Bytes of ssh's standard error that are kept.
+const MAX_MESSAGES: usize = 4096;
+
+/// Why a host is not being collected.
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error("{0}")]
+    Ssh(SshFailure),
+    #[error("the connection ended: {0}")]
+    Ended(String),
+    #[error("no response after login")]
+    Silent,
+    #[error("cannot run ssh: {0}")]
+    Spawn(#[from] io::Error),
+    #[error("paused: the log directory's file system is full")]
+    DiskFull,
+    #[error("paused: the host uses more than its share of the log directory")]
+    OverShare,
+    #[error(transparent)]
+    Store(#[from] Error),
+}
+
+/// Kills ssh when it is dropped.
+struct Ssh(Child);
+
+impl Drop for Ssh {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub(super) struct Connection<'a> {
+    shared: &'a Shared,
+    host: &'a HostEntry,
+    stop: &'a AtomicBool,
+    /// The last logged failure, which is not logged again.
+    failure: Option<String>,
+    /// When the bytes stored so far are within the rate limit.
+    within_rate: Instant,
+}
+
+impl<'a> Connection<'a> {
+    pub fn new(shared: &'a Shared, host: &'a HostEntry, stop: &'a AtomicBool) -> Self {
+        Connection {
+            shared,
+            host,
+            stop,
+            failure: None,
+            within_rate: Instant::now(),
+        }
+    }
+
+    pub fn run(mut self) {
+        let mut delay = Duration::ZERO;
+        while !self.stop.load(Ordering::Relaxed) {
+            let start = Instant::now();
+            let result = self.fetch();
+            if start.elapsed() > MAX_RETRY_DELAY || result.is_ok() {
+                delay = Duration::ZERO;
+            }
+            delay = (delay * 2).clamp(Duration::from_millis(250), MAX_RETRY_DELAY);
+            if let Err(interruption) = result {
+                self.report(&interruption);
+            }
+            sleep(delay, self.stop);
+        }
+    }
+
+    /// Records an interruption in the log and in the last committed state.
+    fn report(&mut self, interruption: &Interruption) {
+        let message = Some(clean(&plain(&interruption.to_string())));
+        if message != self.failure {
+            log::warn!("{}: {interruption}", self.host.name);
+        }
+        if let Ok(mut writer) = Writer::open(&self.shared.store.host_dir(&self.host.name))
+            && writer.state.error != message
+        {
+            (writer.state.connected, writer.state.error) = (false, message.clone());
+            // On a full disk this fails too; `clog --check` looks at the space itself.
+            let _ = writer.commit();
+        }
+        self.failure = message;
+    }
+
+    fn check_room(&self) -> Result<(), Interruption> {
+        if self.shared.store.space()?.is_full() {
+            Err(Interruption::DiskFull)
+        } else if self.shared.control().paused.contains(&self.host.name) {
+            Err(Interruption::OverShare)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// One connection. `Ok`: the collector ended it.
+    fn fetch(&mut self) -> Result<(), Interruption> {
+        self.check_room()?;
+        let mut writer = Writer::open(&self.shared.store.host_dir(&self.host.name))?;
+        writer.state.cursor.take_if(|cursor| !sequence::is_valid(cursor));
+        if std::mem::take(&mut writer.state.connected) {
+            writer.commit()?;
+        }
+        let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).spawn()?);
+        let (Some(mut stdout), mut stderr) = (ssh.0.stdout.take(), ssh.0.stderr.take()) else {
+            return Err(Interruption::Silent);
+        };
+        let (mut ingest, mut parser) = (Ingest::new(self.host, writer), Parser::default());
+        let (mut buffer, mut messages) = (vec![0; 32 << 10], Vec::new());
+        let (start, mut next_commit, mut is_dirty) = (Instant::now(), Instant::now(), false);
+        while !self.stop.load(Ordering::Relaxed) {
+            if is_dirty && Instant::now() >= next_commit {
+                ingest.writer.commit()?;
+                (next_commit, is_dirty) = (Instant::now() + COMMIT_INTERVAL, false);
+                if ingest.writer.state.connected && self.failure.take().is_some() {
+                    log::info!("{}: collecting again", self.host.name);
+                }
+                self.check_room()?;
+            }
+            if !ingest.writer.state.connected && start.elapsed() > LOGIN_TIMEOUT {
+                return Err(Interruption::Silent);
+            }
+            let until_commit = next_commit.saturating_duration_since(Instant::now());
+            let timeout = if is_dirty {
+                until_commit.as_millis() as u16 + 1
+            } else {
+                1000
+            };
+            let (has_output, has_messages) = wait(&stdout, stderr.as_ref(), timeout);
+            if let Some(pipe) = stderr.as_mut().filter(|_| has_messages) {
+                match pipe.read(&mut buffer)? {
+                    0 => stderr = None,
+                    length => messages.extend_from_slice(&buffer[..length]),
+                }
+                messages.drain(..messages.len().saturating_sub(MAX_MESSAGES));
+            }
+            if !has_output {
+                if !is_dirty && ingest.writer.state.delay > 1 {
+                    (ingest.writer.state.delay, is_dirty) = (0, true);
+                }
+                continue;
+            }
+            let length = stdout.read(&mut buffer)?;
+            if length == 0 {
+                if is_dirty {
+                    ingest.writer.commit()?;
+                }
+                // ssh prints its reason after it has closed the output.
+                if let Some(mut pipe) = stderr
+                    && wait(&pipe, None::<&io::Stdin>, 1000).0
+                {
+                    let length = pipe.read(&mut buffer)?;
+                    messages.extend_from_slice(&buffer[..length]);
+                }
+                return Err(explain(&messages));
+            }
+            is_dirty = true;
+            let (mut input, now, control) = (&buffer[..length], Timestamp::now(), self.shared.control());
+            while let Some(entry) = parser.next(&mut input) {
+                if ingest.add(entry, now, &control.collected)?.is_break() {
+                    return Ok(ingest.writer.commit()?);
+                }
+            }
+            // Input that yields no lines counts too; the export format has about four times the bytes of the lines.
+            self.throttle(std::mem::take(&mut ingest.written).max(length as u64 / 8));
+        }
+        ingest.writer.state.connected = false;
+        Ok(ingest.writer.commit()?)
+    }
+
+    /// Waits while the host is above its rate. Its entries stay in its journal meanwhile.
+    fn throttle(&mut self, bytes: u64) {
+        if let Some(rate) = self.shared.settings.max_rate {
+            let now = Instant::now();
+            self.within_rate = self.within_rate.max(now) + Duration::from_secs_f64(bytes as f64 / rate as f64);
+            sleep(self.within_rate.saturating_duration_since(now + BURST), self.stop);
+        }
+    }
+
+    fn command(&self, cursor: Option<&str>) -> Command {
+        let (store, host) = (&self.shared.store, self.host);
+        let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
+        // Relative paths need no quoting in ssh's options.
+        command.current_dir(store.config(""));
+        let has_config = store.config("ssh_config").exists();
+        command.args(["-F", if has_config { "ssh_config" } else { "/dev/null" }]);
+        command.args(["-T", "-a", "-x", "-i", "key", "-l", LOGIN, "-p", &host.port.to_string()]);
+        for option in [
+            &format!("HostKeyAlias={}", host.name),
+            "UserKnownHostsFile=hosts",
+            "GlobalKnownHostsFile=/dev/null",
+            "StrictHostKeyChecking=yes",
+            "CheckHostIP=no",
+            "IdentitiesOnly=yes",
+            "BatchMode=yes",
+            "ConnectTimeout=15",
+            "ServerAliveInterval=5",
+            "ServerAliveCountMax=3",
+        ] {
+            command.args(["-o", option]);
+        }
+        command.args(["--", &host.address, cursor.unwrap_or("start")]);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);
+        command
+    }
+}
+
+/// Whether each pipe can be read, after at most `timeout` milliseconds.
+fn wait(first: &impl AsFd, second: Option<&impl AsFd>, timeout: u16) -> (bool, bool) {
+    let fds = [Some(first.as_fd()), second.map(AsFd::as_fd)].into_iter().flatten();
+    let mut fds: Vec<PollFd> = fds.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+    let polled = poll(&mut fds, timeout).is_ok();
+    let is_ready = |index: usize| polled && fds.get(index).and_then(PollFd::any) == Some(true);
+    (is_ready(0), is_ready(1))
+}
+
+fn explain(messages: &[u8]) -> Interruption {
+    let last = messages.lines().map(<[u8]>::trim).rfind(|line| !line.is_empty());
+    match (ssh::explain(messages), last) {
+        (_, None) => Interruption::Ssh(SshFailure::silent(ssh::Cause::Lost)),
+        (Some(failure), _) if failure.cause != ssh::Cause::Setup => Interruption::Ssh(failure),
+        (_, Some(line)) => Interruption::Ended(line.chars().take(300).collect()),
+    }
+}

@@ -1,0 +1,136 @@
+//! Turns the entries of one connection into lines and state.
+
+use std::collections::HashSet;
+use std::ops::ControlFlow;
+
+use bstr::ByteSlice;
+use jiff::{SignedDuration, Timestamp};
+
+use super::sequence::{self, Sequence, Verdict};
+use crate::Error;
+use crate::export::{Entry, Field};
+use crate::record;
+use crate::store::{Gap, HostEntry, OWN_LOG, Writer, day_of, first_label, is_valid_name};
+
+/// Devices that get a directory below one relay. Further ones stay in the relay's log.
+const MAX_DEVICES: usize = 1000;
+pub const DAY_SECONDS: i64 = 86_400;
+
+pub struct Ingest<'a> {
+    host: &'a HostEntry,
+    pub writer: Writer,
+    sequence: Sequence,
+    /// Entries up to this time are stored already, although the cursor is lost.
+    stored_until: Option<i64>,
+    line: Vec<u8>,
+    /// Bytes appended since the caller reset it.
+    pub written: u64,
+}
+
+impl<'a> Ingest<'a> {
+    pub fn new(host: &'a HostEntry, writer: Writer) -> Self {
+        Ingest {
+            host,
+            stored_until: writer.state.newest.filter(|_| writer.state.cursor.is_none()),
+            writer,
+            sequence: Sequence::default(),
+            line: Vec::new(),
+            written: 0,
+        }
+    }
+
+    /// `collected`: the first labels of all collected hosts, which no device may have. `Break`: commit and connect again.
+    pub fn add(
+        &mut self,
+        entry: &Entry,
+        now: Timestamp,
+        collected: &HashSet<String>,
+    ) -> Result<ControlFlow<()>, Error> {
+        let state = &mut self.writer.state;
+        let cursor = entry.get(Field::Cursor).to_str().ok();
+        let Some(cursor) = cursor.filter(|cursor| sequence::is_valid(cursor)) else {
+            if let Some(clock) = entry.number::<i64>(Field::Clock) {
+                state.clock_offset = clock.saturating_sub(now.as_second());
+                (state.connected, state.error) = (true, None);
+            }
+            return Ok(ControlFlow::Continue(()));
+        };
+        let time = entry.number(Field::Time).map(Timestamp::from_microsecond);
+        let time = time.and_then(Result::ok).unwrap_or(now);
+        if state.cursor.is_none() && self.stored_until >= Some(time.as_microsecond()) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let corrected = time.checked_sub(SignedDuration::from_secs(state.clock_offset));
+        let corrected = corrected.unwrap_or(now).clamp(Timestamp::UNIX_EPOCH, now);
+        let is_clock_wrong = state.clock_offset.saturating_abs() > DAY_SECONDS;
+        let day = day_of(if is_clock_wrong { corrected } else { time.min(now) }.max(Timestamp::UNIX_EPOCH));
+
+        let verdict = self.sequence.judge(state.cursor.as_deref(), cursor);
+        let device = self.device(entry, collected);
+        let log = device.as_deref().unwrap_or(OWN_LOG);
+        let name = device.as_deref().unwrap_or(&self.host.name);
+        self.line.clear();
+        match verdict {
+            Verdict::Duplicate => return Ok(ControlFlow::Continue(())),
+            Verdict::Reconnect => return Ok(ControlFlow::Break(())),
+            Verdict::Gap(count) => {
+                let message = gap_message(&self.host.name, count);
+                log::warn!("{message}");
+                record::encode_warning(time, name, &message, &mut self.line);
+            }
+            Verdict::Store => {}
+        }
+        record::encode(entry, time, name, &mut self.line);
+        self.writer.append(log, day, &self.line)?;
+        self.written += self.line.len() as u64;
+
+        let state = &mut self.writer.state;
+        cursor.clone_into(state.cursor.get_or_insert_default());
+        state.newest = Some(time.as_microsecond());
+        state.delay = now.as_second() - corrected.as_second();
+        if let Verdict::Gap(count) = verdict {
+            add_gap(&mut state.missing, count, now);
+        }
+        if entry.get(Field::Transport) == b"driver"
+            && let Some(count) = entry.number(Field::Dropped)
+        {
+            add_gap(&mut state.suppressed, Some(count), corrected);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// The device that an entry is filed under. Only root or the syslog daemon of a relay can name one.
+    fn device(&self, entry: &Entry, collected: &HashSet<String>) -> Option<String> {
+        let is_trusted = entry.get(Field::Uid) == b"0" || entry.get(Field::Unit) == b"rsyslog.service";
+        if !self.host.relay || !is_trusted || entry.get(Field::Device).is_empty() {
+            return None;
+        }
+        let name = entry.get(Field::Device).to_str().ok()?.to_ascii_lowercase();
+        let logs = &self.writer.state.logs;
+        // The device's directory is next to the relay's own files.
+        let is_file = name == "state" || [".new", ".log", ".gz"].iter().any(|end| name.ends_with(end));
+        let is_free = is_valid_name(&name) && !is_file && !collected.contains(first_label(&name));
+        (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
+    }
+}
+
+/// Losses within a day of each other add up.
+fn add_gap(gap: &mut Option<Gap>, entries: Option<u64>, time: Timestamp) {
+    let noticed = time.as_second();
+    let recent = gap.filter(|gap| noticed - gap.noticed < DAY_SECONDS);
+    let entries = match (recent.and_then(|gap| gap.entries), entries) {
+        (Some(before), Some(now)) => Some(before.saturating_add(now)),
+        (before, now) => before.or(now),
+    };
+    *gap = Some(Gap { noticed, entries });
+}
+
+fn gap_message(host: &str, count: Option<u64>) -> String {
+    match count {
+        Some(1) => format!("1 entry of {host} is missing: it left the journal before it was collected"),
+        Some(count) => {
+            format!("{count} entries of {host} are missing: they left the journal before they were collected")
+        }
+        None => format!("entries of {host} may be missing: its journal no longer has the last collected entry"),
+    }
+}

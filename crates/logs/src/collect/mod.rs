@@ -1,0 +1,168 @@
+//! clogd(8): a thread and an ssh process for each host, so that a slow or flooding host delays no other.
+
+mod connection;
+mod ingest;
+mod sequence;
+
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+
+use crate::Error;
+use crate::settings::Settings;
+use crate::store::{HostEntry, Store, expiry, first_label};
+use connection::Connection;
+
+pub(crate) use ingest::DAY_SECONDS;
+
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+const COMPRESSION_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What the main thread tells the threads of the hosts.
+#[derive(Debug, Default)]
+struct Control {
+    /// The first labels of all hosts.
+    collected: HashSet<String>,
+    paused: HashSet<String>,
+}
+
+struct Shared {
+    store: Store,
+    settings: Settings,
+    control: Mutex<Arc<Control>>,
+}
+
+impl Shared {
+    fn control(&self) -> Arc<Control> {
+        Arc::clone(&self.control.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+struct Worker {
+    host: HostEntry,
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<()>,
+}
+
+pub struct Collector {
+    shared: Arc<Shared>,
+    hosts: Vec<HostEntry>,
+    workers: HashMap<String, Worker>,
+    _lock: File,
+}
+
+impl Collector {
+    /// Locks the directory. Its own limits, if it has any, override `settings`.
+    pub fn new(store: Store, settings: Settings) -> Result<Self, Error> {
+        Ok(Collector {
+            _lock: store.lock()?,
+            hosts: store.hosts()?,
+            workers: HashMap::new(),
+            shared: Arc::new(Shared {
+                settings: settings.overridden_by(&store.config("limits"))?,
+                store,
+                control: Mutex::default(),
+            }),
+        })
+    }
+
+    /// Collects until `stop` is set. Changes of the host list take effect within a second.
+    pub fn run(mut self, stop: &AtomicBool) {
+        let shared = Arc::clone(&self.shared);
+        let store = &shared.store;
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let mut warning = Warning::default();
+                while !stop.load(Ordering::Relaxed) {
+                    warning.check(expiry::compress_finished(store, Timestamp::now(), stop));
+                    sleep(COMPRESSION_INTERVAL, stop);
+                }
+            });
+            let (mut list_warning, mut expiry_warning) = (Warning::default(), Warning::default());
+            let (mut next_expiry, mut paused) = (Instant::now(), HashSet::new());
+            while !stop.load(Ordering::Relaxed) {
+                // An invalid list leaves the last valid one in force.
+                if let Some(hosts) = list_warning.check(store.hosts()) {
+                    self.hosts = hosts;
+                }
+                let start = Instant::now();
+                if start >= next_expiry {
+                    let expired = expiry::expire(store, &shared.settings, Timestamp::now());
+                    paused = expiry_warning.check(expired).unwrap_or(paused);
+                    // A large directory is scanned less often.
+                    next_expiry = start + EXPIRY_INTERVAL.max(start.elapsed() * 100).min(COMPRESSION_INTERVAL);
+                }
+                let labels = self
+                    .hosts
+                    .iter()
+                    .map(|host| first_label(&host.name).to_ascii_lowercase());
+                *shared.control.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Control {
+                    collected: labels.collect(),
+                    paused: paused.clone(),
+                });
+                self.update_workers();
+                sleep(Duration::from_secs(1), stop);
+            }
+            self.hosts.clear();
+            self.update_workers();
+        });
+    }
+
+    fn update_workers(&mut self) {
+        let listed: HashMap<&str, &HostEntry> = self.hosts.iter().map(|host| (host.name.as_str(), host)).collect();
+        let is_outdated = |name: &String, worker: &mut Worker| {
+            listed.get(name.as_str()) != Some(&&worker.host) || worker.thread.is_finished()
+        };
+        let outdated: Vec<Worker> = self.workers.extract_if(is_outdated).map(|(_, worker)| worker).collect();
+        for worker in &outdated {
+            worker.stop.store(true, Ordering::Relaxed);
+        }
+        for worker in outdated {
+            let _ = worker.thread.join();
+        }
+        for host in &self.hosts {
+            if self.workers.contains_key(&host.name) {
+                continue;
+            }
+            let stop = Arc::new(AtomicBool::new(false));
+            let (shared, own_host, own_stop) = (Arc::clone(&self.shared), host.clone(), Arc::clone(&stop));
+            match thread::Builder::new().spawn(move || Connection::new(&shared, &own_host, &own_stop).run()) {
+                Ok(thread) => {
+                    let host = host.clone();
+                    self.workers.insert(host.name.clone(), Worker { host, stop, thread });
+                }
+                Err(error) => log::error!("{}: cannot start a thread: {error}", host.name),
+            }
+        }
+    }
+}
+
+/// Logs an error that repeats only once.
+#[derive(Default)]
+pub(crate) struct Warning(Option<String>);
+
+impl Warning {
+    pub fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+        let message = result.as_ref().err().map(Error::to_string);
+        if let Some(message) = message.as_ref().filter(|_| message != self.0) {
+            log::warn!("{message}");
+        }
+        self.0 = message;
+        result.ok()
+    }
+}
+
+/// Sleeps, but not beyond a stop.
+fn sleep(duration: Duration, stop: &AtomicBool) {
+    let end = Instant::now() + duration;
+    while !stop.load(Ordering::Relaxed)
+        && let Some(left) = end.checked_duration_since(Instant::now())
+    {
+        thread::sleep(left.min(Duration::from_millis(250)));
+    }
+}

@@ -1,0 +1,108 @@
+//! Finds duplicates and gaps from journal cursors.
+//!
+//! A cursor is `s=SERIES;i=NUMBER;b=BOOT;m=MONOTONIC;t=TIME;x=HASH`. journald numbers its entries without holes, within a boot also
+//! across the series of different files. systemd documents cursors as opaque: with another form, only the count is lost.
+
+/// Whether a cursor is safe as an argument of `clog_source`.
+pub fn is_valid(cursor: &str) -> bool {
+    let allowed = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'=' | b';');
+    !cursor.is_empty() && cursor.bytes().all(allowed)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Store,
+    /// The entry at the saved cursor, with which each connection starts.
+    Duplicate,
+    /// journalctl can skip entries that are written while it switches between files. A new connection fetches them if they exist.
+    Reconnect,
+    /// Entries before this one are gone; the number, if known.
+    Gap(Option<u64>),
+}
+
+/// The entries of one connection.
+#[derive(Debug, Default)]
+pub struct Sequence {
+    /// The journal still has the entry at the saved cursor.
+    anchored: bool,
+    /// An entry has been stored.
+    advanced: bool,
+}
+
+struct Cursor<'a> {
+    series: &'a str,
+    number: u64,
+    boot: &'a str,
+    /// Boot, times and hash, which stay the same when journald moves an entry from /run to /var.
+    identity: &'a str,
+}
+
+fn parse(cursor: &str) -> Option<Cursor<'_>> {
+    let (series, rest) = cursor.split_once(';')?;
+    let (number, identity) = rest.split_once(';')?;
+    Some(Cursor {
+        series,
+        number: u64::from_str_radix(number.strip_prefix("i=")?, 16).ok()?,
+        boot: identity.split_once(';')?.0,
+        identity,
+    })
+}
+
+impl Sequence {
+    /// `last`: the cursor of the last stored entry.
+    pub fn judge(&mut self, last: Option<&str>, next: &str) -> Verdict {
+        let pair = last.and_then(parse).zip(parse(next));
+        let is_moved = |(last, next): &(Cursor, Cursor)| last.series != next.series && last.identity == next.identity;
+        if !self.advanced && !self.anchored && (last == Some(next) || pair.as_ref().is_some_and(is_moved)) {
+            self.anchored = true;
+            return Verdict::Duplicate;
+        }
+        let advanced = std::mem::replace(&mut self.advanced, true);
+        let Some((last, next)) = pair else {
+            return Verdict::Store;
+        };
+        let same_series = last.series == next.series;
+        let distance = next.number.checked_sub(last.number);
+        let skipped = distance.and_then(|distance| distance.checked_sub(1));
+        match skipped.filter(|_| same_series || last.boot == next.boot) {
+            Some(0) => Verdict::Store,
+            Some(_) if advanced => Verdict::Reconnect,
+            Some(count) if same_series || !self.anchored => Verdict::Gap(Some(count)),
+            None if !advanced && !self.anchored => Verdict::Gap(None),
+            _ => Verdict::Store,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::*;
+    use super::*;
+
+    /// The verdicts after entry 5 of series 1 and boot 1, for entries of series, number and boot.
+    fn verdicts(entries: &[(u32, u32, u32)]) -> Vec<Verdict> {
+        let cursor = |&(s, i, b): &(u32, u32, u32)| format!("s={s};i={i:x};b={b};m={i};t=1;x=1");
+        let (mut sequence, mut last) = (Sequence::default(), cursor(&(1, 5, 1)));
+        let judge = |next: String| sequence.judge(Some(&std::mem::replace(&mut last, next.clone())), &next);
+        entries.iter().map(cursor).map(judge).collect()
+    }
+
+    #[test]
+    fn user_journals_and_reboots_are_not_gaps() {
+        let entries = [(1, 5, 1), (2, 6, 1), (1, 7, 1), (1, 8, 2), (3, 1, 3)];
+        assert_eq!(verdicts(&entries), [Duplicate, Store, Store, Store, Store]);
+        assert_eq!(verdicts(&[(1, 6, 1)]), [Store]);
+    }
+
+    #[test]
+    fn vacuumed_entries_are_counted() {
+        assert_eq!(verdicts(&[(1, 106, 2)]), [Gap(Some(100))]);
+        assert_eq!(verdicts(&[(1, 5, 1), (1, 8, 1)]), [Duplicate, Gap(Some(2))]);
+        assert_eq!(verdicts(&[(2, 1, 2)]), [Gap(None)]);
+    }
+
+    #[test]
+    fn skipped_entries_are_fetched_again() {
+        assert_eq!(verdicts(&[(1, 6, 1), (1, 9, 1)]), [Store, Reconnect]);
+    }
+}

@@ -1,0 +1,140 @@
+//! Which lines a query selects.
+
+use std::ops::{Range, RangeInclusive};
+
+use bstr::ByteSlice;
+use regex::bytes::{Regex, RegexBuilder};
+
+use crate::record::{self, KERNEL, PACKAGE, Record, Stamp, unescape};
+
+/// A regular expression for messages.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    message: Regex,
+    /// Matches somewhere in each stored line without escapes whose message matches, so it can search a whole block at once.
+    block: Option<Regex>,
+}
+
+impl Pattern {
+    /// Without `case_sensitive`, a pattern without capital letters ignores case, as in journalctl(1).
+    pub fn new(pattern: &str, case_sensitive: Option<bool>) -> Result<Self, regex::Error> {
+        let case_sensitive = case_sensitive.unwrap_or_else(|| pattern.contains(char::is_uppercase));
+        let build = |pattern: &str, multi_line| {
+            let mut builder = RegexBuilder::new(pattern);
+            builder.case_insensitive(!case_sensitive).multi_line(multi_line).build()
+        };
+        // A message does not start its line, so start anchors cannot stay; flags could change the meaning of `$`.
+        let unanchored = pattern.strip_prefix('^').unwrap_or(pattern);
+        let rest = unanchored.replace("\\[", "_").replace("[^", "_").replace("(?:", "_");
+        let is_simple = !["^", "\\A", "\\z", "(?"].iter().any(|part| rest.contains(part));
+        Ok(Pattern {
+            message: build(pattern, false)?,
+            block: is_simple.then(|| build(unanchored, true).ok()).flatten(),
+        })
+    }
+}
+
+/// All conditions must hold; an empty list is no condition.
+#[derive(Clone, Debug, Default)]
+pub struct Filter {
+    pub since: Option<Stamp>,
+    pub until: Option<Stamp>,
+    pub priorities: Option<RangeInclusive<usize>>,
+    pub facilities: Vec<String>,
+    /// From [`unit_pattern`].
+    pub units: Vec<Regex>,
+    pub programs: Vec<String>,
+    pub packages: Vec<String>,
+    pub kernel: bool,
+    pub pattern: Option<Pattern>,
+}
+
+/// A unit name with the wildcards `*` and `?`; `.service` can be omitted.
+pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
+    let pattern = regex::escape(unit).replace("\\*", ".*").replace("\\?", ".");
+    Regex::new(&format!("^{pattern}(\\.service)?$"))
+}
+
+impl Filter {
+    /// Appends the selected lines of a block, without their line feeds.
+    pub(super) fn select(&self, block: &[u8], selected: &mut Vec<Range<usize>>) {
+        let regex = self.pattern.as_ref().and_then(|pattern| pattern.block.as_ref());
+        let next_match = |from: usize| regex.map_or(Some(from), |regex| regex.shortest_match_at(block, from));
+        let next_escape = |from: usize| Some(from + block[from..].find_byte(b'\\')?);
+        let (mut start, mut matched, mut escape) = (0, next_match(0), regex.and_then(|_| next_escape(0)));
+        while let Some(candidate) = matched.into_iter().chain(escape).min() {
+            start += block[start..candidate].rfind_byte(b'\n').map_or(0, |end| end + 1);
+            let end = block[candidate..]
+                .find_byte(b'\n')
+                .map_or(block.len(), |end| candidate + end);
+            if start < end && self.matches(&block[start..end]) {
+                selected.push(start..end);
+            }
+            start = end + 1;
+            if start >= block.len() {
+                break;
+            }
+            matched = matched.and_then(|at| if at < start { next_match(start) } else { Some(at) });
+            escape = escape.and_then(|at| if at < start { next_escape(start) } else { Some(at) });
+        }
+    }
+
+    fn matches(&self, line: &[u8]) -> bool {
+        if let Some(stamp) = record::stamp_of(line)
+            && (self.since.is_some_and(|since| *stamp < since) || self.until.is_some_and(|until| *stamp > until))
+        {
+            return false;
+        }
+        let lists = self.facilities.len() + self.units.len() + self.programs.len() + self.packages.len();
+        let needs_fields = lists > 0 || self.kernel || self.priorities.is_some();
+        if !needs_fields && self.pattern.is_none() {
+            return true;
+        }
+        let is_found = |text: &[u8]| {
+            self.pattern
+                .as_ref()
+                .is_none_or(|pattern| pattern.message.is_match(text))
+        };
+        let Some(record) = Record::parse(line) else {
+            return !needs_fields && is_found(line);
+        };
+        let is_in = |names: &[String], field: Option<&[u8]>| {
+            names.is_empty() || field.is_some_and(|field| names.iter().any(|name| name.as_bytes() == &*unescape(field)))
+        };
+        self.priorities
+            .as_ref()
+            .is_none_or(|range| range.contains(&record.priority))
+            && (!self.kernel || record.source == KERNEL)
+            && is_in(&self.facilities, Some(record.facility))
+            && is_in(&self.programs, Some(record.program))
+            && is_in(&self.packages, record.source.strip_prefix(PACKAGE.as_bytes()))
+            && (self.units.is_empty() || self.units.iter().any(|unit| unit.is_match(&unescape(record.source))))
+            && (self.pattern.is_none() || is_found(&unescape(record.message)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn block_search_equals_line_search(
+            messages in prop::collection::vec("[abA \\[\\\\\n]{0,4}", 1..6),
+            pattern in r"(a|b|A|\^|\$|\.\*|\||\\s|\\b|\\n|\\A|\\z|\[\^a\]|\\\[|\\\\|\(\?-m\)|x: ){1,4}",
+        ) {
+            let pattern = Pattern::new(&pattern, None).unwrap();
+            let expected = messages.iter().filter(|text| pattern.message.is_match(text.as_bytes())).count();
+            let mut block = Vec::new();
+            for message in &messages {
+                block.extend_from_slice(b"2026-01-01T00:00:00.000000Z a -.info - x: ");
+                record::escape(message.as_bytes(), b"\\\n", &mut block);
+                block.push(b'\n');
+            }
+            let mut selected = Vec::new();
+            Filter { pattern: Some(pattern), ..Filter::default() }.select(&block, &mut selected);
+            prop_assert_eq!(selected.len(), expected);
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! clog(1): reads the logs of many hosts as one, in time order. Memory depends on the number of hosts, not of lines.
+
+mod blocks;
+pub mod check;
+mod filter;
+mod format;
+mod time;
+
+use std::cmp::Ordering;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, HashMap};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+use jiff::Timestamp;
+use jiff::civil::Date;
+
+use crate::Error;
+use crate::record::{self, Stamp};
+use crate::store::{self, OWN_LOG, Position, State, Store};
+use blocks::Blocks;
+
+pub use filter::{Filter, Pattern, unit_pattern};
+pub use format::{Format, Formatter};
+pub use time::parse_time;
+
+/// The day files of a host or device.
+#[derive(Clone, Debug)]
+pub struct Log {
+    pub name: String,
+    /// The host that it is collected from: itself, or the relay of a device.
+    pub host: String,
+    dir: PathBuf,
+    start: Option<Position>,
+    /// The committed end. `None`: there is no state, as in a copy of the files, and everything is read.
+    end: Option<Position>,
+}
+
+/// All logs as they are committed now.
+pub fn logs(store: &Store) -> Result<Vec<Log>, Error> {
+    let mut logs = Vec::new();
+    for host in store.stored_hosts()? {
+        let dir = store.host_dir(&host);
+        // Errors show when the files are read, and in the check.
+        let ends: Vec<(String, Option<Position>)> = match State::load(&dir) {
+            Ok(Some(State { mut logs, .. })) => {
+                let (day, offset) = (Date::MIN, 0);
+                logs.entry(OWN_LOG.to_string()).or_insert(Position { day, offset });
+                logs.retain(|log, _| log == OWN_LOG || store::is_valid_name(log));
+                logs.into_iter().map(|(log, end)| (log, Some(end))).collect()
+            }
+            _ => {
+                let devices = store::subdirectories(&dir).unwrap_or_default();
+                let logs = std::iter::once(OWN_LOG.to_string()).chain(devices);
+                logs.map(|log| (log, None)).collect()
+            }
+        };
+        logs.extend(ends.into_iter().map(|(log, end)| Log {
+            dir: dir.join(&log),
+            name: if log == OWN_LOG { host.clone() } else { log },
+            host: host.clone(),
+            start: None,
+            end,
+        }));
+    }
+    Ok(logs)
+}
+
+/// Remembers how far each log has been read.
+#[derive(Debug, Default)]
+pub struct Follower(HashMap<PathBuf, Position>);
+
+impl Follower {
+    /// The parts of `logs` that are new since the last call.
+    pub fn advance(&mut self, mut logs: Vec<Log>) -> Vec<Log> {
+        logs.retain_mut(|log| {
+            let Some(end) = log.end else { return false };
+            // An end that moved back belongs to a file that was emptied or removed.
+            let restart = |start: Position| {
+                if start > end {
+                    Position { offset: 0, ..end }
+                } else {
+                    start
+                }
+            };
+            log.start = self.0.insert(log.dir.clone(), end).map(restart);
+            log.start != log.end
+        });
+        logs
+    }
+}
+
+/// The selected lines of one log.
+struct Reader<'a> {
+    log: &'a Log,
+    /// Orders lines of the same time.
+    index: usize,
+    reverse: bool,
+    /// What is left to read; the next is the last, here and in `lines`.
+    days: Vec<Date>,
+    file: Option<Blocks>,
+    block: Vec<u8>,
+    lines: Vec<Range<usize>>,
+    line: Range<usize>,
+    /// The time of `line`; for a damaged line, that of the one before.
+    stamp: Stamp,
+}
+
+impl Reader<'_> {
+    /// False at the end. A file that cannot be read is skipped and added to `errors`.
+    fn advance(&mut self, filter: &Filter, errors: &mut Vec<Error>) -> bool {
+        loop {
+            if let Some(line) = self.lines.pop() {
+                self.stamp = *record::stamp_of(&self.block[line.clone()]).unwrap_or(&self.stamp);
+                self.line = line;
+                return true;
+            }
+            match self.file.as_mut().map(|file| file.next(&mut self.block)) {
+                Some(Ok(true)) => {
+                    filter.select(&self.block, &mut self.lines);
+                    if !self.reverse {
+                        self.lines.reverse();
+                    }
+                    continue;
+                }
+                Some(Err(error)) => errors.push(error),
+                _ => {}
+            }
+            let Some(day) = self.days.pop() else { return false };
+            let offset = |position: Option<Position>| Some(position.filter(|position| position.day == day)?.offset);
+            let range = offset(self.log.start).unwrap_or(0)..offset(self.log.end).unwrap_or(u64::MAX);
+            let file = Blocks::open(&self.log.dir, day, range, self.reverse);
+            self.file = file.map_err(|error| errors.push(error)).ok().flatten();
+        }
+    }
+}
+
+/// The greatest reader has the next line.
+impl Ord for Reader<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let order = (&self.stamp, self.index).cmp(&(&other.stamp, other.index));
+        if self.reverse { order } else { order.reverse() }
+    }
+}
+
+impl PartialOrd for Reader<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Reader<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.index == other.index
+    }
+}
+
+impl Eq for Reader<'_> {}
+
+/// Passes each selected line and the name of its log to `visit`, until that returns false. The lines of one log keep their order even
+/// if its clock jumped. Returns the errors of the files that were skipped.
+pub fn search<'a>(
+    logs: &'a [Log],
+    filter: &Filter,
+    reverse: bool,
+    visit: &mut dyn FnMut(&'a str, &[u8]) -> bool,
+) -> Vec<Error> {
+    // An entry can be in the file of a neighbouring day if the clocks differ.
+    let day = |stamp: Option<Stamp>| Some(store::day_of(record::time_of(&stamp?)?));
+    let first = day(filter.since).and_then(|day| day.yesterday().ok());
+    let last = day(filter.until).and_then(|day| day.tomorrow().ok());
+    let (mut errors, mut readers) = (Vec::new(), BinaryHeap::new());
+    for (index, log) in logs.iter().enumerate() {
+        let days = store::days(&log.dir).map_err(|error| errors.push(error));
+        let mut days = days.unwrap_or_default();
+        let (first, end) = (first.max(log.start.map(|start| start.day)), log.end.map(|end| end.day));
+        days.retain(|day| Some(*day) >= first && last.into_iter().chain(end).all(|last| *day <= last));
+        if !reverse {
+            days.reverse();
+        }
+        let mut reader = Box::new(Reader {
+            log,
+            index,
+            reverse,
+            days,
+            file: None,
+            block: Vec::new(),
+            lines: Vec::new(),
+            line: 0..0,
+            stamp: [if reverse { u8::MAX } else { 0 }; _],
+        });
+        if reader.advance(filter, &mut errors) {
+            readers.push(reader);
+        }
+    }
+    while let Some(mut reader) = readers.peek_mut() {
+        let log = reader.log;
+        if !visit(&log.name, &reader.block[reader.line.clone()]) {
+            break;
+        }
+        if !reader.advance(filter, &mut errors) {
+            PeekMut::pop(reader);
+        }
+    }
+    errors
+}
+
+/// The length of the whole lines of a day, and the time of the last one.
+pub(crate) fn end_of_day(dir: &Path, day: Date) -> Result<(u64, Option<Timestamp>), Error> {
+    let (mut length, mut newest, mut block) = (0, None, Vec::new());
+    if let Some(mut file) = Blocks::open(dir, day, 0..u64::MAX, false)? {
+        while file.next(&mut block)? {
+            let lines = &block[..block.rfind_byte(b'\n').map_or(0, |end| end + 1)];
+            length += lines.len() as u64;
+            newest = lines
+                .lines()
+                .rev()
+                .find_map(record::stamp_of)
+                .and_then(record::time_of)
+                .or(newest);
+        }
+    }
+    Ok((length, newest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{Writer, expiry};
+    use jiff::ToSpan;
+
+    fn read(logs: &[Log], reverse: bool) -> Vec<u32> {
+        let mut numbers = Vec::new();
+        let errors = search(logs, &Filter::default(), reverse, &mut |_, line| {
+            numbers.push(line.rsplit_str(" ").next().unwrap().to_str().unwrap().parse().unwrap());
+            true
+        });
+        assert!(errors.is_empty(), "{errors:?}");
+        numbers
+    }
+
+    fn append(writer: &mut Writer, number: u32) {
+        let (time, mut line) = (Timestamp::UNIX_EPOCH + (10 * i64::from(number)).seconds(), Vec::new());
+        record::encode_warning(time, "h", &format!("{} {number}", "x".repeat(30)), &mut line);
+        writer.append(OWN_LOG, store::day_of(time), &line).unwrap();
+    }
+
+    #[test]
+    fn merge_spans_hosts_days_and_compression() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::at(dir.path());
+        let mut writers = ["a", "b"].map(|host| Writer::open(&store.host_dir(host)).unwrap());
+        let mut expected: Vec<u32> = (0..12_000).collect();
+        for number in &expected {
+            append(&mut writers[usize::from(number % 5 == 0)], *number);
+        }
+        writers.iter_mut().for_each(|writer| writer.commit().unwrap());
+        expiry::compress_finished(&store, Timestamp::now(), &false.into()).unwrap();
+        assert!(dir.path().join("a/1970-01-01.log.gz").exists() && !dir.path().join("a/1970-01-01.log").exists());
+        assert_eq!(read(&logs(&store).unwrap(), false), expected);
+        expected.reverse();
+        assert_eq!(read(&logs(&store).unwrap(), true), expected);
+    }
+
+    #[test]
+    fn follower_sees_each_committed_line_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::at(dir.path());
+        let mut follower = Follower::default();
+        let mut poll = || read(&follower.advance(logs(&store).unwrap()), false);
+        let mut writer = Writer::open(&store.host_dir("a")).unwrap();
+        append(&mut writer, 1);
+        writer.commit().unwrap();
+        append(&mut writer, 2);
+        drop(writer);
+        assert_eq!(poll(), [1]);
+        let mut writer = Writer::open(&store.host_dir("a")).unwrap();
+        append(&mut writer, 3);
+        append(&mut writer, 9000);
+        writer.commit().unwrap();
+        assert_eq!((poll(), poll()), (vec![3, 9000], vec![]));
+    }
+}

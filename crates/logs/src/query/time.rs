@@ -1,0 +1,88 @@
+//! The forms of `--since` and `--until`, from systemd.time(7).
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp, Zoned};
+
+/// `None`: the text is not a time. Times without a zone are in that of `now`.
+pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
+    let text = text.trim();
+    if let Some(text) = text.strip_suffix(" UTC") {
+        return parse_time(text, &now.with_time_zone(TimeZone::UTC));
+    }
+    if let Some(seconds) = text.strip_prefix('@') {
+        return Timestamp::UNIX_EPOCH.checked_add(duration(seconds)?).ok();
+    }
+    if let Some(span) = text.strip_prefix('-').or_else(|| text.strip_suffix(" ago")) {
+        return now.timestamp().checked_sub(duration(span)?).ok();
+    }
+    if let Some(span) = text.strip_prefix('+').or_else(|| text.strip_suffix(" left")) {
+        return now.timestamp().checked_add(duration(span)?).ok();
+    }
+    let local: DateTime = match text {
+        "now" => return Some(now.timestamp()),
+        "today" => now.date().into(),
+        "yesterday" => now.date().yesterday().ok()?.into(),
+        "tomorrow" => now.date().tomorrow().ok()?.into(),
+        _ if text.as_bytes().get(4) == Some(&b'-') => match text.parse() {
+            Ok(time) => return Some(time),
+            Err(_) => text.parse().ok()?,
+        },
+        _ => {
+            let (hour, rest) = text.split_once(':')?;
+            return parse_time(&format!("{}T{:02}:{rest}", now.date(), hour.parse::<u8>().ok()?), now);
+        }
+    };
+    now.time_zone().to_timestamp(local).ok()
+}
+
+/// Numbers with units, such as `1h 30min`; seconds by default.
+fn duration(mut text: &str) -> Option<SignedDuration> {
+    let mut seconds = 0.0;
+    loop {
+        let is_number = |c: char| c.is_ascii_digit() || c == '.';
+        let (number, rest) = text.split_at(text.find(|c| !is_number(c)).unwrap_or(text.len()));
+        let (unit, rest) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
+        let unit = match unit.trim() {
+            "" | "s" | "sec" | "second" | "seconds" => 1,
+            "m" | "min" | "minute" | "minutes" => 60,
+            "h" | "hr" | "hour" | "hours" => 3600,
+            "d" | "day" | "days" => 86_400,
+            "w" | "week" | "weeks" => 604_800,
+            "M" | "month" | "months" => 2_629_800,
+            "y" | "year" | "years" => 31_557_600,
+            _ => return None,
+        };
+        seconds += number.parse::<f64>().ok()? * f64::from(unit);
+        if rest.is_empty() {
+            return SignedDuration::try_from_secs_f64(seconds).ok();
+        }
+        text = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn journalctl_forms_are_read() {
+        let now: Timestamp = "2026-03-10T12:00:00Z".parse().unwrap();
+        let now = now.to_zoned(TimeZone::fixed(jiff::tz::offset(2)));
+        for (text, expected) in [
+            ("yesterday", "2026-03-08T22:00:00Z"),
+            ("9:30", "2026-03-10T07:30:00Z"),
+            ("2026-01-02", "2026-01-01T22:00:00Z"),
+            ("2026-01-02 03:04:05 UTC", "2026-01-02T03:04:05Z"),
+            ("2026-01-02T03:04:05+01:00", "2026-01-02T02:04:05Z"),
+            ("-1h30m", "2026-03-10T10:30:00Z"),
+            ("2 days ago", "2026-03-08T12:00:00Z"),
+            ("@60", "1970-01-01T00:01:00Z"),
+        ] {
+            assert_eq!(parse_time(text, &now), expected.parse().ok(), "{text}");
+        }
+        for text in ["", "1h", "10", "2026-13-01", "-", "3 moons ago", "25:00"] {
+            assert_eq!(parse_time(text, &now), None, "{text}");
+        }
+    }
+}

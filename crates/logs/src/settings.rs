@@ -1,0 +1,162 @@
+//! The settings in `/etc/rc.config.d/clog`; clogd(8) lists them.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
+use dsau_base::sys::Paths;
+use dsau_base::text::did_you_mean;
+
+use crate::Error;
+
+pub const RC_FILE: &str = "/etc/rc.config.d/clog";
+const LOG_DIRS: &str = "CLOG_ADDITIONAL_LOG_DIRS";
+const KEYS: [&str; 9] = [
+    "CLOG_CONFIGURED",
+    "CLOG_SERVER",
+    "CLOG_DIR",
+    "CLOG_KEEP_DAYS",
+    "CLOG_MAX_USE",
+    "CLOG_MAX_RATE",
+    LOG_DIRS,
+    // HP's; accepted and ignored.
+    "CLOG_TCP_PORT",
+    "CLOG_LAYOUTS_DIR",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    pub configured: bool,
+    /// clogd.service runs here. False in a cluster, where the package runs clogd.
+    pub server: bool,
+    pub dir: PathBuf,
+    /// `None`: no limit, here and below.
+    pub keep_days: Option<u64>,
+    /// Bytes of all day files.
+    pub max_use: Option<u64>,
+    /// Bytes per second and host.
+    pub max_rate: Option<u64>,
+    /// Text logs, and directories of them.
+    pub text_logs: Vec<PathBuf>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Settings {
+            configured: false,
+            server: false,
+            dir: PathBuf::from("/clog"),
+            keep_days: Some(90),
+            max_use: None,
+            max_rate: Some(5 << 20),
+            text_logs: Vec::new(),
+        }
+    }
+}
+
+impl Settings {
+    /// The settings of this machine.
+    pub fn load(paths: &Paths) -> Result<Self, Error> {
+        Settings::default().overridden_by(&paths.at(RC_FILE))
+    }
+
+    /// The log directory, below `DSAU_ROOT` if that is set.
+    pub fn dir(&self, paths: &Paths) -> PathBuf {
+        paths.at(&self.dir.to_string_lossy())
+    }
+
+    /// Applies a file, if it exists.
+    pub fn overridden_by(self, path: &Path) -> Result<Self, Error> {
+        match RcFile::load(path, UnknownLines::Refuse) {
+            Err(RcError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(self),
+            file => Ok(self.with(&file?)?),
+        }
+    }
+
+    fn with(mut self, file: &RcFile) -> Result<Self, RcError> {
+        for setting in file.settings() {
+            let (key, value) = (setting.key, setting.value.to_str_lossy());
+            let invalid = |expected| file.error(setting.line, format!("invalid {key} '{value}': expected {expected}"));
+            let flag = || match &*value {
+                "0" | "1" => Ok(value == "1"),
+                _ => Err(invalid("0 or 1")),
+            };
+            let path = || {
+                let path = Some(PathBuf::from(&*value)).filter(|path| path.is_absolute());
+                path.ok_or_else(|| invalid("an absolute path"))
+            };
+            let limit = |parse: fn(&str) -> Option<u64>, expected| match parse(&value) {
+                None if !value.is_empty() => Err(invalid(expected)),
+                limit => Ok(limit.filter(|limit| *limit > 0)),
+            };
+            match key.split('[').next().unwrap_or(key) {
+                "CLOG_CONFIGURED" => self.configured = flag()?,
+                "CLOG_SERVER" => self.server = flag()?,
+                "CLOG_DIR" => self.dir = path()?,
+                "CLOG_KEEP_DAYS" => self.keep_days = limit(|text| text.parse().ok(), "a number of days")?,
+                "CLOG_MAX_USE" => self.max_use = limit(size, "a size such as 20G")?,
+                "CLOG_MAX_RATE" => self.max_rate = limit(size, "a size such as 5M")?,
+                LOG_DIRS if !value.is_empty() => self.text_logs.push(path()?),
+                name if KEYS.contains(&name) => {}
+                // A misspelled limit would delete logs by the default.
+                name => {
+                    let similar = did_you_mean(name.as_bytes(), KEYS).map(|hint| format!("; {hint}"));
+                    let message = format!("unknown setting {name}{}", similar.unwrap_or_default());
+                    return Err(file.error(setting.line, message));
+                }
+            }
+        }
+        Ok(self)
+    }
+
+    /// The limits, as lines of the file.
+    pub(crate) fn limits_text(&self) -> String {
+        let [days, size, rate] = [self.keep_days, self.max_use, self.max_rate].map(Option::unwrap_or_default);
+        format!("CLOG_KEEP_DAYS={days}\nCLOG_MAX_USE={size}\nCLOG_MAX_RATE={rate}\n")
+    }
+}
+
+/// Bytes, with K, M, G or T for powers of 1024.
+fn size(text: &str) -> Option<u64> {
+    let mut units = [("K", 10), ("M", 20), ("G", 30), ("T", 40), ("", 0)].into_iter();
+    let (digits, shift) = units.find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)))?;
+    digits.parse::<u64>().ok()?.checked_mul(1 << shift)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Settings, RcError> {
+        Settings::default().with(&RcFile::parse("clog", text.as_bytes(), UnknownLines::Refuse)?)
+    }
+
+    #[test]
+    fn shipped_file_has_the_defaults() {
+        let shipped = include_str!("../../../init/rc.config.d/clog");
+        assert_eq!(parse(shipped).unwrap(), Settings::default());
+    }
+
+    #[test]
+    fn windows_file_is_read() {
+        let text = "\u{feff}CLOG_MAX_USE=2G\r\nCLOG_KEEP_DAYS=0\r\nCLOG_ADDITIONAL_LOG_DIRS[0]=/srv/log\r\n";
+        let settings = parse(text).unwrap();
+        assert_eq!((settings.max_use, settings.keep_days), (Some(2 << 30), None));
+        assert_eq!(settings.text_logs, [Path::new("/srv/log")]);
+    }
+
+    #[test]
+    fn mistakes_are_reported_with_their_line() {
+        for (text, message) in [
+            ("\nCLOG_KEEP_DAY=365", "clog:2: unknown setting CLOG_KEEP_DAY; did you"),
+            ("CLOG_KEEP_DAYS=1y", "clog:1: invalid CLOG_KEEP_DAYS '1y'"),
+            ("CLOG_MAX_USE=20 G", "clog:1: "),
+            ("CLOG_MAX_USE=99999999999T", "clog:1: invalid CLOG_MAX_USE"),
+            ("CLOG_DIR=clog", "expected an absolute path"),
+        ] {
+            let error = parse(text).unwrap_err().to_string();
+            assert!(error.contains(message), "{error}");
+        }
+    }
+}

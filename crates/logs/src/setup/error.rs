@@ -1,0 +1,95 @@
+//! Why the wizard, or its step on one host, failed.
+
+use std::path::PathBuf;
+
+use dsau_base::diag::Exit;
+use dsau_fanout::ssh::Cause;
+use dsau_wizard::{DialogError, RemoteError};
+
+use crate::Error;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error(transparent)]
+    Store(#[from] Error),
+    #[error(transparent)]
+    Dialog(#[from] DialogError),
+    #[error("invalid {what} '{value}': {expected}")]
+    Invalid {
+        what: &'static str,
+        value: String,
+        expected: &'static str,
+    },
+    #[error("{} is not empty and is not a clog directory", .0.display())]
+    NotEmpty(PathBuf),
+    #[error("this system already collects logs into {}", .0.display())]
+    AlreadyServer(PathBuf),
+    #[error("this system is not a log server")]
+    NotServer,
+    #[error("this system is not a member of a cluster")]
+    NotMember,
+    #[error("cannot read the cluster configuration: {0}")]
+    Cluster(Box<dyn std::error::Error>),
+    #[error("{0} is not a collected host")]
+    UnknownHost(String),
+    #[error("{0} is a member of this cluster, and members are always collected")]
+    Member(String),
+    #[error("{program} failed: {message}")]
+    Program { program: String, message: String },
+    #[error("{host}: {source}")]
+    Host { host: String, source: HostError },
+    #[error("{cause}; the rollback failed too: {rollback}")]
+    Rollback {
+        cause: Box<SetupError>,
+        rollback: Box<SetupError>,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    #[error("dsau is not installed, or is too old for log consolidation")]
+    NotInstalled,
+    /// The last message of `clog_host`.
+    #[error("{0}")]
+    Script(String),
+    #[error("invalid ssh key in the response")]
+    InvalidKey,
+}
+
+impl HostError {
+    pub fn hint(&self, host: &str) -> Option<String> {
+        match self {
+            HostError::Remote(RemoteError::Unreachable(failure)) => match failure.cause {
+                Cause::HostKeyUnknown | Cause::Auth => Some(format!("set up root's ssh login with 'csshsetup {host}'")),
+                _ => failure.hint().map(|hint| hint.replace("HOST", host)),
+            },
+            _ => None,
+        }
+    }
+}
+
+impl SetupError {
+    pub fn exit(&self) -> Exit {
+        match self {
+            SetupError::Store(error) => error.exit(),
+            SetupError::Invalid { .. } | SetupError::UnknownHost(_) | SetupError::Member(_) => Exit::Usage,
+            _ => Exit::Failed,
+        }
+    }
+
+    pub fn hint(&self) -> Option<String> {
+        let hint = match self {
+            SetupError::Store(error) => error.hint()?,
+            SetupError::Host { host, source } => return source.hint(host),
+            SetupError::NotEmpty(_) => "choose an empty directory with --directory",
+            SetupError::AlreadyServer(_) => "add hosts with --add, or run 'clog_wizard --disable' first",
+            SetupError::NotServer => "set one up with 'clog_wizard -w HOSTS'",
+            SetupError::UnknownHost(_) => "'clog --check' lists the collected hosts",
+            SetupError::Rollback { .. } => "run clog_wizard again to repeat the rollback",
+            _ => return None,
+        };
+        Some(hint.to_string())
+    }
+}

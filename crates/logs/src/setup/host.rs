@@ -1,0 +1,115 @@
+//! Runs `clog_host` on this system and on others.
+
+use std::path::Path;
+use std::process::Command;
+
+use dsau_base::hosts::Host;
+use dsau_base::text::same_host;
+use dsau_fanout::ssh;
+use dsau_fanout::ssh::known_hosts::{HostConfig, PublicKey};
+use dsau_wizard::{RemoteError, ScriptCall, ScriptOutput, run_with_input};
+
+use super::{HostError, SetupError, Wizard};
+use crate::store::{HostEntry, first_label};
+
+const PROGRAM: &str = "/opt/dsau/libexec/clog_host";
+const REMOTE_COMMAND: &str = "exec /opt/dsau/libexec/clog_host \"$@\"";
+/// The shell's status for a missing program.
+const NOT_FOUND: i32 = 127;
+
+/// The name of this system, without its domain.
+pub(super) fn own_name() -> String {
+    let name = nix::unistd::gethostname().unwrap_or_default();
+    first_label(&name.to_string_lossy()).to_ascii_lowercase()
+}
+
+pub(super) fn is_own(name: &str) -> bool {
+    let own = own_name();
+    let is_full_name = || dsau_base::sys::names::canonical_name(&own).is_some_and(|full| same_host(&full, name));
+    same_host(name, &own) || (same_host(first_label(name), &own) && is_full_name())
+}
+
+/// Runs a local program that must succeed.
+pub(super) fn run(command: &mut Command) -> Result<(), SetupError> {
+    let message = match run_with_input(command, b"") {
+        Ok(output) if output.status == 0 => return Ok(()),
+        Ok(output) if output.stderr.is_empty() => output.last_line(),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_string(),
+        Err(error) => error.to_string(),
+    };
+    let program = Path::new(command.get_program()).file_name().unwrap_or_default();
+    let program = program.to_string_lossy().into_owned();
+    Err(SetupError::Program { program, message })
+}
+
+/// The entry for a host, with the address and port that root's ssh configuration gives it.
+pub(super) fn entry(host: &Host, key: PublicKey) -> HostEntry {
+    let mut command = Command::new(ssh::program("DSAU_SSH", "ssh"));
+    let output = run_with_input(command.args(["-G", "--", &host.name]), b"").unwrap_or_default();
+    let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
+    let address = Some(config.hostname).filter(|address| Host::named(address).is_ok());
+    HostEntry {
+        name: host.name.trim_end_matches('.').to_ascii_lowercase(),
+        key,
+        address: address.unwrap_or_else(|| host.name.clone()),
+        port: host.port.unwrap_or(config.port),
+        relay: false,
+    }
+}
+
+/// The key in the last line of the output; login scripts can print lines before it.
+pub(super) fn key_in(output: &str) -> Result<PublicKey, HostError> {
+    output
+        .lines()
+        .last()
+        .and_then(PublicKey::parse)
+        .ok_or(HostError::InvalidKey)
+}
+
+fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
+    let output = output?;
+    match output.status {
+        0 => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        NOT_FOUND => Err(HostError::NotInstalled),
+        _ => Err(HostError::Script(dsau_base::log::clean(&output.last_line()))),
+    }
+}
+
+impl Wizard<'_> {
+    fn locally(&self, args: &[&str]) -> Result<String, HostError> {
+        let output = run_with_input(Command::new(self.paths.at(PROGRAM)).args(args), b"");
+        result(output.map_err(RemoteError::from))
+    }
+
+    /// Returns the output.
+    pub(super) fn on_this_host(&self, args: &[&str]) -> Result<String, SetupError> {
+        let host = own_name();
+        self.locally(args).map_err(|source| SetupError::Host { host, source })
+    }
+
+    /// Returns the output of each host, in their order.
+    pub(super) fn on_hosts(&self, hosts: &[Host], args: &[&str]) -> Vec<Result<String, HostError>> {
+        let own: Vec<bool> = hosts.iter().map(|host| is_own(&host.name)).collect();
+        let mut calls = Vec::new();
+        for (host, _) in hosts.iter().zip(&own).filter(|(_, is_own)| !**is_own) {
+            if let Some(port) = host.port {
+                self.remote.set_port(&host.name, port);
+            }
+            calls.push(ScriptCall {
+                host: host.name.clone(),
+                script: REMOTE_COMMAND,
+                args: args.iter().map(|arg| arg.to_string()).collect(),
+                stdin: Vec::new(),
+            });
+        }
+        let mut remote = self.remote.run_all(&calls).into_iter().map(result);
+        let output = |is_own| {
+            if is_own {
+                Some(self.locally(args))
+            } else {
+                remote.next()
+            }
+        };
+        own.into_iter().filter_map(output).collect()
+    }
+}

@@ -1,0 +1,384 @@
+//! clog_wizard(1): sets up the log server, and adds and removes hosts.
+//!
+//! Steps on hosts can be repeated, and a host that fails is left out. The server's files are saved before they change; they are restored
+//! if a later step fails or, after a kill, by the next run.
+
+mod dialog;
+mod error;
+mod host;
+mod package;
+mod transaction;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use dsau_base::diag::Exit;
+use dsau_base::hosts::{self, Host};
+use dsau_base::rcconf;
+use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
+use dsau_fanout::ssh::known_hosts::PublicKey;
+use dsau_wizard::{Dialog, ScriptRunner};
+use jiff::Timestamp;
+
+use crate::Error;
+use crate::query::check;
+use crate::settings::{RC_FILE, Settings};
+use crate::store::{HostEntry, Store, first_label, is_valid_name};
+
+pub use error::{HostError, SetupError};
+pub use package::Storage;
+
+/// How long clogd may take to log in to the new hosts.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub struct Wizard<'a> {
+    pub paths: &'a Paths,
+    pub remote: &'a dyn ScriptRunner,
+    pub dialog: &'a mut dyn Dialog,
+    /// The hosts that were left out, or that clogd cannot reach.
+    pub failures: Vec<SetupError>,
+}
+
+/// The log server to set up.
+#[derive(Debug, Default)]
+pub struct Server {
+    /// `None`: `CLOG_DIR`.
+    pub dir: Option<String>,
+    pub hosts: Vec<Host>,
+    /// Collect from this system too.
+    pub own_logs: bool,
+    /// Run as a package of the cluster, on this storage.
+    pub storage: Option<Storage>,
+}
+
+/// How hosts are added.
+#[derive(Debug, Default)]
+pub struct Addition {
+    /// The host has authorized the server itself, and has this key.
+    pub host_key: Option<PublicKey>,
+    pub relay: bool,
+}
+
+impl Wizard<'_> {
+    pub fn exit(&self) -> Exit {
+        if self.failures.is_empty() {
+            Exit::Done
+        } else {
+            Exit::Failed
+        }
+    }
+
+    /// Makes this system the log server; if it is one, adds the hosts.
+    pub fn set_up(&mut self, server: Server) -> Result<(), SetupError> {
+        let _lock = self.begin()?;
+        let settings = Settings::load(self.paths)?;
+        let dir = server
+            .dir
+            .unwrap_or_else(|| settings.dir.to_string_lossy().into_owned());
+        let dir = valid_directory(&dir)?;
+        let is_package = self.has_package()?;
+        let is_moved = Path::new(&dir) != settings.dir || (server.storage.is_some() && !is_package);
+        if (settings.server || is_package) && is_moved {
+            return Err(SetupError::AlreadyServer(settings.dir));
+        }
+        let store = Store::at(self.paths.at(&dir));
+        if is_package {
+            Store::open(store.dir())?;
+            return self.add_to(&store, &server.hosts, &Addition::default());
+        }
+        check_empty(&store)?;
+        if let Some(storage) = &server.storage {
+            self.create_package(&store, &dir, storage, &settings)?;
+            return self.add_to(&store, &server.hosts, &Addition::default());
+        }
+        self.transact(&store, |wizard| {
+            wizard.on_this_host(&["server"])?;
+            create_store(&store)?;
+            let rc_file = wizard.paths.at(RC_FILE);
+            for (key, value) in [("CLOG_DIR", &*dir), ("CLOG_SERVER", "1"), ("CLOG_CONFIGURED", "1")] {
+                rcconf::set_in_file(&rc_file, key, value).map_err(Error::from)?;
+            }
+            wizard.on_this_host(&["services"]).map(drop)
+        })?;
+        let own = host::own_name();
+        self.say(&format!("Successfully configured {own} as a log consolidation server."))?;
+        let mut hosts = server.hosts;
+        if server.own_logs && !hosts.iter().any(|host| host::is_own(&host.name)) {
+            hosts.extend(Host::named(&own));
+        }
+        self.add_to(&store, &hosts, &Addition::default())
+    }
+
+    pub fn add(&mut self, hosts: &[Host], addition: &Addition) -> Result<(), SetupError> {
+        let _lock = self.begin()?;
+        self.add_to(&self.store()?, hosts, addition)
+    }
+
+    fn add_to(&mut self, store: &Store, hosts: &[Host], addition: &Addition) -> Result<(), SetupError> {
+        let added = self.enroll(store, hosts, addition, None)?;
+        self.await_connections(store, added)
+    }
+
+    /// Authorizes the server on the hosts and lists them. Returns their names. `member_dir`: they are members of the cluster, whose
+    /// package has this directory.
+    fn enroll(
+        &mut self,
+        store: &Store,
+        hosts: &[Host],
+        addition: &Addition,
+        member_dir: Option<&str>,
+    ) -> Result<Vec<String>, SetupError> {
+        if let Some(host) = hosts
+            .iter()
+            .find(|host| host.user.is_some() || !is_valid_name(&host.name))
+        {
+            return Err(SetupError::Invalid {
+                what: "host",
+                value: host.to_string(),
+                expected: "expected NAME or NAME:PORT",
+            });
+        }
+        let (mut list, key) = (store.hosts()?, public_key(store)?);
+        let args: Vec<&str> = ["allow", &key].into_iter().chain(member_dir).collect();
+        let keys: Vec<Result<PublicKey, HostError>> = match &addition.host_key {
+            Some(key) => hosts.iter().map(|_| Ok(key.clone())).collect(),
+            None => self
+                .on_hosts(hosts, &args)
+                .into_iter()
+                .map(|output| host::key_in(&output?))
+                .collect(),
+        };
+        let (mut added, mut new_hosts) = (Vec::new(), Vec::new());
+        for (host, key) in hosts.iter().zip(keys) {
+            let mut entry = match key {
+                Ok(key) => host::entry(host, key),
+                Err(source) => {
+                    let host = host.name.clone();
+                    self.failures.push(SetupError::Host { host, source });
+                    continue;
+                }
+            };
+            entry.relay = addition.relay || host::is_own(&host.name);
+            // The same host with and without its domain keeps its first name.
+            let is_same = |known: &&mut HostEntry| {
+                known.name == entry.name
+                    || (known.key == entry.key && first_label(&known.name) == first_label(&entry.name))
+            };
+            match list.iter_mut().find(is_same) {
+                Some(known) => {
+                    (entry.name, entry.relay) = (known.name.clone(), entry.relay || known.relay);
+                    entry.port = if host.port.is_none() && entry.port == 22 {
+                        known.port
+                    } else {
+                        entry.port
+                    };
+                    known.clone_from(&entry);
+                }
+                None => {
+                    new_hosts.push(host.clone());
+                    list.push(entry.clone());
+                }
+            }
+            added.push(entry.name);
+        }
+        if added.is_empty() {
+            return Ok(added);
+        }
+        // The directories come first: clogd starts on a host as soon as it is listed.
+        let saved = store.prepare_for(&list).and_then(|_| store.save_hosts(&list));
+        if saved.is_err() && addition.host_key.is_none() {
+            self.on_hosts(&new_hosts, &["revoke", &key]);
+        }
+        saved?;
+        Ok(added)
+    }
+
+    /// Proves the whole path: clogd logs in with its own key and the pinned host key.
+    fn await_connections(&mut self, store: &Store, mut waiting: Vec<String>) -> Result<(), SetupError> {
+        let status = |name: &str| check::host_status(store, name, store.is_collecting(), Timestamp::now());
+        let (deadline, mut connected) = (Instant::now() + CONNECT_TIMEOUT, Vec::new());
+        while !waiting.is_empty() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(100));
+            connected.extend(waiting.extract_if(.., |name| status(name).connected));
+        }
+        for host in waiting {
+            let problem = status(&host)
+                .problems
+                .first()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            let source = HostError::Script(format!("added, but clogd cannot log in as user clog yet: {problem}"));
+            self.failures.push(SetupError::Host { host, source });
+        }
+        if !connected.is_empty() {
+            self.say(&format!(
+                "Collecting the logs of {} in {}.",
+                fold(&connected),
+                store.dir().display()
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Stops collecting from hosts. Their logs stay until they expire.
+    pub fn remove(&mut self, hosts: &[Host]) -> Result<(), SetupError> {
+        let _lock = self.begin()?;
+        let store = self.store()?;
+        let (mut list, mut removed) = (store.hosts()?, Vec::new());
+        let members = if self.has_package()? {
+            self.members()?
+        } else {
+            Vec::new()
+        };
+        for host in hosts {
+            let index = find(&list, &host.name).ok_or_else(|| SetupError::UnknownHost(host.name.clone()))?;
+            if members.iter().any(|member| find(&list, &member.name) == Some(index)) {
+                return Err(SetupError::Member(host.name.clone()));
+            }
+            removed.push(list.remove(index));
+        }
+        store.save_hosts(&list)?;
+        self.revoke(&store, &removed)
+    }
+
+    fn revoke(&mut self, store: &Store, entries: &[HostEntry]) -> Result<(), SetupError> {
+        let host = |entry: &HostEntry| Host {
+            name: entry.name.clone(),
+            user: None,
+            port: Some(entry.port).filter(|port| *port != 22),
+        };
+        let hosts: Vec<Host> = entries.iter().map(host).collect();
+        let outputs = self.on_hosts(&hosts, &["revoke", &public_key(store)?]);
+        for (host, output) in hosts.iter().zip(outputs) {
+            if let Err(error) = output {
+                let message = format!(
+                    "removed, but the server's key is still authorized there until 'clog_wizard --disable' is run on it: {error}"
+                );
+                let (host, source) = (host.name.clone(), HostError::Script(message));
+                self.failures.push(SetupError::Host { host, source });
+            }
+        }
+        if !hosts.is_empty() {
+            let (names, dir) = (hosts::fold(&hosts), store.dir().display());
+            self.say(&format!("Stopped collecting from {names}. The logs stay in {dir}."))?;
+        }
+        Ok(())
+    }
+
+    /// Ends all roles of this system. The collected logs stay.
+    pub fn disable(&mut self) -> Result<(), SetupError> {
+        let _lock = self.begin()?;
+        let is_package = self.has_package()?;
+        match self.store() {
+            Ok(store) => {
+                // The list goes last, so that an interrupted run can be repeated.
+                self.revoke(&store, &store.hosts()?)?;
+                store.save_hosts(&[])?;
+            }
+            Err(SetupError::NotServer) => {}
+            Err(SetupError::Store(Error::NoStore(_))) if !is_package => {}
+            Err(error) => return Err(error),
+        }
+        if is_package {
+            self.delete_package()?;
+        }
+        self.on_this_host(&["disable"])?;
+        self.say("Log consolidation is disabled on this system.")
+    }
+
+    /// The directory of this log server.
+    fn store(&self) -> Result<Store, SetupError> {
+        let settings = Settings::load(self.paths)?;
+        if !settings.server && !self.has_package()? {
+            return Err(SetupError::NotServer);
+        }
+        Ok(Store::open(settings.dir(self.paths))?)
+    }
+
+    fn say(&mut self, text: &str) -> Result<(), SetupError> {
+        Ok(self.dialog.line(text)?)
+    }
+}
+
+/// The entry with this name, or else the only one that differs just in having or lacking a domain.
+fn find(list: &[HostEntry], name: &str) -> Option<usize> {
+    let is_similar = |known: &str| same_host(first_label(known), name) || same_host(known, first_label(name));
+    let mut similar = (0..list.len()).filter(|index| is_similar(&list[*index].name));
+    let exact = list.iter().position(|known| same_host(&known.name, name));
+    exact.or_else(|| similar.next().filter(|_| similar.next().is_none()))
+}
+
+fn fold(names: &[String]) -> String {
+    hosts::fold(&names.iter().flat_map(|name| Host::named(name)).collect::<Vec<_>>())
+}
+
+/// Whether a value can stand unquoted in a settings file, a package file and a command.
+fn is_plain(value: &str) -> bool {
+    !value.is_empty()
+        && value
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"/._-:".contains(&byte))
+}
+
+fn valid_directory(dir: &str) -> Result<String, SetupError> {
+    let path: PathBuf = Path::new(dir).components().collect();
+    let is_protected = ["/boot", "/etc", "/home", "/root", "/run", "/tmp", "/usr", "/var/tmp"];
+    let expected = if !is_plain(dir) || !path.is_absolute() || dir.contains("..") || path.parent().is_none() {
+        "expected an absolute path of letters, digits and ._-"
+    } else if is_protected.iter().any(|protected| path.starts_with(protected)) {
+        "clogd cannot write below /boot, /etc, /home, /root, /run, /tmp, /usr or /var/tmp"
+    } else {
+        return Ok(path.to_string_lossy().into_owned());
+    };
+    let (what, value) = ("directory", dir.to_string());
+    Err(SetupError::Invalid { what, value, expected })
+}
+
+/// clogd takes over the subdirectories and deletes day files in them, so the directory must be its own.
+fn check_empty(store: &Store) -> Result<(), SetupError> {
+    let mut entries = fs::read_dir(store.dir()).into_iter().flatten().flatten();
+    if !store.config("").exists() && entries.any(|entry| entry.file_name() != "lost+found") {
+        return Err(SetupError::NotEmpty(store.dir().to_path_buf()));
+    }
+    Ok(())
+}
+
+/// Creates what is missing of the directory, the key and the host list.
+fn create_store(store: &Store) -> Result<(), SetupError> {
+    for dir in [store.dir(), &store.config("")] {
+        fs::create_dir_all(dir)
+            .and_then(|()| std::os::unix::fs::chown(dir, Some(0), Some(0)))
+            .and_then(|()| fs::set_permissions(dir, fs::Permissions::from_mode(0o755)))
+            .map_err(Error::io("create", dir))?;
+    }
+    if !store.config("key.pub").exists() || !store.config("key").exists() {
+        let _ = fs::remove_file(store.config("key"));
+        let mut keygen = Command::new("ssh-keygen");
+        host::run(
+            keygen
+                .args(["-q", "-t", "ed25519", "-N", "", "-C", "clog", "-f"])
+                .arg(store.config("key")),
+        )?;
+        for path in [store.config("key"), store.config("key.pub")] {
+            fs::File::open(&path)
+                .and_then(|file| file.sync_all())
+                .map_err(Error::io("sync", &path))?;
+        }
+    }
+    if !store.config("hosts").exists() {
+        store.save_hosts(&[])?;
+    }
+    store.prepare()?;
+    Ok(())
+}
+
+fn public_key(store: &Store) -> Result<String, SetupError> {
+    let path = store.config("key.pub");
+    let text = fs::read_to_string(&path).map_err(Error::io("read", &path))?;
+    let key = PublicKey::parse(&text).ok_or_else(|| Error::io("read", &path)(std::io::ErrorKind::InvalidData))?;
+    Ok(key.to_string())
+}

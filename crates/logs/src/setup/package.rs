@@ -1,0 +1,157 @@
+//! The log server as the package `clog` of a cluster. Its file system has the logs, the cursors, the key and the host list, so another
+//! node continues exactly where the last one stopped. Nobody connects to the package, so it needs no address.
+
+use std::fs;
+use std::process::Command;
+
+use dsau_base::hosts::Host;
+use dsau_base::sys;
+use dsau_cluster::applied::Applied;
+
+use super::{Addition, SetupError, Wizard, check_empty, create_store, find, host, is_plain, valid_directory};
+use crate::Error;
+use crate::settings::Settings;
+use crate::store::Store;
+
+const PACKAGE: &str = "clog";
+const PACKAGE_FILE: &str = "/etc/cmcluster/clog/clog.conf";
+const TEMPLATE: &str = include_str!("clog.conf.template");
+
+/// The package's file system.
+#[derive(Clone, Debug)]
+pub struct Storage {
+    pub device: String,
+    /// The LVM volume group of the device, or `drbd:NAME`.
+    pub volume_group: Option<String>,
+    pub fs_type: String,
+}
+
+impl Storage {
+    fn package_file(&self, dir: &str) -> Result<String, SetupError> {
+        let mut text = TEMPLATE.to_string();
+        for (token, what, value) in [
+            ("<%SG_PKG_FS%>", "directory", Some(dir)),
+            ("<%SG_PKG_LOG_VOL%>", "device", Some(&self.device)),
+            ("<%SG_PKG_FS_TYPE%>", "file system type", Some(&self.fs_type)),
+            ("<%SG_PKG_VOL_GRP%>", "volume group", self.volume_group.as_deref()),
+        ] {
+            text = match value {
+                Some(value) if is_plain(value) => text.replace(token, value),
+                Some(value) => {
+                    let (value, expected) = (value.to_string(), "expected only letters, digits and /._-:");
+                    return Err(SetupError::Invalid { what, value, expected });
+                }
+                None => text
+                    .split_inclusive('\n')
+                    .filter(|line| !line.contains(token))
+                    .collect(),
+            };
+        }
+        Ok(text)
+    }
+}
+
+impl Wizard<'_> {
+    pub(super) fn has_package(&self) -> Result<bool, SetupError> {
+        let applied = Applied::read(&self.paths.at("/etc/cmcluster/cmclconfig"));
+        let applied = applied.map_err(|error| SetupError::Cluster(error.into()))?;
+        Ok(applied.is_some_and(|applied| applied.packages.contains_key(PACKAGE)))
+    }
+
+    /// Empty outside a cluster.
+    pub(super) fn members(&self) -> Result<Vec<Host>, SetupError> {
+        let cluster = dsau_cluster::here(self.paths).map_err(|error| SetupError::Cluster(error.into()))?;
+        Ok(cluster.members().iter().flat_map(|name| Host::named(name)).collect())
+    }
+
+    fn cluster_command(&self, name: &str, args: &[&str]) -> Result<(), SetupError> {
+        host::run(Command::new(self.paths.opt().join("sbin").join(name)).args(args))
+    }
+
+    /// Applies the package and starts it here. If the wizard is killed after that, the package's service completes the setup.
+    pub(super) fn create_package(
+        &mut self,
+        store: &Store,
+        dir: &str,
+        storage: &Storage,
+        settings: &Settings,
+    ) -> Result<(), SetupError> {
+        let members = self.members()?;
+        let own = members.iter().find(|member| host::is_own(&member.name));
+        let own = own.ok_or(SetupError::NotMember)?;
+        let (path, text) = (self.paths.at(PACKAGE_FILE), storage.package_file(dir)?);
+        // Each member must be able to run the package.
+        for (member, output) in members.iter().zip(self.on_hosts(&members, &["server"])) {
+            let host = member.name.clone();
+            output.map_err(|source| SetupError::Host { host, source })?;
+        }
+        self.say("Configuring the \"clog\" Serviceguard package.")?;
+        let written =
+            fs::create_dir_all(path.with_file_name("")).and_then(|()| sys::replace(&path, text.as_bytes(), 0o644));
+        written.map_err(Error::io("write", &path))?;
+        self.cluster_command("cmapplyconf", &["-f", "-P", &path.to_string_lossy()])?;
+        self.say("Starting the \"clog\" Serviceguard package.")?;
+        let started = self
+            .cluster_command("cmrunpkg", &["-n", &own.name, PACKAGE])
+            .and_then(|()| self.cluster_command("cmmodpkg", &["-e", PACKAGE]))
+            .and_then(|()| self.enroll_members(store, dir, settings));
+        let added = started.map_err(|cause| match self.delete_package() {
+            Ok(()) => cause,
+            Err(rollback) => SetupError::Rollback {
+                cause: cause.into(),
+                rollback: rollback.into(),
+            },
+        })?;
+        self.say("Successfully created the \"clog\" Serviceguard package.")?;
+        self.await_connections(store, added)
+    }
+
+    pub(super) fn delete_package(&self) -> Result<(), SetupError> {
+        // This fails for a package that is down; cmdeleteconf refuses one that is still up.
+        let _ = self.cluster_command("cmhaltpkg", &[PACKAGE]);
+        self.cluster_command("cmdeleteconf", &["-f", "-p", PACKAGE])
+    }
+
+    /// Adds the members that are not collected yet. The package calls it regularly.
+    pub fn add_members(&mut self, dir: Option<&str>) -> Result<(), SetupError> {
+        let _lock = self.begin()?;
+        if !self.has_package()? {
+            return Err(SetupError::NotServer);
+        }
+        let settings = Settings::load(self.paths)?;
+        let dir = valid_directory(dir.unwrap_or(&settings.dir.to_string_lossy()))?;
+        let store = Store::at(self.paths.at(&dir));
+        let added = self.enroll_members(&store, &dir, &settings)?;
+        self.await_connections(&store, added)
+    }
+
+    fn enroll_members(&mut self, store: &Store, dir: &str, settings: &Settings) -> Result<Vec<String>, SetupError> {
+        use std::os::unix::fs::MetadataExt;
+        let device = |path: &std::path::Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+        if device(store.dir()) == device(&store.dir().join("..")) {
+            return Err(Error::NoStore(store.dir().to_path_buf()).into());
+        }
+        // The limits move with the logs: a node with other settings must not expire them early.
+        let limits = store.config("limits");
+        if !limits.exists() || !store.config("hosts").exists() {
+            check_empty(store)?;
+            self.on_this_host(&["server"])?;
+            let text = format!(
+                "# The limits of the package clog; see clogd(8).\n{}",
+                settings.limits_text()
+            );
+            let written =
+                fs::create_dir_all(store.config("")).and_then(|()| sys::replace(&limits, text.as_bytes(), 0o644));
+            written.map_err(Error::io("write", &limits))?;
+            create_store(store)?;
+        }
+        let (list, mut members) = (store.hosts()?, self.members()?);
+        // A member that was added as an ordinary host before it joined is not a relay yet, and lacks the package's settings.
+        members.retain(|member| find(&list, &member.name).is_none_or(|index| !list[index].relay));
+        let addition = Addition {
+            relay: true,
+            ..Addition::default()
+        };
+        self.enroll(store, &members, &addition, Some(dir))
+    }
+}

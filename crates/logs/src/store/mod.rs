@@ -1,0 +1,217 @@
+//! The log directory.
+//!
+//! | path | owner | content |
+//! |---|---|---|
+//! | `.clog/hosts`, `.clog/key` | root | the host list, and the collector's ssh key |
+//! | `HOST/DAY.log`, `HOST/DAY.log.gz` | clogd | the entries of one UTC day, see [`crate::record`] |
+//! | `HOST/state` | clogd | how far the journal and the day files are committed |
+//! | `HOST/DEVICE/DAY.log` | clogd | syslog messages that a relay received from a device |
+
+pub mod expiry;
+mod hosts;
+mod state;
+mod writer;
+
+use std::fs::{self, File, TryLockError};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::Offset;
+use nix::unistd::{Group, User};
+
+use crate::Error;
+use crate::error::optional;
+
+pub use hosts::{HostEntry, first_label, is_valid_name};
+pub use state::{Gap, OWN_LOG, Position, State};
+pub use writer::Writer;
+
+/// The user that runs the collector.
+pub const USER: &str = "clogd";
+/// The group that may read the logs, where it exists.
+const READERS: &str = "adm";
+
+#[derive(Clone, Debug)]
+pub struct Store {
+    dir: PathBuf,
+}
+
+/// Bytes of the file system.
+#[derive(Clone, Copy, Debug)]
+pub struct Space {
+    pub free: u64,
+    pub total: u64,
+}
+
+impl Space {
+    /// Collection stops while some room is left for state files and compression.
+    pub fn is_full(self) -> bool {
+        self.free < (self.total / 20).min(64 << 20)
+    }
+
+    pub fn is_low(self) -> bool {
+        self.free < (self.total / 10).min(1 << 30)
+    }
+}
+
+impl Store {
+    /// The directory need not exist.
+    pub fn at(dir: impl Into<PathBuf>) -> Self {
+        Store { dir: dir.into() }
+    }
+
+    /// Fails if the directory has no host list, as when its file system is not mounted.
+    pub fn open(dir: impl Into<PathBuf>) -> Result<Self, Error> {
+        let store = Store::at(dir);
+        let list = store.config("hosts");
+        match optional(fs::metadata(&list)).map_err(Error::io("read", &list))? {
+            Some(_) => Ok(store),
+            None => Err(Error::NoStore(store.dir)),
+        }
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// A file in `.clog`.
+    pub fn config(&self, name: &str) -> PathBuf {
+        self.dir.join(".clog").join(name)
+    }
+
+    pub fn host_dir(&self, host: &str) -> PathBuf {
+        self.dir.join(host)
+    }
+
+    /// The hosts that have a directory, including those that are no longer collected.
+    pub fn stored_hosts(&self) -> Result<Vec<String>, Error> {
+        subdirectories(&self.dir)
+    }
+
+    pub fn space(&self) -> Result<Space, Error> {
+        let stat = nix::sys::statvfs::statvfs(&self.dir).map_err(Error::io("stat", &self.dir))?;
+        #[allow(clippy::useless_conversion, reason = "the types have 32 bits on some systems")]
+        let bytes = |blocks| u64::from(blocks).saturating_mul(u64::from(stat.fragment_size()));
+        Ok(Space {
+            free: bytes(stat.blocks_available()),
+            total: bytes(stat.blocks()),
+        })
+    }
+
+    /// Takes the collector's lock, which lasts as long as the file is open.
+    pub fn lock(&self) -> Result<File, Error> {
+        let path = self.config("lock");
+        let file = File::options().append(true).create(true).open(&path);
+        let file = file.map_err(Error::io("open", &path))?;
+        // `is_collecting` holds the lock for a moment.
+        for _ in 0..20 {
+            match file.try_lock() {
+                Ok(()) => return Ok(file),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(50)),
+                Err(TryLockError::Error(error)) => return Err(Error::io("lock", &path)(error)),
+            }
+        }
+        Err(Error::Locked(self.dir.clone()))
+    }
+
+    pub fn is_collecting(&self) -> bool {
+        let lock = File::open(self.config("lock"));
+        lock.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    }
+
+    /// As root: creates the directories of the listed hosts and gives the collector what it needs. Its user ID can differ between
+    /// the members of a cluster. The directory itself and the configuration stay root's, so the collector cannot change them.
+    pub fn prepare(&self) -> Result<User, Error> {
+        self.prepare_for(&self.hosts()?)
+    }
+
+    pub(crate) fn prepare_for(&self, hosts: &[HostEntry]) -> Result<User, Error> {
+        let user = User::from_name(USER).ok().flatten().ok_or(Error::NoUser(USER))?;
+        let readers = Group::from_name(READERS).ok().flatten();
+        let (uid, gid) = (user.uid.as_raw(), readers.map_or(user.gid, |group| group.gid).as_raw());
+        let set = |path: &Path, uid, gid, mode| {
+            lchown(path, Some(uid), Some(gid))
+                .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(mode)))
+                .map_err(Error::io("change the owner of", path))
+        };
+        let lock = self.config("lock");
+        let created = File::options().append(true).create(true).open(&lock);
+        created.map_err(Error::io("create", &lock))?;
+        set(&lock, uid, gid, 0o640)?;
+        set(&self.config("key"), 0, user.gid.as_raw(), 0o640)?;
+        for host in hosts {
+            let dir = self.host_dir(&host.name);
+            if !dir.exists() {
+                fs::create_dir(&dir).map_err(Error::io("create", &dir))?;
+            }
+        }
+        for host in self.stored_hosts()? {
+            let dir = self.host_dir(&host);
+            if fs::metadata(&dir).map_err(Error::io("stat", &dir))?.uid() != uid {
+                // chown(1) walks by descriptor and does not follow links. It changes the directory itself last.
+                let mut chown = std::process::Command::new("chown");
+                let status = chown.args(["-hR", &format!("+{uid}:+{gid}"), "--"]).arg(&dir).status();
+                if !status.map_err(Error::io("run chown on", &dir))?.success() {
+                    return Err(Error::io("change the owner of", &dir)(std::io::ErrorKind::Other));
+                }
+                // New files inherit the group.
+                set(&dir, uid, gid, 0o2750)?;
+            }
+        }
+        Ok(user)
+    }
+}
+
+/// The subdirectories that have the name of a host, sorted.
+pub fn subdirectories(dir: &Path) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    for entry in entries(dir)? {
+        if let Ok(name) = entry.file_name().into_string()
+            && is_valid_name(&name)
+            && entry.file_type().is_ok_and(|kind| kind.is_dir())
+        {
+            names.push(name);
+        }
+    }
+    names.sort_by(|a, b| dsau_base::hosts::natural(a.as_bytes(), b.as_bytes()));
+    Ok(names)
+}
+
+fn entries(dir: &Path) -> Result<Vec<fs::DirEntry>, Error> {
+    let entries = optional(fs::read_dir(dir).and_then(Iterator::collect));
+    Ok(entries.map_err(Error::io("read", dir))?.unwrap_or_default())
+}
+
+/// The days that have a file, oldest first.
+pub fn days(dir: &Path) -> Result<Vec<Date>, Error> {
+    let day = |entry: &fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        let day = name.strip_suffix(".log").or_else(|| name.strip_suffix(".log.gz"))?;
+        day.parse::<Date>().ok()
+    };
+    let mut days: Vec<Date> = entries(dir)?.iter().filter_map(day).collect();
+    days.sort_unstable();
+    days.dedup();
+    Ok(days)
+}
+
+/// If a day has both this file and the compressed one, this one counts.
+pub fn plain_file(dir: &Path, day: Date) -> PathBuf {
+    dir.join(format!("{day}.log"))
+}
+
+pub fn compressed_file(dir: &Path, day: Date) -> PathBuf {
+    dir.join(format!("{day}.log.gz"))
+}
+
+pub fn day_of(time: Timestamp) -> Date {
+    Offset::UTC.to_datetime(time).date()
+}
+
+fn sync_dir(dir: &Path) -> Result<(), Error> {
+    let synced = File::open(dir).and_then(|dir| dir.sync_all());
+    synced.map_err(Error::io("sync", dir))
+}

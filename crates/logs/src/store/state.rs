@@ -1,0 +1,90 @@
+//! The state file of a host: the journal cursor and the file sizes that belong to it, replaced in one rename.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use jiff::civil::Date;
+use serde::{Deserialize, Serialize};
+
+use crate::Error;
+use crate::error::optional;
+
+/// The key of a host's own log in [`State::logs`]; other keys are devices.
+pub const OWN_LOG: &str = "";
+
+/// A place in a log. Offsets count uncompressed bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Position {
+    #[serde(with = "date")]
+    pub day: Date,
+    pub offset: u64,
+}
+
+/// The latest loss of one kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// When it was noticed, in seconds since the epoch.
+    pub noticed: i64,
+    /// `None`: unknown.
+    pub entries: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct State {
+    /// The last entry that is stored.
+    pub cursor: Option<String>,
+    /// The committed end of each log. Readers stop there; the writer discards what follows.
+    pub logs: BTreeMap<String, Position>,
+    /// The time of the last entry, in microseconds since the epoch.
+    pub newest: Option<i64>,
+    /// Its age in seconds when it arrived; 0 once the host has nothing more to send.
+    pub delay: i64,
+    /// Seconds by which the host's clock was ahead at the last login.
+    pub clock_offset: i64,
+    pub connected: bool,
+    /// Why the host is not being collected.
+    pub error: Option<String>,
+    /// Entries that left the journal before they were collected.
+    pub missing: Option<Gap>,
+    /// Messages that journald's rate limit dropped.
+    pub suppressed: Option<Gap>,
+}
+
+impl State {
+    /// `dir`: the host's directory.
+    pub fn load(dir: &Path) -> Result<Option<State>, Error> {
+        let path = dir.join("state");
+        let bytes = optional(fs::read(&path)).map_err(Error::io("read", &path))?;
+        let state = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+        state.map_err(|source| Error::State { path, source })
+    }
+
+    /// The directory is not synced: an earlier state is consistent too, and the entries since then are fetched again.
+    pub(super) fn save(&self, dir: &Path) -> Result<(), Error> {
+        let (new, path) = (dir.join("state.new"), dir.join("state"));
+        let save = || {
+            let mut file = File::create(&new)?;
+            file.write_all(&serde_json::to_vec(self)?)?;
+            file.sync_data()?;
+            fs::rename(&new, &path)
+        };
+        save().map_err(Error::io("write", &path))
+    }
+}
+
+mod date {
+    use jiff::civil::Date;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(day: &Date, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(day)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Date, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        text.parse().map_err(serde::de::Error::custom)
+    }
+}

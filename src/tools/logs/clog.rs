@@ -1,0 +1,291 @@
+//! `clog`: search and follow the collected logs.
+
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::ops::RangeInclusive;
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, ValueHint};
+use jiff::Zoned;
+use jiff::tz::TimeZone;
+use nix::poll::{PollFd, PollFlags, poll};
+
+use super::selection::Selection;
+use super::{check, failed};
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail, Out};
+use dsau_base::sys::Paths;
+use dsau_logs::query::{self, Filter, Follower, Format, Formatter, Log, Pattern};
+use dsau_logs::record::{self, FACILITIES, PRIORITIES};
+use dsau_logs::settings::Settings;
+use dsau_logs::store::Store;
+
+pub static TOOL: Tool = Tool {
+    name: "clog",
+    section: 1,
+    place: InstallDir::Bin,
+    command,
+    main,
+};
+
+const POLL_MILLISECONDS: u16 = 100;
+/// Output is written in pieces of this size.
+const OUTPUT_BUFFER: usize = 64 << 10;
+
+#[derive(clap::Args)]
+struct Options {
+    /// Only these hosts or devices, such as web[1-8],db1
+    #[arg(short = 'w', long, value_name = "HOSTS", value_hint = ValueHint::Hostname)]
+    hosts: Vec<String>,
+    /// Not these hosts
+    #[arg(short = 'x', long, value_name = "HOSTS", value_hint = ValueHint::Hostname)]
+    exclude: Vec<String>,
+    /// Show the last entries, then new ones as they arrive
+    #[arg(short, long, conflicts_with_all = ["reverse", "until"])]
+    follow: bool,
+    /// Only the last N entries, or all [default: 10 with -f]
+    #[arg(short = 'n', long, value_name = "N", num_args = 0..=1, default_missing_value = "10", value_parser = lines)]
+    lines: Option<usize>,
+    /// Newest entries first
+    #[arg(short, long)]
+    reverse: bool,
+    /// Not before TIME, such as '2026-12-23 10:00', today or -2h
+    #[arg(short = 'S', long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<String>,
+    /// Not after TIME
+    #[arg(short = 'U', long, value_name = "TIME", allow_hyphen_values = true)]
+    until: Option<String>,
+    /// Only this systemd unit; * and ? are wildcards
+    #[arg(short, long, value_name = "UNIT")]
+    unit: Vec<String>,
+    /// Only this program
+    #[arg(short = 't', long, value_name = "PROGRAM")]
+    identifier: Vec<String>,
+    /// Only this priority and more urgent ones, or a range FROM..TO
+    #[arg(short, long, value_name = "PRIORITY", value_parser = priorities)]
+    priority: Option<RangeInclusive<usize>>,
+    /// Only these syslog facilities
+    #[arg(long, value_name = "FACILITY", value_delimiter = ',', value_parser = FACILITIES, hide_possible_values = true)]
+    facility: Vec<String>,
+    /// Only kernel messages
+    #[arg(short = 'k', long)]
+    dmesg: bool,
+    /// Only the log of this cluster package
+    #[arg(long, value_name = "PACKAGE")]
+    package: Vec<String>,
+    /// Only messages that match; case is ignored if REGEX is all lower case
+    #[arg(short, long, value_name = "REGEX", allow_hyphen_values = true)]
+    grep: Option<String>,
+    /// Whether -g distinguishes case
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
+    case_sensitive: Option<bool>,
+    /// The output format
+    #[arg(short, long, value_name = "FORMAT", default_value = "short")]
+    #[arg(value_parser = PossibleValuesParser::new(Format::NAMES.map(|(name, _)| name)))]
+    output: String,
+    /// One JSON object for each entry, or with --check for each host
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
+    /// Show times in UTC
+    #[arg(long)]
+    utc: bool,
+    /// Do not warn about hosts that are not being collected
+    #[arg(short, long)]
+    quiet: bool,
+    /// Accepted for compatibility with journalctl; clog never starts a pager
+    #[arg(long = "no-pager")]
+    _no_pager: bool,
+    /// The log directory, instead of CLOG_DIR
+    #[arg(short = 'D', long, value_name = "DIR", value_hint = ValueHint::DirPath)]
+    directory: Option<PathBuf>,
+    /// Show whether each host is being collected without loss; exit with 1 if not
+    #[arg(long, conflicts_with_all = ["follow", "lines", "reverse", "since", "until", "unit", "identifier", "priority"])]
+    #[arg(conflicts_with_all = ["facility", "dmesg", "package", "grep", "output"])]
+    check: bool,
+}
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base("clog", "Search and follow the logs of all hosts"))
+}
+
+fn lines(text: &str) -> Result<usize, &'static str> {
+    match text {
+        "all" => Ok(usize::MAX),
+        _ => text
+            .parse()
+            .ok()
+            .filter(|_| !text.starts_with('+'))
+            .ok_or("expected a number or 'all'"),
+    }
+}
+
+fn priorities(text: &str) -> Result<RangeInclusive<usize>, String> {
+    let priority = |text: &str| {
+        let number = text.parse().ok().filter(|number| *number < PRIORITIES.len());
+        let number = number.or_else(|| PRIORITIES.iter().position(|name| *name == text));
+        number.ok_or_else(|| format!("expected 0 to 7, or one of {}", PRIORITIES.join(", ")))
+    };
+    let (from, to) = text.split_once("..").unwrap_or(("0", text));
+    let (from, to) = (priority(from)?, priority(to)?);
+    Ok(from.min(to)..=from.max(to))
+}
+
+fn filter(options: &Options) -> Result<Filter, Fail> {
+    let now = Zoned::now();
+    let time = |text: &String| {
+        let time = query::parse_time(text, &now).map(record::stamp);
+        time.ok_or_else(|| {
+            Fail::usage(format!("invalid time '{text}'")).hint("examples: '2026-12-23 10:00', 10:00, today, -2h")
+        })
+    };
+    let invalid = |error: regex::Error| Fail::usage("invalid regular expression").show(&error.to_string());
+    let pattern = options
+        .grep
+        .as_ref()
+        .map(|pattern| Pattern::new(pattern, options.case_sensitive));
+    let units = options.unit.iter().map(|unit| query::unit_pattern(unit));
+    let filter = Filter {
+        since: options.since.as_ref().map(time).transpose()?,
+        until: options.until.as_ref().map(time).transpose()?,
+        priorities: options.priority.clone(),
+        facilities: options.facility.clone(),
+        units: units.collect::<Result<_, _>>().map_err(invalid)?,
+        programs: options.identifier.clone(),
+        packages: options.package.clone(),
+        kernel: options.dmesg,
+        pattern: pattern.transpose().map_err(invalid)?,
+    };
+    if filter.until.is_some() && filter.since > filter.until {
+        return Err(Fail::usage("--since must not be later than --until"));
+    }
+    Ok(filter)
+}
+
+fn main(args: &[OsString]) -> Result<Exit, Fail> {
+    let options: Options = crate::tools::options(&TOOL, args)?;
+    let (filter, selection) = (filter(&options)?, Selection::parse(&options.hosts, &options.exclude)?);
+    let paths = Paths::from_env();
+    let store = match &options.directory {
+        Some(dir) => Store::at(dir),
+        None => Store::open(Settings::load(&paths).map_err(failed)?.dir(&paths)).map_err(failed)?,
+    };
+    let zone = if options.utc { TimeZone::UTC } else { TimeZone::system() };
+    if options.check {
+        return check::check(&store, &selection, &zone, options.json);
+    }
+    dsau_logs::raise_file_limit();
+    let mut logs = query::logs(&store).map_err(failed)?;
+    if logs.is_empty() {
+        Store::open(store.dir()).map_err(failed)?;
+    }
+    let exit = selection.check(&logs.iter().map(|log| log.name.as_str()).collect::<Vec<_>>())?;
+    logs.retain(|log| selection.contains(&log.name));
+    if !options.quiet {
+        let hosts: HashSet<&str> = logs.iter().map(|log| log.host.as_str()).collect();
+        check::warn_of_outages(&store, |name| hosts.contains(name), &zone);
+    }
+    let name = if options.json { "json" } else { &options.output };
+    let format = Format::NAMES.iter().find(|(known, _)| *known == name);
+    let mut printer = Printer {
+        formatter: Formatter::new(format.map_or(Format::Short, |(_, format)| *format), zone),
+        out: Out::stdout(),
+        buffer: Vec::new(),
+        printed: 0,
+        write_error: None,
+        exit,
+    };
+    let default_lines = if options.follow && filter.since.is_none() {
+        10
+    } else {
+        usize::MAX
+    };
+    printer.show(&logs, &filter, options.lines.unwrap_or(default_lines), options.reverse)?;
+    if options.follow {
+        let (mut follower, mut selected) = (Follower::default(), HashMap::new());
+        follower.advance(logs);
+        while !printer.out.closed() && !wait_for_hangup() {
+            // The directory disappears when the package moves to another node.
+            let mut logs = query::logs(&store).map_err(failed)?;
+            if logs.is_empty() {
+                Store::open(store.dir()).map_err(failed)?;
+            }
+            logs.retain(|log| {
+                *selected
+                    .entry(log.name.clone())
+                    .or_insert_with(|| selection.contains(&log.name))
+            });
+            printer.show(&follower.advance(logs), &filter, usize::MAX, false)?;
+        }
+    }
+    Ok(if filter.pattern.is_some() && printer.printed == 0 {
+        Exit::Failed
+    } else {
+        printer.exit
+    })
+}
+
+/// Waits for one polling interval. True if nobody reads the output any more.
+fn wait_for_hangup() -> bool {
+    let stdout = io::stdout();
+    poll(
+        &mut [PollFd::new(stdout.as_fd(), PollFlags::empty())],
+        POLL_MILLISECONDS,
+    ) == Ok(1)
+}
+
+struct Printer {
+    formatter: Formatter,
+    out: Out,
+    buffer: Vec<u8>,
+    printed: usize,
+    write_error: Option<io::Error>,
+    exit: Exit,
+}
+
+impl Printer {
+    /// Prints the last `lines` entries. Only a limited forward listing is held in memory.
+    fn show(&mut self, logs: &[Log], filter: &Filter, lines: usize, reverse: bool) -> Result<(), Fail> {
+        let mut last = Vec::new();
+        let errors = match lines {
+            0 => Vec::new(),
+            _ if reverse || lines == usize::MAX => query::search(logs, filter, reverse, &mut |name, line| {
+                self.print(name, line) && self.printed < lines
+            }),
+            _ => query::search(logs, filter, true, &mut |name, line| {
+                last.push((name, line.to_vec()));
+                last.len() < lines
+            }),
+        };
+        last.iter().rev().all(|(name, line)| self.print(name, line));
+        self.flush();
+        for error in errors {
+            failed(error).report(TOOL.name);
+            self.exit = Exit::Failed;
+        }
+        let error = self.write_error.take();
+        error.map_or(Ok(()), |error| {
+            Err(Fail::new(Exit::Failed, "cannot write the output").because(error))
+        })
+    }
+
+    /// False if no more output can be written.
+    fn print(&mut self, name: &str, line: &[u8]) -> bool {
+        self.formatter.write(name, line, &mut self.buffer);
+        self.printed += 1;
+        if self.buffer.len() >= OUTPUT_BUFFER {
+            self.flush();
+        }
+        self.write_error.is_none() && !self.out.closed()
+    }
+
+    fn flush(&mut self) {
+        if let Err(error) = self.out.write_all(&self.buffer).and_then(|()| self.out.flush()) {
+            self.write_error = Some(error);
+        }
+        self.buffer.clear();
+    }
+}

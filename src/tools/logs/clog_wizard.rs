@@ -1,0 +1,130 @@
+//! `clog_wizard`: set up log consolidation.
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::path::Path;
+
+use clap::{Args, ValueHint};
+
+use crate::tools::fan::targets::{SystemSources, unusable_list};
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail, Out};
+use dsau_base::hosts::{self, Host, ListError};
+use dsau_base::sys::Paths;
+use dsau_fanout::ssh::known_hosts::PublicKey;
+use dsau_logs::setup::{Addition, Server, SetupError, Storage, Wizard};
+use dsau_wizard::{SshRemote, TextDialog};
+
+pub static TOOL: Tool = Tool {
+    name: "clog_wizard",
+    section: 1,
+    place: InstallDir::Sbin,
+    command,
+    main,
+};
+
+#[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("server").args(["hosts", "device", "add_members"]).multiple(true))]
+struct Options {
+    /// Make this system the log server of these hosts, without asking
+    #[arg(short = 'w', long, value_name = "HOSTS", value_hint = ValueHint::Hostname)]
+    hosts: Vec<String>,
+    /// The log directory [default: /clog]
+    #[arg(short = 'D', long, value_name = "DIR", value_hint = ValueHint::DirPath, requires = "server")]
+    directory: Option<String>,
+    /// Run the server as the cluster package clog, with its logs on this shared device
+    #[arg(long, value_name = "DEVICE", value_hint = ValueHint::FilePath)]
+    device: Option<String>,
+    /// The LVM volume group of the device, or drbd:NAME
+    #[arg(long, value_name = "GROUP", requires = "device")]
+    volume_group: Option<String>,
+    /// The type of the file system on the device
+    #[arg(long, value_name = "TYPE", default_value = "ext4", requires = "device")]
+    fs_type: String,
+    /// Collect from these hosts too
+    #[arg(long, value_name = "HOSTS", value_hint = ValueHint::Hostname, conflicts_with = "server")]
+    add: Vec<String>,
+    /// With --add: do not log in as root; the host has authorized this server and has this host key
+    #[arg(long, value_name = "KEY", requires = "add", value_parser = |key: &str| PublicKey::parse(key).ok_or("not an ssh public key"))]
+    host_key: Option<PublicKey>,
+    /// With --add: the hosts may deliver messages of syslog devices
+    #[arg(long, requires = "add")]
+    relay: bool,
+    /// Add the cluster members that are not collected yet; the package clog does this regularly
+    #[arg(long, conflicts_with_all = ["hosts", "device"])]
+    add_members: bool,
+    /// Stop collecting from these hosts; their logs stay
+    #[arg(long, value_name = "HOSTS", value_hint = ValueHint::Hostname, conflicts_with_all = ["server", "add"])]
+    remove: Vec<String>,
+    /// Turn log consolidation off on this system; the logs stay
+    #[arg(long, exclusive = true)]
+    disable: bool,
+}
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base("clog_wizard", "Set up log consolidation"))
+}
+
+fn main(args: &[OsString]) -> Result<Exit, Fail> {
+    let options: Options = crate::tools::options(&TOOL, args)?;
+    let lists = [&options.hosts[..], &options.add, &options.remove].concat();
+    let hosts = expand(&lists.join("\n")).map_err(|error| unusable_list(None, &error))?;
+    if hosts.is_empty() && !lists.is_empty() {
+        return Err(Fail::usage("the host list is empty").hint("see hostlist(7)"));
+    }
+    if options.host_key.is_some() && hosts.len() > 1 {
+        return Err(Fail::usage("--host-key requires exactly one host"));
+    }
+    let paths = Paths::from_env();
+    if paths.at("/") == Path::new("/") && !nix::unistd::geteuid().is_root() {
+        return Err(Fail::new(Exit::Failed, "only root can configure log consolidation"));
+    }
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+    let (mut input, mut out) = (io::BufReader::new(io::stdin()), Out::stdout());
+    let mut wizard = Wizard {
+        paths: &paths,
+        remote: &SshRemote::new(None, None),
+        dialog: &mut TextDialog::new(&mut input, &mut out, io::stdin().is_terminal()),
+        failures: Vec::new(),
+    };
+    let result = if options.disable {
+        wizard.disable()
+    } else if options.add_members {
+        wizard.add_members(options.directory.as_deref())
+    } else if !options.remove.is_empty() {
+        wizard.remove(&hosts)
+    } else if !options.add.is_empty() {
+        let (host_key, relay) = (options.host_key, options.relay);
+        wizard.add(&hosts, &Addition { host_key, relay })
+    } else if hosts.is_empty() && options.device.is_none() {
+        wizard.interview(&expand)
+    } else {
+        wizard.set_up(Server {
+            dir: options.directory,
+            hosts,
+            own_logs: true,
+            storage: options.device.map(|device| Storage {
+                device,
+                volume_group: options.volume_group,
+                fs_type: options.fs_type,
+            }),
+        })
+    };
+    for failure in &wizard.failures {
+        failed(failure).report(TOOL.name);
+    }
+    result.map(|()| wizard.exit()).map_err(|error| failed(&error))
+}
+
+fn expand(list: &str) -> Result<Vec<Host>, ListError> {
+    Ok(hosts::expand_with(list, &mut SystemSources::default())?
+        .into_iter()
+        .collect())
+}
+
+fn failed(error: &SetupError) -> Fail {
+    error
+        .hint()
+        .into_iter()
+        .fold(Fail::new(error.exit(), error), Fail::hint)
+}
