@@ -7,6 +7,8 @@
 pub mod chunks;
 #[path = "formats.rs"]
 pub mod formats;
+#[path = "logs.rs"]
+pub mod logs;
 #[path = "protocol.rs"]
 pub mod protocol;
 

@@ -57,6 +57,11 @@ fn every_edit_the_fuzzer_found_ends_and_settles_where_it_should() {
 }
 
 #[test]
+fn journal_entries_stay_single_printable_lines() {
+    replay("journal", bodies::logs::journal);
+}
+
+#[test]
 fn every_frame_the_fuzzer_found_is_read_whole_or_refused() {
     replay("frames", bodies::protocol::frames);
 }
