@@ -13,7 +13,7 @@ License:        MIT OR Apache-2.0
 Group:          System/Management
 Packager:       The dsau developers
 Recommends:     openssh-clients, dbus
-Suggests:       dsau-spellings
+Suggests:       dsau-spellings, net-snmp-utils, rsyslog
 
 %description
 The Distributed Systems Administration Utilities are small tools with which
@@ -26,6 +26,9 @@ all up. The policy language is that of cfengine 2.
 
 Fan-out: cexec, ccp, cps, ckill, cuptime and cwall act on many hosts over ssh;
 chosts and ccollate are the filters between them, csshsetup makes the trust.
+
+Logs: clogd collects the journals and text logs of all hosts over ssh, clog
+searches and follows them, clog_wizard sets it up.
 
 %package spellings
 Summary:        Names of other tools for dsau: pdsh, dshbak, clush, nodeset
@@ -40,9 +43,10 @@ clubak, nodeset and cluset, with the options of these. This package puts the
 names into the search path; without it they stand in /opt/dsau/lib/spellings.
 
 %install
+# Needs mandoc. It is not a BuildRequires, because rpmbuild cannot see the packages of a Debian build machine.
 make -C %{dsau_source} install DESTDIR=%{buildroot} PROFILE=%{profile} ZSHDIR=/usr/share/zsh/site-functions
 gzip -9nf %{buildroot}/usr/share/man/man*/*
-(cd %{buildroot} && find usr/bin usr/sbin usr/share/man -type l -o -path 'usr/share/man/*' -type f) | sed 's,^,/,' >names
+(cd %{buildroot} && find usr/bin usr/sbin usr/share/man -type l -o -path 'usr/share/man/*' -type f; find usr/share -path '*/snmp/*' -type f) | sed 's,^,/,' >names
 (cd %{buildroot} && find opt/dsau/lib/spellings -type l) | sed 's,.*/\(.*\),/usr/bin/\1\n/usr/share/man/man1/\1.1.gz,' >spellings
 for name in %{buildroot}/opt/dsau/lib/spellings/*; do
     name=${name##*/}
@@ -84,6 +88,13 @@ for name in cfservd cfexecd; do
         "/usr/sbin/init.d/$name" restart || :
     fi
 done
+# clog_wizard enables these units; they need systemd.
+for name in clog_tail clogd; do
+    if [ -d /run/systemd/system ] && /usr/sbin/init.d/clog configured "$name"; then
+        if [ "$1" -eq 1 ]; then verb="enable --now"; else verb=try-restart; fi
+        systemctl $verb "$name.service" >/dev/null 2>&1 || :
+    fi
+done
 exit 0
 
 %preun
@@ -95,7 +106,7 @@ if [ "$1" -eq 0 ]; then
         exit 1
     fi
     if [ -d /run/systemd/system ]; then
-        systemctl --no-reload disable --now cmcluster.service cfexecd.timer cfexecd.service cfservd.service >/dev/null 2>&1 || :
+        systemctl --no-reload disable --now clogd.service clog_tail.service cmcluster.service cfexecd.timer cfexecd.service cfservd.service >/dev/null 2>&1 || :
     else
         for name in cmcluster cfexecd cfservd; do
             "/usr/sbin/init.d/$name" stop || :
@@ -131,12 +142,14 @@ exit 0
 %dir /etc/rc.config.d
 %config(noreplace) /etc/rc.config.d/cfservd
 %config(noreplace) /etc/rc.config.d/cfexecd
+%config(noreplace) /etc/rc.config.d/clog
 %config(noreplace) /etc/rc.config.d/cmcluster
 %config(noreplace) /etc/logrotate.d/dsau
 %config(noreplace) /etc/bash_completion.d/dsau
 %dir /usr/sbin/init.d
 /usr/sbin/init.d/cfservd
 /usr/sbin/init.d/cfexecd
+/usr/sbin/init.d/clog
 /usr/sbin/init.d/cmcluster
 %dir /usr/lib/ocf
 %dir /usr/lib/ocf/resource.d

@@ -46,7 +46,7 @@ fn versions_and_file_list_match() {
         for tool in dsau $(dsau --list); do same "$($tool --version)" "$tool $VERSION" "$tool --version"; done
         same "$(rpm -qc dsau | sort | tr '\n' ' ')" \
             "$(echo /etc/bash_completion.d/dsau /etc/cmcluster.conf /etc/logrotate.d/dsau \
-                /etc/rc.config.d/cfexecd /etc/rc.config.d/cfservd /etc/rc.config.d/cmcluster) " "the configuration files"
+                /etc/rc.config.d/cfexecd /etc/rc.config.d/cfservd /etc/rc.config.d/clog /etc/rc.config.d/cmcluster) " "the configuration files"
         modes
         as_rpm -i --replacefiles /packages/dsau-spellings-*.rpm
         same "$(readlink -f /usr/bin/pdsh)" /opt/dsau/bin/dsau pdsh

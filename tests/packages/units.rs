@@ -20,6 +20,7 @@ fn systemd_accepts_the_units() {
         let file = units.join(path.file_name().unwrap());
         let text = text
             .replace("=/opt/dsau/sbin/", "=/bin/true /opt/dsau/sbin/")
+            .replace("=+/opt/dsau/sbin/", "=+/bin/true /opt/dsau/sbin/")
             .replace("/usr/sbin/init.d/", "/bin/true /usr/sbin/init.d/");
         std::fs::write(&file, text).unwrap();
         files.push(file);
@@ -33,7 +34,7 @@ fn systemd_accepts_the_units() {
     let said = String::from_utf8_lossy(&out.stderr).into_owned();
     let ours: Vec<&str> = said
         .lines()
-        .filter(|line| line.contains("cfservd") || line.contains("cfexecd"))
+        .filter(|line| ["cfservd", "cfexecd", "clog"].iter().any(|name| line.contains(name)))
         .collect();
     assert!(out.status.success() && ours.is_empty(), "{said}");
 }

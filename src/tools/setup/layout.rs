@@ -26,6 +26,7 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
     ),
     ("share/examples/", "/opt/dsau/share/cfengine/examples/", 0o644),
     ("share/doc/", "/opt/dsau/share/doc/", 0o644),
+    ("share/mibs/", "/usr/share/snmp/mibs/", 0o644),
     ("init/init.d/", "/usr/sbin/init.d/", 0o755),
     ("init/resource.d/", "/usr/lib/ocf/resource.d/dsau/", 0o755),
     ("init/libexec/", "/opt/dsau/libexec/", 0o755),

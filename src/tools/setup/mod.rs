@@ -21,7 +21,13 @@ use dsau_transfer::fsx::{self, Wanted};
 
 /// Tells an installation of this command from one of a package.
 const MARK: &str = "/opt/dsau/share/installed-by-dsau-setup";
-const SERVICES: &[&str] = &["cfservd.service", "cfexecd.service", "cmcluster.service"];
+const SERVICES: &[&str] = &[
+    "cfservd.service",
+    "cfexecd.service",
+    "cmcluster.service",
+    "clogd.service",
+    "clog_tail.service",
+];
 
 /// The command line; `dsau` calls it by name.
 static TOOL: Tool = Tool {
@@ -45,7 +51,7 @@ struct Options {
 fn command() -> clap::Command {
     Options::augment_args(super::base(
         "dsau setup",
-        "Install the files that belong to the programs",
+        "Install templates, start scripts and manual pages",
     ))
 }
 
@@ -58,7 +64,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if installed && !mark.exists() {
         return Err(Fail::new(
             Exit::Failed,
-            "dsau is installed already, by a package or by 'make install'",
+            "dsau is already installed by a package or by 'make install'",
         )
         .hint("remove that installation first"));
     }
@@ -87,7 +93,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     let _ = Out::stdout().line(match changed {
         0 => "Everything is installed.".to_string(),
-        _ => format!("Installed {changed} files below /opt/dsau, /usr, /etc and /var/opt/dsau."),
+        _ => format!("Installed {changed} files under /opt/dsau, /usr, /etc and /var/opt/dsau."),
     });
     Ok(Exit::Done)
 }
@@ -112,7 +118,7 @@ fn refuse_foreign_program(paths: &Paths, entry: &Entry) -> Result<(), Fail> {
     if is_program && matches!(entry.content, Content::Link(_)) && fs::symlink_metadata(&path).is_ok() && !ours() {
         return Err(
             Fail::new(Exit::Failed, format!("{} belongs to another program", path.display()))
-                .hint("remove the package that has it; 'dpkg -S' or 'rpm -qf' names it"),
+                .hint("remove the package that owns it; find it with 'dpkg -S' or 'rpm -qf'"),
         );
     }
     Ok(())
@@ -187,7 +193,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
         let _ = Out::stdout().line("Nothing is installed.");
         return Ok(Exit::Done);
     }
-    for name in ["cfexecd", "cfservd"] {
+    for name in ["clog", "cfexecd", "cfservd"] {
         let script = paths.init_d().join(name);
         let _ = Command::new(script).arg("stop").stdout(Stdio::null()).status();
     }
