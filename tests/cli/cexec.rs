@@ -620,7 +620,7 @@ fn sudo_password_is_asked_once_and_stays_secret() {
         "wrong",
     );
     assert!(
-        said.contains("n3: dsau: sudo did not begin: the password is wrong"),
+        said.contains("n3: dsau: sudo failed: wrong or missing password"),
         "{said}"
     );
     assert!(said.contains("free1: root"), "{said}");

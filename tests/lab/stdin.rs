@@ -149,7 +149,7 @@ fn wrong_sudo_password_is_tried_once() {
         let ran = ask("'id -un'", "guess");
         assert_eq!(ran.code, 1, "{}", ran.all());
         for host in ["client1", "client2"] {
-            let why = "dsau: sudo did not begin: the password is wrong or missing, or this user may not";
+            let why = "dsau: sudo failed: wrong or missing password, or the user is not allowed";
             assert!(ran.out.contains(&format!("{host}: {why}\r\n")), "{}", ran.all());
             assert!(
                 ran.out
@@ -170,7 +170,7 @@ fn wrong_sudo_password_is_tried_once() {
         // Without a terminal nobody can be asked, and sudo reports the missing password.
         let ran = lab.sh("master", "setsid -w cexec -l op --sudo -w client1 id");
         assert!(
-            ran.code == 1 && ran.err.contains("client1: dsau: sudo did not begin"),
+            ran.code == 1 && ran.err.contains("client1: dsau: sudo failed"),
             "{}",
             ran.all()
         );

@@ -24,7 +24,7 @@ pub struct CommandWrapper {
     pub dir: Option<OsString>,
     /// Run under sudo with this password, which may be empty.
     pub sudo: Option<Vec<u8>>,
-    /// The user that root becomes to run the command; only with sudo and without a script.
+    /// The user that root becomes to run the command; only with sudo.
     pub user: Option<OsString>,
 }
 
@@ -42,73 +42,6 @@ pub enum OnDisconnect {
     EndInput,
 }
 
-/// Runs on the host: reads the payload and starts the command. Arguments: the sizes of prologue and script, `sudo` or
-/// nothing, host, rank, what happens on disconnect, and the arguments of the end marker.
-///
-/// sudo closes all inherited descriptors, so the shell below it opens the files through /proc of this shell. Standard
-/// input of sudo has the password only: a wrong one is tried once and not three times. The shell below sudo appends a
-/// byte to file 8 to show that sudo let it start.
-const RECEIVE: &str = r#"u=$(umask); umask 077; P= w= S=
-exec 3<&0 </dev/null
-[ -z "$3" ] || IFS= read -r P <&3 || exit 1
-keep() { mktemp /dev/shm/dsau.XXXXXXXX 2>/dev/null || mktemp; }
-f=$(keep) && exec 8<>"$f" && rm -f "$f" && f=$(keep) && exec 9<>"$f" && rm -f "$f" ||
-    { echo 'dsau: there is no room for the script in /dev/shm and /tmp' >&2; exit 1; }
-umask "$u"
-n=$(($1 + $2))
-head -c $n <&3 >&8
-[ "$(wc -c </dev/fd/8)" -eq $n ] || { echo 'dsau: the script did not arrive whole' >&2; exit 1; }
-tail -c +$(($1 + 1)) /dev/fd/8 >&9
-in=0
-if [ "$6" = tied ]; then
-    S=setsid s=
-    [ -r /proc/$$/stat ] && read -r x x x x x s </proc/$$/stat
-    late "$s" 2>/dev/null
-fi
-[ "$6" != input ] || in=3
-if [ "$3" ]; then
-    printf '%s\n' "$P" | $S sudo -S -p '' -- /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ 3<&- 8<&- 9<&- &
-else
-    $S /bin/sh /dev/fd/8 "$4" "$5" "$6" '' <&$in 3<&- &
-fi
-p=$! P=
-if [ "$6" = tied ]; then
-    (while read -r x <&3; do :; done
-    [ -z "$3" ] || kill -s KILL $$
-    kill -s TERM -- -$p; sleep 2; kill -s KILL -- -$p) >/dev/null 2>&1 &
-    w=$!
-fi
-wait $p
-s=$?
-[ -z "$w" ] || kill $w
-if [ "$3" ] && [ "$(wc -c </dev/fd/8)" -eq $n ]; then
-    echo 'dsau: sudo did not begin: the password is wrong or missing, or this user may not' >&2
-fi
-if [ "$7" ]; then
-    trap '' PIPE
-    printf %s "$8$7$s."
-    printf %s "$8$7$s." >&2
-fi
-exit $s
-"#;
-
-/// The beginning of the text that runs the command. Below sudo it watches the outer shell, whose user cannot kill
-/// processes of root.
-const BEGIN: &str = r#"export DSAU_HOST="$1" DSAU_RANK="$2"
-w=
-if [ "$4" ]; then
-    echo >>/proc/$4/fd/8
-    exec 9</proc/$4/fd/9 </dev/null
-    if [ "$3" != free ]; then
-        read -r x x x x g x </proc/$$/stat
-        (trap '' TERM; while kill -0 $4; do sleep 1; done
-        kill -s TERM -- -$g; sleep 2; kill -s KILL -- -$g) >/dev/null 2>&1 &
-        w=$!
-    fi
-fi
-exec 8<&-
-"#;
-
 const END: &str = r#"
 s=$?
 [ -z "$w" ] || kill -s KILL $w
@@ -123,18 +56,25 @@ impl CommandWrapper {
 
     /// The shell text that runs the command or the script.
     fn beginning(&self, words: &[OsString]) -> Vec<u8> {
-        let mut text = BEGIN.as_bytes().to_vec();
+        let mut text = include_bytes!("wrapper/prologue.sh").to_vec();
         let command = self.command(words);
         match &self.user {
             None => text.extend(command),
             // sudo gives the user an environment of its own, so that all of the rest is done below it.
             Some(user) => {
-                let below = [&b"export DSAU_HOST=\"$1\" DSAU_RANK=\"$2\"\n"[..], &command].concat();
+                let below = [
+                    ssh::without_comments(include_str!("wrapper/as_user.sh")).into_bytes(),
+                    command,
+                ]
+                .concat();
                 text.extend(b"sudo -n -H -u ");
                 text.extend(quote(user.as_bytes()));
                 text.extend(b" -- /bin/sh -c ");
                 text.extend(quote(&below));
                 text.extend(b" dsau \"$DSAU_HOST\" \"$DSAU_RANK\"");
+                if self.script.is_some() {
+                    text.extend(b" script <&9");
+                }
             }
         }
         text.extend(END.as_bytes());
@@ -215,7 +155,8 @@ impl CommandWrapper {
             bond,
         ];
         arguments.extend(marker.iter().flat_map(|marker| marker.arguments()).map(str::as_bytes));
-        ssh::multiline_script(&[ssh::EXIT_IF_ABANDONED, RECEIVE].concat(), &arguments)
+        let program = [ssh::EXIT_IF_ABANDONED, include_str!("wrapper/receive.sh")].concat();
+        ssh::multiline_script(&ssh::without_comments(&program), &arguments)
     }
 }
 

@@ -30,7 +30,7 @@ pub use end_marker::EndMarker;
 pub use interactive_settings::InteractiveSettings;
 pub use multiplex::{MultiplexOptions, MuxTarget};
 pub use quote::{encode, quote};
-pub use script::{EXIT_IF_ABANDONED, multiline_script, script, tied, tied_with_input};
+pub use script::{EXIT_IF_ABANDONED, multiline_script, script, tied, tied_with_input, without_comments};
 
 #[cfg(test)]
 mod tests;

@@ -29,16 +29,36 @@ pub fn multiline_script(text: &str, arguments: &[&[u8]]) -> Vec<OsString> {
     script(UNWRAP, &all)
 }
 
-/// The shell function `late`: ends this shell when the connection is gone before the command was started. A login can take
-/// so long (a home directory that hangs) that the user has given up meanwhile.
+/// Defines the shell function `late`.
+pub const EXIT_IF_ABANDONED: &str = include_str!("shell/exit_if_abandoned.sh");
+
+/// A script without its comment lines, which would be visible in the process list.
+pub fn without_comments(text: &str) -> String {
+    let lines = text.split_inclusive('\n');
+    lines.filter(|line| !line.trim_start().starts_with('#')).collect()
+}
+
+/// Joins the lines of a script into one, without comments, as [`script`] needs it.
 ///
-/// It waits a second for the end of standard input, which must be open as descriptor 3, and only does so when the shell is
-/// older than 2 s. `$1`: the fields of `/proc/$$/stat` after the fifth, or nothing where there is no /proc.
-pub const EXIT_IF_ABANDONED: &str = concat!(
-    "late() { [ \"$1\" ] && read -r t x </proc/uptime || return 0; set -- $1; ",
-    "[ $((${t%%.*} - ${17} / 100)) -ge 2 ] || return 0; ",
-    "(while read -r x <&3; do :; done; kill -s KILL $$) & r=$!; sleep 1; kill $r; wait $r; }; ",
-);
+/// The files in `shell/` use names of one letter: their text is visible in the process list, where a word would match
+/// the `pkill -f` of a user's command.
+fn one_line(text: &str) -> String {
+    let mut joined = String::new();
+    for line in without_comments(text)
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
+        let is_pattern = line.ends_with(')') && !line.contains('(');
+        let continues = is_pattern
+            || ["{", "(", "&", "|", ";;", " do", " then", " in"]
+                .iter()
+                .any(|end| line.ends_with(end));
+        joined.push_str(line);
+        joined.push_str(if continues { " " } else { "; " });
+    }
+    joined
+}
 
 /// Ties a command to its connection: when the connection ends (Ctrl-C, a time-out, this process killed), the command and
 /// all that it started get SIGTERM and two seconds later SIGKILL. The user's shell reads the command, as with ssh itself,
@@ -47,44 +67,14 @@ pub const EXIT_IF_ABANDONED: &str = concat!(
 /// The end of standard input is the signal, so the caller must hold that open (`fan::Input::Held`) and the command reads an
 /// empty one. With a marker, the end of the command is written to both outputs (see [`EndMarker`]).
 pub fn tied(command: &[OsString], marker: Option<&EndMarker>) -> Vec<OsString> {
-    // sshd makes each command the leader of a process group; elsewhere setsid does. SHLVL keeps bash from reading .bashrc a
-    // second time.
-    const TIE: &str = concat!(
-        "exec 3<&0 4>&1 5>&2; q=$$; g=; s=; S=; trap : TERM; [ -r /proc/$$/stat ] && read -r x x x x g s </proc/$$/stat; ",
-        "[ \"$g\" = $$ ] || S=setsid; late \"$s\" 2>/dev/null; ",
-        "r </dev/null 3<&- 4>&- 5>&- & p=$!; [ -z \"$S\" ] || q=$p; exec >/dev/null 2>&1; ",
-        "(trap \"\" TERM; while read -r x <&3; do :; done; ",
-        "kill -s TERM -- -$q; sleep 2; kill -s KILL -- -$q) 4>&- 5>&- & w=$!; ",
-        "wait $p; s=$?; while [ $s -gt 128 ] && kill -s 0 $p; do wait $p; s=$?; done; kill -s KILL $w; ",
-        "[ -z \"$2\" ] || { trap \"\" PIPE; printf %s \"$3$2$s.\" >&4; printf %s \"$3$2$s.\" >&5; }; exit $s",
-    );
-    let text = command.join(OsStr::new(" "));
-    if text == "true" {
-        return no_command(marker);
-    }
-    let run = if is_plain(text.as_bytes()) { START_PLAIN } else { START };
-    with_hidden_text(command, marker, &[EXIT_IF_ABANDONED, run, TIE].concat())
+    let start = if is_plain(command.join(OsStr::new(" ")).as_bytes()) {
+        include_str!("shell/start_plain.sh")
+    } else {
+        include_str!("shell/start.sh")
+    };
+    let program = [EXIT_IF_ABANDONED, start, include_str!("shell/tie.sh")].concat();
+    with_hidden_text(command, marker, &one_line(&program))
 }
-
-/// The shell function `r`: becomes the user's shell, which reads the command.
-const START: &str = "r() { SHLVL=1 exec $S \"${SHELL:-/bin/sh}\" -c \"$C\"; }; ";
-
-/// For `true`, with which connections are tried. It starts nothing, so there is nothing to end with the connection.
-fn no_command(marker: Option<&EndMarker>) -> Vec<OsString> {
-    const END: &str = r#"trap "" PIPE; printf %s "$2${1}0."; printf %s "$2${1}0." >&2"#;
-    match marker.map(EndMarker::arguments) {
-        Some(halves) => script(END, &halves.map(str::as_bytes)),
-        None => vec!["true".into()],
-    }
-}
-
-/// As [`START`], but becomes the program itself if that is the first of its name in PATH and belongs to the system: a script
-/// elsewhere may have no `#!` line and need the user's shell.
-const START_PLAIN: &str = concat!(
-    "r() { case $BASH_ENV$SHELL in /bin/bash | /usr/bin/bash | /bin/sh | /bin/dash | /usr/bin/dash) IFS=:; for d in $PATH; do ",
-    "if [ -x \"$d/${C%% *}\" ]; then case $d in /bin | /sbin | /usr/bin | /usr/sbin) IFS=\" \"; SHLVL=1 exec $S $C;; esac; break; fi; ",
-    "done; unset IFS;; esac; SHLVL=1 exec $S \"${SHELL:-/bin/sh}\" -c \"$C\"; }; ",
-);
 
 /// Names that a shell treats in its own way, even where a program has that name too.
 const SHELL_WORDS: &str = ". alias bg bind break builtin caller case cd command compgen complete compopt continue coproc declare dirs \
@@ -108,18 +98,8 @@ fn is_plain(text: &[u8]) -> bool {
 ///
 /// The end of the connection is noticed once these bytes are read or fit into a pipe.
 pub fn tied_with_input(command: &[OsString], marker: Option<&EndMarker>, size: u64) -> Vec<OsString> {
-    // The feeder ends by itself with the connection. It cannot know the process group, so this shell ends that. It is started
-    // from a subshell, because wait(1) of some shells waits for all of a pipeline.
-    const TIE: &str = concat!(
-        "e() { kill -s TERM -- -$q; sleep 2; kill -s KILL -- -$q; }; trap e USR1; trap : TERM; ",
-        "[ -r /proc/$$/stat ] && read -r x x x x g x </proc/$$/stat; [ \"$g\" = $$ ] || S=setsid; ",
-        "({ trap \"\" TERM; head -c $n <&3; exec >/dev/null; while read -r x <&3; do :; done; kill -s USR1 $$; } &) 2>/dev/null 4>&- 5>&- | ",
-        "SHLVL=1 $S \"${SHELL:-/bin/sh}\" -c \"$C\" 3<&- 4>&- 5>&- & p=$!; [ -z \"$S\" ] || q=$p; exec >/dev/null 2>&1 3<&-; ",
-        "wait $p; s=$?; while [ $s -gt 128 ] && kill -s 0 $p; do wait $p; s=$?; done; trap \"\" USR1; ",
-        "[ -z \"$2\" ] || { trap \"\" PIPE; printf %s \"$3$2$s.\" >&4; printf %s \"$3$2$s.\" >&5; }; exit $s",
-    );
-    let begin = format!("exec 3<&0 4>&1 5>&2; n={size} q=$$ g= S=; ");
-    with_hidden_text(command, marker, &[&begin, TIE].concat())
+    let program = format!("n={size}; {}", one_line(include_str!("shell/tie_with_input.sh")));
+    with_hidden_text(command, marker, &program)
 }
 
 /// Longer commands are not hidden: an argument has at most 128 KiB on Linux (execve(2)).

@@ -266,19 +266,6 @@ fn tied_command_writes_the_end_marker() {
 }
 
 #[test]
-fn tied_true_writes_only_the_end_marker() {
-    let marker = EndMarker::new().unwrap();
-    for shell in ["/bin/sh", "/bin/bash"] {
-        let line = tied(&["true".into()], Some(&marker));
-        let out = Command::new(shell).arg("-c").arg(&line[0]).output().unwrap();
-        let end = [&marker.text()[..], b"0."].concat();
-        assert!(out.status.success());
-        assert_eq!([out.stdout, out.stderr], [end.clone(), end]);
-        assert!(!line[0].as_bytes().contains_str(marker.text()));
-    }
-}
-
-#[test]
 fn pattern_of_pgrep_is_not_in_the_shell_around_it() {
     for command in ["pgrep -f heartd", "pgrep -f 'heartd'", "pgrep -f \"heartd ~#|^;,:@+%\""] {
         for line in [

@@ -37,7 +37,7 @@ pub struct CommandOptions {
     #[arg(long, conflicts_with = "stdin")]
     sudo: bool,
     /// As --sudo, but run the command as this user, whom root becomes
-    #[arg(long, value_name = "USER", conflicts_with_all = ["stdin", "script"])]
+    #[arg(long, value_name = "USER", conflicts_with = "stdin")]
     sudo_user: Option<OsString>,
     /// Replace %h, %H, %u, %n and %% in the command by host, all hosts, user, number and %
     #[arg(long, conflicts_with_all = ["script", "env", "chdir", "sudo", "sudo_user"])]

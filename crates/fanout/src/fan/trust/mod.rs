@@ -23,22 +23,8 @@ pub const TYPES: [&str; 3] = ["ed25519", "ecdsa", "rsa"];
 /// How much output of a host is kept, in bytes: enough for a line for each of 10,000 members.
 const LIMIT: usize = 1 << 20;
 
-/// Prints the user's public key, made if there is none, and the host's public keys. `$1`: the type of the user's key.
-const COLLECT: &str = concat!(
-    "umask 077; cd && mkdir -p .ssh || exit 1; exec 9<.ssh || exit 1; flock 9; k=; t=$1; ",
-    "for f in ${t:-ed25519 ecdsa rsa}; do [ -z \"$k\" ] && [ -s .ssh/id_$f ] && k=.ssh/id_$f; done; t=${t:-ed25519}; ",
-    "if [ -z \"$k\" ]; then k=.ssh/id_$t; ssh-keygen -q -t $t -N \"\" -C \"$(id -un)@$(uname -n)\" -f $k </dev/null || exit 1; fi; ",
-    "if [ -s $k.pub ]; then echo \"key $(cat $k.pub)\"; else echo \"key $(ssh-keygen -y -P \"\" -f $k) $(id -un)@$(uname -n)\"; fi; ",
-    "for f in /etc/ssh/ssh_host_*_key.pub; do [ -s $f ] && echo \"host $(cat $f)\"; done; exit 0",
-);
-
-/// Tries ssh from a member to all others, eight at a time. Standard input has a line `PORT USER NAME` for each; `-` is
-/// the default.
-const REACH: &str = concat!(
-    "n=0; while read -r p u h; do set --; [ $p = - ] || set -- -p $p; [ $u = - ] || set -- \"$@\" -l $u; ",
-    "(m=$(ssh -n -T -a -x -o BatchMode=yes -o StrictHostKeyChecking=yes -o ConnectTimeout=10 -o LogLevel=ERROR \"$@\" -- $h true 2>&1) ",
-    "&& echo ok $h || echo \"no $h $(printf %s \"$m\" | tail -n 1)\") & n=$((n+1)); [ $((n%8)) -ne 0 ] || wait; done; wait",
-);
+const COLLECT: &str = include_str!("collect.sh");
+const REACH: &str = include_str!("reach.sh");
 
 /// How often a host is tried that penalises failed logins: for about a minute, see [`super::Options::retries`].
 const PENALTY_RETRIES: u32 = 8;
@@ -239,19 +225,19 @@ impl Trust<'_> {
     }
 
     /// The keys of hosts that accept this user.
-    pub fn collect(&self, hosts: &[Host]) -> io::Result<Vec<Result<Member, String>>> {
+    fn collect(&self, hosts: &[Host]) -> io::Result<Vec<Result<Member, String>>> {
         let kind = self.key_type.as_deref().unwrap_or_default();
         let answers = self.on_each(
             "collecting keys",
             hosts,
-            &ssh::script(COLLECT, &[kind.as_bytes()]),
+            &ssh::multiline_script(COLLECT, &[kind.as_bytes()]),
             Input::Nothing,
         )?;
         Ok(answers.iter().map(member).collect())
     }
 
     /// Tries ssh from every member to every other one. Gives for each the members that it does not reach, and why.
-    pub fn matrix(&self, hosts: &[Host]) -> io::Result<Vec<Result<Vec<(String, String)>, String>>> {
+    fn matrix(&self, hosts: &[Host]) -> io::Result<Vec<Result<Vec<(String, String)>, String>>> {
         let mut text = String::new();
         for host in hosts {
             let port = host.port.map_or_else(|| "-".to_string(), |port| port.to_string());
@@ -259,7 +245,12 @@ impl Trust<'_> {
             text.push_str(&format!("{port} {user} {}\n", host.name));
         }
         let input = Input::Spool(Arc::new(Spool::of(text.as_bytes())?));
-        let answers = self.on_each("trying every connection", hosts, &ssh::script(REACH, &[]), input)?;
+        let answers = self.on_each(
+            "trying every connection",
+            hosts,
+            &ssh::multiline_script(REACH, &[]),
+            input,
+        )?;
         let read = |answer: &HostOutput| {
             let text = String::from_utf8_lossy(&answer.out).into_owned();
             let good = text.lines().filter(|line| line.starts_with("ok ")).count();

@@ -64,7 +64,7 @@ impl Home {
 fn script(home: &Path, script: &str, arguments: &[&[u8]]) -> String {
     let out = Command::new("/bin/sh")
         .arg("-c")
-        .arg(&ssh::script(script, arguments)[0])
+        .arg(&ssh::multiline_script(script, arguments)[0])
         .env("HOME", home)
         .stdin(Stdio::null())
         .output()
