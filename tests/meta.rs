@@ -356,7 +356,8 @@ fn man_pages_are_valid() {
             };
             let mut words = rest.split_whitespace();
             let (name, section) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-            let known = ours.contains(&format!("{name}.{section}")) || FOREIGN_PAGES.split(' ').any(|page| page == name);
+            let known =
+                ours.contains(&format!("{name}.{section}")) || FOREIGN_PAGES.split(' ').any(|page| page == name);
             assert!(
                 known,
                 "{} refers to {name}({section}), which does not exist",

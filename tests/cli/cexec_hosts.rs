@@ -183,3 +183,147 @@ fn typed_lines_stay_for_the_shell() {
     std::fs::write(hosts.dir.path().join("go"), "").unwrap();
     terminal.exp_string("the shell has: next command").unwrap();
 }
+
+#[test]
+fn exclusion_without_effect_is_reported() {
+    let hosts = Hosts::new();
+    write(
+        &hosts,
+        "root/etc/dsau/groups.d/a.groups",
+        "db: db1\nweb: web[1-2] !web9\n",
+    );
+    for (args, word) in [
+        (&["-w", "@web!web3"][..], "!web3"),
+        (&["-w", "@web,-db*"], "-db*"),
+        (&["-w", "@web", "-x", "web1,@db"], "-x @db"),
+        (&["-w", "@web", "-x", "/^db/"], "-x /^db/"),
+    ] {
+        let output = run(&hosts, &[args, &["-q"]].concat());
+        assert_eq!(err(&output), format!("cexec: {word}: no such host is in the list\n"));
+    }
+}
+
+#[test]
+fn host_file_may_have_blanks_in_its_path() {
+    let hosts = Hosts::new();
+    write(&hosts, "my hosts/web servers", "web[1-3]\n");
+    write(&hosts, "my hosts/down", "web2\n");
+    let output = run(
+        &hosts,
+        &["-q", "-w", "^my hosts/web servers db1", "-x", "^my hosts/down"],
+    );
+    assert_eq!(out(&output), ["db1", "web1", "web3"]);
+}
+
+#[test]
+fn max_failures_lets_running_hosts_finish() {
+    let hosts = Hosts::new();
+    // n2 ends only after n1 has failed, and the third host has had time to start.
+    let command = "case $HOST in n1) [ -e fixed ] || { touch ../failed; exit 7; } ;; \
+                   n2) until [ -e ../failed ]; do sleep 0.1; done; sleep 1 ;; esac; touch done";
+    let done = || [1, 2, 3, 4].map(|n| hosts.home(&format!("n{n}")).join("done").exists());
+    let output = run(
+        &hosts,
+        &["-w", "n[1-4]", "--batch", "2", "--max-failures", "1", command],
+    );
+    assert_eq!((output.status.code(), done()), (Some(7), [false, true, false, false]));
+    assert!(err(&output).contains("0 terminated, 2 not started"), "{}", err(&output));
+
+    // The resumed run keeps its batches and its limit.
+    let output = run(&hosts, &["--retry", "unfinished"]);
+    assert_eq!((output.status.code(), done()), (Some(7), [false, true, true, false]));
+    write(&hosts, "n1/fixed", "");
+    let output = run(&hosts, &["--retry", "unfinished"]);
+    assert_eq!((output.status.code(), done()), (Some(0), [true; 4]));
+    assert_eq!(hosts.called().iter().filter(|host| *host == "n2").count(), 1);
+
+    let output = run(&hosts, &["-w", "m[1-3]", "-f", "1", "--max-failures", "30%", "false"]);
+    assert!(err(&output).contains("2 not started"), "{}", err(&output));
+}
+
+#[test]
+fn rcopy_expands_wildcards_on_the_hosts() {
+    let hosts = Hosts::new();
+    for name in [
+        "n1/log/a.log",
+        "n1/log/b $(c).log",
+        "n1/log/d.txt",
+        "n2/log/e.log",
+        "n3/log/x",
+        "in/.keep",
+    ] {
+        write(&hosts, name, name);
+    }
+    write(&hosts, "n1/old/a.log", "older");
+    let fetch = |list: &str, pattern: &str| {
+        let mut ccp = hosts.tool("ccp");
+        ccp.current_dir(hosts.dir.path())
+            .args(["--rcopy", "-w", list, pattern, "in"])
+            .output()
+            .unwrap()
+    };
+    let output = fetch("n[1-3]", "log/*.log");
+    assert!(!output.status.success() && err(&output).contains("n3: log/*.log: No such file"));
+    let names = std::fs::read_dir(hosts.dir.path().join("in")).unwrap();
+    let mut names: Vec<_> = names.map(|entry| entry.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, [".keep", "a.log.n1", "b $(c).log.n1", "e.log.n2"]);
+    let output = fetch("n1", "*/a.log");
+    assert!(!output.status.success() && err(&output).contains("old/a.log: not copied"));
+}
+
+mod spellings {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn spelled((number, form): (u8, usize)) -> String {
+        let forms = [
+            "web#",
+            "WEB#",
+            "web#.",
+            "web#.site.invalid",
+            "Web#.Site.Invalid.",
+            "web[#].site.invalid",
+        ];
+        forms[form].replace('#', &number.to_string())
+    }
+
+    fn names() -> impl Strategy<Value = Vec<(u8, usize)>> {
+        prop::collection::vec((1..6u8, 0..6usize), 1..6)
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn excluded_host_is_never_contacted(left in names(), right in names(), form in 0..10usize) {
+            let hosts = Hosts::new();
+            let list = |names: &[(u8, usize)]| names.iter().copied().map(spelled).collect::<Vec<_>>().join(",");
+            let numbers = |names: &[(u8, usize)]| names.iter().map(|name| name.0).collect::<BTreeSet<u8>>();
+            let (l, r, a, b) = (list(&left), list(&right), numbers(&left), numbers(&right));
+            write(&hosts, "root/etc/dsau/groups.d/a.groups", &format!("l: {l}\nr: {r}\nrest: @l !@r\n"));
+            write(&hosts, "down", &r.replace(',', "\r\n"));
+            let wildcards: Vec<String> = b.iter().map(|number| format!("W?b{number}")).collect();
+            let (lists, wanted) = match form {
+                0 => (vec![l, "-x".into(), r], &a - &b),
+                1 => (vec![format!("{l}!{}", r.replace(',', "!"))], &a - &b),
+                2 => (vec![format!("-{},{l}", r.replace(',', ",-"))], &a - &b),
+                3 => (vec!["@l!^down".into()], &a - &b),
+                4 => (vec!["@rest".into()], &a - &b),
+                5 => (vec!["@l".into(), "-x".into(), wildcards.join(",")], &a - &b),
+                6 => (vec![format!("op@{}!@r", l.replace(',', ",op@"))], &a - &b),
+                7 => (vec!["@l&@r".into()], &a & &b),
+                8 => (vec!["@l^@r".into()], &a ^ &b),
+                _ => (vec!["@l,@r".into()], &a | &b),
+            };
+            let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
+            run(&hosts, &[&["-w"], &lists[..], &["--no-mux", "true"]].concat());
+            let mut called: Vec<u8> = hosts.called().iter().map(|name| name.as_bytes()[3] - b'0').collect();
+            called.sort_unstable();
+            prop_assert_eq!(called, Vec::from_iter(wanted), "{:?}", lists);
+        }
+    }
+}

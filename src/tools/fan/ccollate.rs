@@ -169,6 +169,8 @@ impl Collation {
 
     /// The host of a line and its text. Counts lines without one.
     fn find_host<'a>(&mut self, line: &'a [u8], last: &mut Option<usize>) -> Option<(usize, &'a [u8])> {
+        // A file saved on Windows may begin with a byte-order mark, and so may each of several that were concatenated.
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let Some((host, text)) = self.split_host(line) else {
             self.stray += usize::from(!line.is_empty());
             return None;
@@ -234,7 +236,8 @@ impl Collation {
         let (host, text) = (line[..at].trim_ascii_end(), &line[at + separator.len()..]);
         let fits = self.node_sets.is_some() || !host.iter().any(u8::is_ascii_whitespace);
         let host = Some(host).filter(|host| !host.is_empty() && fits)?;
-        Some((host, text.strip_prefix(b" ").unwrap_or(text)))
+        let blank = text.strip_prefix(b" ").filter(|_| !separator.ends_with(b" "));
+        Some((host, blank.unwrap_or(text)))
     }
 
     /// The hosts by their output.
@@ -249,7 +252,7 @@ impl Collation {
 
     /// The folded host list, with groups if `--regroup` is given.
     fn fold(&self, group: &[usize], regroup: &mut Option<(SystemSources, bool)>) -> String {
-        let parsed: Result<Vec<Host>, String> = group
+        let parsed: Result<Vec<Host>, _> = group
             .iter()
             .map(|&number| Host::parse(&self.names[number].to_str_lossy()))
             .collect();
@@ -436,11 +439,12 @@ fn print_json(collation: &Collation, regroup: &mut Option<(SystemSources, bool)>
 
 /// Creates the directory and its parents if `wanted`.
 fn create_dir(dir: &std::path::Path, wanted: bool) -> io::Result<()> {
-    if wanted {
-        std::fs::create_dir_all(dir).map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", dir.display())))
+    let exists = if wanted {
+        std::fs::create_dir_all(dir)
     } else {
-        Ok(())
-    }
+        std::fs::metadata(dir.join(".")).map(drop)
+    };
+    exists.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", dir.display())))
 }
 
 /// Returns the hosts whose names cannot be file names.

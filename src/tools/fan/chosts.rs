@@ -265,12 +265,23 @@ fn combine(given: &Options, source: &mut SystemSources) -> Result<HostSet, Fail>
     for (operation, text) in operands {
         let fail = |e: ListError| unusable_list(operation.option(), &e);
         match operation {
-            Operation::Add => set.add(&hosts::expand_with(&text, source).map_err(fail)?),
-            Operation::Xor => set.xor(&hosts::expand_with(&text, source).map_err(fail)?),
-            Operation::Exclude => HostFilter::parse(&text, source).map_err(fail)?.remove_from(&mut set),
-            Operation::Intersect => HostFilter::parse(&text, source).map_err(fail)?.keep_in(&mut set),
+            Operation::Add => {
+                set.add(&hosts::expand_with(&text, source).map_err(fail)?);
+                hosts::merge_spellings(&mut set, source);
+            }
+            Operation::Xor => {
+                let other = hosts::expand_with(&text, source).map_err(fail)?;
+                hosts::symmetric_difference(&mut set, &other, source);
+            }
+            Operation::Exclude => HostFilter::parse("-x", &text, source)
+                .map_err(fail)?
+                .remove_from(&mut set, source),
+            Operation::Intersect => HostFilter::parse("-i", &text, source)
+                .map_err(fail)?
+                .keep_in(&mut set, source),
         }
     }
+    source.report_notes(TOOL.name);
     Ok(set)
 }
 
@@ -357,7 +368,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
             };
             let wrong = || {
                 Fail::usage(format!(
-                    "--autostep is a number from 3 on, a percentage or 'auto', not '{text}'"
+                    "--autostep must be at least 3, a percentage or 'auto', not '{text}'"
                 ))
             };
             Some(steps.ok_or_else(wrong)?)

@@ -1,7 +1,7 @@
 //! `ckill`: signal processes by name on many hosts, after showing what will be hit.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::str::FromStr;
 
 use clap::Args;
@@ -211,9 +211,5 @@ fn confirm(what: &str) -> Result<bool, Fail> {
         ))
         .hint("-f sends it without asking"));
     }
-    let mut err = io::stderr();
-    let _ = write!(err, "Send {what}? [n] ").and_then(|()| err.flush());
-    let mut answer = String::new();
-    let read = io::stdin().lock().read_line(&mut answer);
-    Ok(read.is_ok() && matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
+    Ok(super::confirm::confirm(&format!("Send {what}?")))
 }

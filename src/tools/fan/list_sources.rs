@@ -1,9 +1,10 @@
 //! What host lists refer to: files, standard input and groups.
 
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
 use dsau_base::diag::stderr_line;
-use dsau_base::hosts::{GroupName, GroupText, Groups, ListError, ListSources};
+use dsau_base::hosts::{GroupName, GroupText, Groups, ListError, ListNote, ListSources, TextOnly};
 use dsau_base::sys::Paths;
 use dsau_base::text;
 
@@ -31,6 +32,8 @@ pub enum GroupsOf {
     /// Those of hostlist(7).
     #[default]
     Dsau,
+    /// The same, with the rule of pdsh that a short and a full name are two hosts.
+    Pdsh,
     /// Those of hostlist(7), or if there are none, those of ClusterShell. With a file: those of this groups.conf(5).
     ClusterShell(Option<PathBuf>),
 }
@@ -41,15 +44,28 @@ pub struct SystemSources {
     pub groups: Groups,
     /// Entries of files and groups that cannot be used. Each has been reported on standard error.
     pub skipped: usize,
+    /// Remarks on words that remove hosts, see [`SystemSources::report_notes`].
+    pub notes: Vec<ListNote>,
+    pub names_as_written: bool,
 }
 
 impl SystemSources {
     pub fn new(groups: &GroupsOf) -> Self {
-        let mut sources = SystemSources::default();
+        let mut sources = SystemSources {
+            names_as_written: *groups != GroupsOf::Dsau,
+            ..SystemSources::default()
+        };
         if let GroupsOf::ClusterShell(file) = groups {
             sources.groups = sources.groups.or_clustershell(file.clone());
         }
         sources
+    }
+
+    /// Reports exclusions that remove no host, or hosts in another spelling.
+    pub fn report_notes(&mut self, prog: &str) {
+        for note in self.notes.drain(..) {
+            stderr_line(&format!("{prog}: {note}"));
+        }
     }
 
     /// Reports what was left out while groups were read.
@@ -68,6 +84,8 @@ impl Default for SystemSources {
             stdin_used: false,
             groups: Groups::new(Paths::from_env(), cluster_group),
             skipped: 0,
+            notes: Vec::new(),
+            names_as_written: false,
         }
     }
 }
@@ -96,6 +114,30 @@ impl ListSources for SystemSources {
 
     fn all(&mut self, source: Option<&str>) -> Result<Option<GroupText>, ListError> {
         self.with_warnings(|groups| groups.all(source))
+    }
+
+    fn is_file(&self, name: &str) -> bool {
+        std::fs::metadata(name).is_ok_and(|file| !file.is_dir())
+    }
+
+    fn names_as_written(&self) -> bool {
+        self.names_as_written
+    }
+
+    /// The resolver decides where it knows both names.
+    fn same_machine(&mut self, short: &str, full: &str) -> bool {
+        let addresses = |name: &str| (name, 0).to_socket_addrs().ok().map(Vec::from_iter);
+        match addresses(short).and_then(|short| Some((short, addresses(full)?))) {
+            Some((short, full)) => short.iter().any(|address| full.contains(address)),
+            None => TextOnly.same_machine(short, full),
+        }
+    }
+
+    fn note(&mut self, note: ListNote) {
+        // Lists are sometimes expanded twice.
+        if !self.notes.iter().rev().take(64).any(|known| *known == note) {
+            self.notes.push(note);
+        }
     }
 
     fn skip(&mut self, error: ListError) -> Result<(), ListError> {

@@ -6,6 +6,7 @@ pub mod cexec;
 pub mod chosts;
 pub mod ckill;
 mod compat;
+mod confirm;
 pub mod cps;
 pub mod csshsetup;
 pub mod cuptime;

@@ -31,6 +31,7 @@ pub enum Which {
     Failed,
     Succeeded,
     Unreachable,
+    Unfinished,
     All,
 }
 
@@ -109,6 +110,7 @@ pub fn retry(
             Which::Failed => HostFilter::Failed,
             Which::Succeeded => HostFilter::Succeeded,
             Which::Unreachable => HostFilter::Unreachable,
+            Which::Unfinished => HostFilter::Unfinished,
             Which::All => HostFilter::All,
         })
         .map_err(|e| unusable(&format!("{shown}: {e}")))?;

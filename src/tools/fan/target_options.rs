@@ -32,7 +32,7 @@ pub struct TargetOptions {
     /// Give ssh this option of ssh_config; may be given again
     #[arg(long, value_name = "KEY=VALUE")]
     pub ssh_option: Vec<String>,
-    /// Only print the hosts, one a line
+    /// Only print the selected hosts, one per line; contact none
     #[arg(short = 'q', long)]
     pub dry_run: bool,
     /// Keep the connections for the next command, however many, whatever ssh_config says about it

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 pub use super::list_sources::{GroupsOf, SystemSources};
 use super::target_options::TargetOptions;
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::{self, Host, HostFilter, HostSet, ListError};
+use dsau_base::hosts::{self, Host, HostFilter, HostSet, ListError, ListNote};
 use dsau_base::sys::Paths;
 use dsau_base::text;
 use dsau_fanout::fan::history::RunReport;
@@ -26,30 +27,12 @@ pub struct Targets {
     pub stdin_used: bool,
     /// Entries of the list could not be used.
     pub incomplete: bool,
-    /// Words of `-x` that match no host in the list.
-    unmatched: Vec<UnmatchedExclusion>,
+    /// Remarks on words that remove hosts.
+    notes: Vec<ListNote>,
     /// The numbers of hosts in the run that is repeated.
     ranks: HashMap<Host, usize>,
     /// No host was named anywhere.
     by_default: bool,
-}
-
-/// A word of `-x` that is the name of no host in the list.
-struct UnmatchedExclusion {
-    word: String,
-    /// The hosts that have this name without their domain. They are excluded, too: the user may know them only by this name,
-    /// which `--short` shows, and a command must not run on a host that was to be excluded.
-    without_domain: Vec<Host>,
-}
-
-/// The hosts of a set whose names without the domain are in `names`.
-fn with_first_labels(set: &HostSet, names: &HostSet) -> Vec<Host> {
-    let is_requested = |host: &&Host| {
-        let label = host.name.split_once('.').map(|(label, _)| label);
-        let label = label.filter(|_| host.name.parse::<std::net::IpAddr>().is_err());
-        label.is_some_and(|label| names.iter().any(|name| text::same_host(&name.name, label)))
-    };
-    set.iter().filter(is_requested).cloned().collect()
 }
 
 impl Targets {
@@ -99,6 +82,16 @@ impl Targets {
         }
     }
 
+    /// Asks before a command without a host list runs on a master, if somebody is at the terminal.
+    pub fn confirm_default(&self) -> Result<(), Fail> {
+        let at_terminal = || std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        let on_master = self.by_default && self.local && Paths::from_env().cfrun_hosts().is_file();
+        if on_master && at_terminal() && !super::confirm::confirm("Run it on this machine?") {
+            return Err(Fail::new(Exit::Failed, "nothing was run"));
+        }
+        Ok(())
+    }
+
     fn build(
         given: &TargetOptions,
         mut set: HostSet,
@@ -106,19 +99,14 @@ impl Targets {
         repeated: Option<&RunReport>,
         mut source: SystemSources,
     ) -> Result<Self, Fail> {
-        let mut unmatched = Vec::new();
         for text in &given.exclude {
-            let excluded = HostFilter::parse(text, &mut source).map_err(|e| unusable_list(Some("-x"), &e))?;
-            for (word, hosts) in excluded.without_match(&set) {
-                unmatched.push(UnmatchedExclusion {
-                    word: word.to_string(),
-                    without_domain: with_first_labels(&set, hosts),
-                });
+            let excluded = HostFilter::parse("-x", text, &mut source).map_err(|e| unusable_list(Some("-x"), &e))?;
+            let before = source.names_as_written.then(|| set.clone());
+            excluded.remove_from(&mut set, &mut source);
+            if let Some(before) = before {
+                excluded.remove_short_names(&before, &mut set, &mut source);
             }
-            excluded.remove_from(&mut set);
         }
-        let unmatched_hosts = unmatched.iter().flat_map(|exclusion| exclusion.without_domain.clone());
-        set.minus(&unmatched_hosts.collect());
         if set.is_empty() {
             return Err(Fail::usage("no hosts are selected").hint("see hostlist(7)"));
         }
@@ -165,7 +153,7 @@ impl Targets {
             },
             stdin_used: source.stdin_used,
             incomplete: source.skipped > 0,
-            unmatched,
+            notes: source.notes,
             ranks: HashMap::new(),
             by_default: local,
         })
@@ -186,12 +174,9 @@ impl Targets {
 
     /// Reports exclusions that match no host, and those that match only without the domain. `only_effects`: only the latter.
     pub fn report_exclusions(&self, prog: &str, only_effects: bool) {
-        for UnmatchedExclusion { word, without_domain } in &self.unmatched {
-            match without_domain.as_slice() {
-                [] if only_effects => {}
-                [] => stderr_line(&format!("{prog}: -x {word}: no such host is in the list")),
-                hosts => stderr_line(&format!("{prog}: -x {word} leaves out {}", hosts::fold(hosts))),
-            }
+        let shown = |note: &&ListNote| !only_effects || matches!(note, ListNote::OtherSpelling(..));
+        for note in self.notes.iter().filter(shown) {
+            stderr_line(&format!("{prog}: {note}"));
         }
     }
 
@@ -269,7 +254,7 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
 }
 
 /// Hosts and labels without the domain if all hosts have the same one, as pdsh does. An IP address in the list keeps all
-/// names whole.
+/// names whole, and so do hosts that only the domain tells apart.
 pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
     let domain = |host: &Host| match host.name.parse::<std::net::IpAddr>() {
         Ok(_) => None,
@@ -277,11 +262,14 @@ pub fn without_domain(hosts: &[Host]) -> (Vec<Host>, Vec<String>) {
     };
     let domains: std::collections::HashSet<String> = hosts.iter().filter_map(domain).collect();
     let address = hosts.iter().any(|host| host.name.parse::<std::net::IpAddr>().is_ok());
-    let mut hosts = hosts.to_vec();
+    let (full, mut hosts) = (hosts, hosts.to_vec());
     if domains.len() == 1 && !address {
         for host in &mut hosts {
             host.name.truncate(host.name.find('.').unwrap_or(host.name.len()));
         }
+    }
+    if hosts.iter().collect::<std::collections::HashSet<_>>().len() < full.len() {
+        hosts = full.to_vec();
     }
     let labels = labels(&hosts);
     (hosts, labels)

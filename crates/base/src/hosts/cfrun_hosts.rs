@@ -10,6 +10,9 @@ use crate::text::{self, FileError, TextFormat, read_file};
 /// Nested `include=` files.
 const INCLUDE_DEPTH: usize = 16;
 
+/// `include=` lines in all: files that include each other repeatedly would be read without end.
+const MAX_INCLUDES: usize = 10_000;
+
 /// Reads an included file; gets its path and the line of the `include=`.
 pub type LoadInclude<'a> = dyn FnMut(&Path, usize) -> Result<Vec<u8>, FileError> + 'a;
 
@@ -76,6 +79,7 @@ impl CfrunHosts {
             list: CfrunHosts::default(),
             domain_at: None,
             open: Vec::new(),
+            includes: 0,
             load,
         };
         reader.file(path, bytes)?;
@@ -99,6 +103,7 @@ struct Reader<'a> {
     list: CfrunHosts,
     domain_at: Option<(PathBuf, usize)>,
     open: Vec<PathBuf>,
+    includes: usize,
     load: &'a mut LoadInclude<'a>,
 }
 
@@ -144,6 +149,10 @@ impl Reader<'_> {
         }
         if self.open.len() >= INCLUDE_DEPTH {
             return Err(at(format!("include= goes deeper than {INCLUDE_DEPTH} files")));
+        }
+        self.includes += 1;
+        if self.includes > MAX_INCLUDES {
+            return Err(at(format!("include limit ({MAX_INCLUDES} files) reached")));
         }
         let bytes = (self.load)(&name, number).map_err(|e| at(format!("cannot include {e}")))?;
         self.file(&name, &bytes)
@@ -328,9 +337,9 @@ impl CfrunHostsFile {
         self.lines.iter().any(|line| self.names(line, name))
     }
 
-    /// Adds a host line at the end unless the host is listed; returns whether it was added. The error is one sentence.
-    pub fn add(&mut self, name: &str) -> Result<bool, String> {
-        host(name.as_bytes())?;
+    /// Adds a host line at the end unless the host is listed; returns whether it was added.
+    pub fn add(&mut self, name: &str) -> Result<bool, super::ListError> {
+        host(name.as_bytes()).map_err(super::ListError::new)?;
         if self.contains(name) {
             return Ok(false);
         }

@@ -18,9 +18,19 @@ pub struct Host {
     pub port: Option<u16>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidHost {
+    #[error("'{0}' is not a host name or address")]
+    Name(String),
+    #[error("invalid user name '{0}' in '{1}'")]
+    User(String, String),
+    #[error("invalid port in '{0}': must be from 1 to 65535")]
+    Port(String),
+}
+
 impl Host {
-    /// A host without user and port. The error is one sentence.
-    pub fn named(name: &str) -> Result<Self, String> {
+    /// A host without user and port.
+    pub fn named(name: &str) -> Result<Self, InvalidHost> {
         if is_target(name) || is_ipv6(name) {
             return Ok(Host {
                 name: name.to_string(),
@@ -28,7 +38,7 @@ impl Host {
                 port: None,
             });
         }
-        Err(format!("'{}' is not a host name or address", visible(name.as_bytes())))
+        Err(InvalidHost::Name(visible(name.as_bytes()).to_string()))
     }
 
     /// The host alone, without user and port.
@@ -40,12 +50,17 @@ impl Host {
         }
     }
 
+    /// Whether this host has no user and port, or those of `other`.
+    pub(super) fn covers_login(&self, other: &Host) -> bool {
+        (self.user.is_none() && self.port.is_none()) || (self.user == other.user && self.port == other.port)
+    }
+
     /// Parses `user@name:port` without ranges; [`super::expand`] reads those.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, InvalidHost> {
         Host::from_parts(&HostParts::split(text)?)
     }
 
-    pub(super) fn from_parts(parts: &HostParts<'_>) -> Result<Self, String> {
+    pub(super) fn from_parts(parts: &HostParts<'_>) -> Result<Self, InvalidHost> {
         let name = match parts.name.strip_prefix('[').and_then(|n| n.strip_suffix(']')) {
             Some(inside) if is_ipv6(inside) => inside,
             _ => parts.name,
@@ -114,10 +129,10 @@ pub(super) struct HostParts<'a> {
 }
 
 impl<'a> HostParts<'a> {
-    pub fn split(text: &'a str) -> Result<Self, String> {
+    pub fn split(text: &'a str) -> Result<Self, InvalidHost> {
         let (user, rest) = match text.rsplit_once('@') {
             Some((user, rest)) if is_user(user) => (Some(user), rest),
-            Some((user, _)) => return Err(format!("'{user}' is not a user name (in '{text}')")),
+            Some((user, _)) => return Err(InvalidHost::User(user.into(), text.into())),
             None => (None, text),
         };
         if !rest.contains(':') || is_ipv6(rest) {
@@ -142,7 +157,7 @@ impl<'a> HostParts<'a> {
                 name: &rest[..colon],
                 port: Some(port),
             }),
-            _ => Err(format!("'{text}' has no port from 1 to 65535 after the colon")),
+            _ => Err(InvalidHost::Port(text.into())),
         }
     }
 }

@@ -16,7 +16,8 @@ pub(super) struct Token<'a> {
 const MAX_WORDS: usize = super::HOST_LIMIT;
 
 /// An operator stands directly after a word, or between two words with blanks around it.
-pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ListError> {
+/// `is_file` says which files exist, see [`file_end`].
+pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Result<Vec<Token<'a>>, ListError> {
     let bytes = text.as_bytes();
     let mut found = Vec::new();
     let mut pending: Option<usize> = None;
@@ -40,7 +41,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ListError> {
         if operator || c == b',' {
             break;
         }
-        let end = end(text, at)?;
+        let end = file_end(text, at, is_file).map_or_else(|| end(text, at), Ok)?;
         let token = &text[at..end];
         let (excluded, word) = match token.strip_prefix(['!', '-']) {
             Some(rest) if !rest.is_empty() => (true, rest),
@@ -78,6 +79,21 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ListError> {
         }
         None => Ok(found),
     }
+}
+
+/// The end of a word `^FILE` that begins at `start`: the shortest text before a blank, comma or operator that names a file.
+fn file_end(text: &str, start: usize, is_file: &dyn Fn(&str) -> bool) -> Option<usize> {
+    const MAX_PARTS: usize = 32;
+    let word = &text[start..];
+    let name = word.strip_prefix(['!', '-']).unwrap_or(word).strip_prefix('^')?;
+    let ends = name
+        .match_indices([' ', '\t', '\n', ',', '!', '&', '^'])
+        .map(|(at, _)| at);
+    let length = ends
+        .chain([name.len()])
+        .take(MAX_PARTS)
+        .find(|&at| is_file(&name[..at]))?;
+    Some(text.len() - name.len() + length)
 }
 
 /// The end of the word that begins at `start`.
@@ -138,7 +154,7 @@ mod tests {
             let excluded = if token.excluded { "-" } else { "" };
             format!("{}{excluded}{}", char::from(token.operator), token.word)
         };
-        match tokens(text) {
+        match tokens(text, &|name| name == "/my hosts") {
             Ok(tokens) => tokens.iter().map(shown).collect::<Vec<_>>().join(" "),
             Err(error) => error.to_string(),
         }
@@ -152,6 +168,7 @@ mod tests {
             ("a ! b & c ^ d", ",a !b &c ^d"),
             ("a !b -c ^d", ",a ,-b ,-c ,^d"),
             ("a!^/etc/x!b", ",a !^/etc/x !b"),
+            ("a ^/my hosts!b -^/my hosts c", ",a ,^/my hosts !b ,-^/my hosts ,c"),
             ("-,--", ",- ,--"),
             ("/n(1|2),x/,-/a\\/b/!/c d/", ",/n(1|2),x/ ,-/a\\/b/ !/c d/"),
             ("/n.*,m", ",/n.* ,m"),

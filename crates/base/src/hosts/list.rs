@@ -24,7 +24,9 @@ use super::matcher::Matcher;
 use super::range;
 use super::set::{HostPattern, HostSet};
 use super::sources::{GroupName, GroupText, ListSources, TextOnly};
+use super::spelling::{merge_spellings, symmetric_difference};
 use crate::text;
+use filter::{HostFilter, Operand};
 
 /// Hosts in one list.
 pub const HOST_LIMIT: usize = 1_000_000;
@@ -45,8 +47,9 @@ const MAX_GLOBS: usize = 10_000;
 /// could run for hours. Smaller in tests, to keep them fast.
 const MAX_WORK: u64 = if cfg!(test) { 3_000_000 } else { 50_000_000 };
 
-/// The minimum work counted for a file or group.
+/// The minimum work counted for a file, and for a group, whose text is in memory.
 const WORK_PER_SOURCE: usize = 1000;
+const WORK_PER_GROUP: usize = 100;
 
 /// Expands a list that refers to no files, groups or standard input.
 pub fn expand(text: &str) -> Result<HostSet, ListError> {
@@ -60,13 +63,13 @@ pub fn expand_with(text: &str, sources: &mut dyn ListSources) -> Result<HostSet,
     for line in text.split('\n') {
         expander.text(line, &mut selection)?;
     }
-    Ok(selection.finish())
+    Ok(selection.finish_list(sources))
 }
 
 /// Whether a list names no hosts but only filters others (`-n3`, `/web/`). False for an empty list.
 pub fn only_filters(text: &str) -> Result<bool, ListError> {
     let text = as_seen(text)?;
-    let tokens = tokens(&text)?;
+    let tokens = tokens(&text, &|name| Path::new(name).is_file())?;
     let filter = |token: &Token<'_>| token.excluded || (token.operator == b',' && token.word.starts_with('/'));
     Ok(!tokens.is_empty() && tokens.iter().all(filter))
 }
@@ -78,7 +81,7 @@ pub fn filter_with(text: &str, set: HostSet, sources: &mut dyn ListSources) -> R
         ..Selection::default()
     };
     Expander::new(sources).text(text, &mut selection)?;
-    Ok(selection.finish())
+    Ok(selection.finish_list(sources))
 }
 
 /// The list as its author sees it, without look-alike characters. Lists with file names or expressions, which may contain
@@ -99,40 +102,42 @@ fn as_seen(text: &str) -> Result<Cow<'_, str>, ListError> {
 pub fn expand_lines(bytes: &[u8], name: &str, sources: &mut dyn ListSources) -> Result<HostSet, ListError> {
     let mut selection = Selection::default();
     Expander::new(sources).lines(bytes, name, true, true, &mut selection)?;
-    Ok(selection.finish())
+    Ok(selection.finish_list(sources))
 }
 
 /// The hosts selected so far, and the filters that [`Selection::finish`] applies to all of them.
 #[derive(Default)]
 struct Selection {
     set: HostSet,
-    excluded: HostSet,
+    excluded: HostFilter,
     keep: Vec<Matcher>,
-    drop: Vec<Matcher>,
 }
 
 impl Selection {
-    fn finish(mut self) -> HostSet {
-        self.set.exclude(&self.excluded);
-        if !(self.keep.is_empty() && self.drop.is_empty()) {
-            let wanted = |host: &Host| {
-                self.keep.iter().all(|matcher| matcher.matches(&host.name))
-                    && !self.drop.iter().any(|matcher| matcher.matches(&host.name))
-            };
-            self.set.keep(wanted);
+    fn finish(mut self, sources: &mut dyn ListSources) -> HostSet {
+        self.excluded.remove_from(&mut self.set, sources);
+        if !self.keep.is_empty() {
+            self.set
+                .keep(|host| self.keep.iter().all(|matcher| matcher.matches(&host.name)));
         }
         self.set
     }
 
+    /// As [`Selection::finish`], for a whole list: each host stays in one spelling.
+    fn finish_list(self, sources: &mut dyn ListSources) -> HostSet {
+        let mut set = self.finish(sources);
+        merge_spellings(&mut set, sources);
+        set
+    }
+
     fn merge(&mut self, other: Selection) {
         self.set.add(&other.set);
-        self.excluded.add(&other.excluded);
+        self.excluded.merge(other.excluded);
         self.keep.extend(other.keep);
-        self.drop.extend(other.drop);
     }
 
     fn check_size(&self) -> Result<(), ListError> {
-        for set in [&self.set, &self.excluded] {
+        for set in [&self.set, self.excluded.hosts()] {
             if set.len_at_most() > HOST_LIMIT {
                 check_count(set.len() as u128)?;
             }
@@ -193,6 +198,10 @@ impl<'a> Expander<'a> {
         }
     }
 
+    fn tokens<'t>(&self, text: &'t str) -> Result<Vec<Token<'t>>, ListError> {
+        tokens(text, &|name| self.sources.is_file(name))
+    }
+
     /// Fails above [`MAX_WORK`].
     fn count_work(&mut self, amount: usize) -> Result<(), ListError> {
         self.work = self.work.saturating_add(amount as u64);
@@ -206,7 +215,7 @@ impl<'a> Expander<'a> {
 
     fn text(&mut self, text: &str, selection: &mut Selection) -> Result<(), ListError> {
         let text = &*as_seen(text)?;
-        let tokens = tokens(text)?;
+        let tokens = self.tokens(text)?;
         // The left operand of an operator is only what stands on the same line.
         let mut line = tokens
             .iter()
@@ -245,7 +254,7 @@ impl<'a> Expander<'a> {
     ) -> Result<(), ListError> {
         let seen = as_seen(text).map_err(at)?;
         let only_adds = |token: &Token<'_>| token.operator == b',' && !token.excluded && !token.word.starts_with('/');
-        match tokens(&seen) {
+        match self.tokens(&seen) {
             Ok(tokens) if tokens.iter().all(only_adds) => {
                 for token in tokens {
                     self.entry(|this| this.token(token, selection).map_err(|e| at(e.at(&seen, token.word))))?;
@@ -310,46 +319,82 @@ impl<'a> Expander<'a> {
         }
     }
 
-    fn token(&mut self, token: Token<'_>, selection: &mut Selection) -> Result<(), ListError> {
-        let group = token.word.starts_with(['@', '^']);
-        let matcher = if group { None } else { Matcher::parse(token.word)? };
-        if let Some(matcher) = matcher {
-            self.filter(&matcher)?;
-            self.count_work(selection.set.len_at_most())?;
-            match (token.operator, &matcher) {
-                _ if token.excluded => selection.drop.push(matcher),
-                (b'!', _) => selection.set.keep(|host| !matcher.matches(&host.name)),
-                (b'&', _) => selection.set.keep(|host| matcher.matches(&host.name)),
-                (b',', Matcher::Regex(_)) => selection.keep.push(matcher),
-                (operator, Matcher::Globs(_)) => {
-                    let mut all = Selection::default();
-                    self.all(None, &mut all)?;
-                    let mut all = all.finish();
-                    all.keep(|host| matcher.matches(&host.name));
-                    match operator {
-                        b',' => selection.set.add(&all),
-                        _ => selection.set.xor(&all),
-                    }
-                }
-                _ => return Err(ListError::new("an expression cannot follow a '^': it names no hosts")),
-            }
-        } else if token.operator == b',' && !token.excluded {
-            self.hosts(token.word, selection)?;
+    /// The pattern of a word, counted against the limits; `None` if the word names hosts.
+    fn pattern(&mut self, word: &str) -> Result<Option<Matcher>, ListError> {
+        let matcher = if word.starts_with(['@', '^']) {
+            None
         } else {
-            let mut operand = Selection::default();
-            let adding = std::mem::replace(&mut self.adding, false);
-            self.hosts(token.word, &mut operand)?;
-            self.adding = adding;
-            let other = operand.finish();
-            let size = if token.excluded { 0 } else { selection.set.len_at_most() };
-            self.count_work(size.saturating_add(other.len_at_most()))?;
-            match token.operator {
-                _ if token.excluded => selection.excluded.add(&other),
-                b'!' => selection.set.minus(&other),
-                b'&' => selection.set.and(&other),
-                _ => selection.set.xor(&other),
+            Matcher::parse(word)?
+        };
+        if let Some(matcher) = &matcher {
+            self.filter(matcher)?;
+        }
+        Ok(matcher)
+    }
+
+    /// A word that other hosts are compared with. All its entries must be valid.
+    fn operand(&mut self, word: &str) -> Result<Operand, ListError> {
+        if let Some(matcher) = self.pattern(word)? {
+            return Ok(Operand::Pattern(matcher));
+        }
+        let mut operand = Selection::default();
+        let adding = std::mem::replace(&mut self.adding, false);
+        self.hosts(word, &mut operand)?;
+        self.adding = adding;
+        let hosts = operand.finish(self.sources);
+        self.count_work(hosts.len_at_most())?;
+        Ok(Operand::Hosts(hosts))
+    }
+
+    /// The hosts of all groups that wildcards match.
+    fn matching(&mut self, matcher: &Matcher) -> Result<HostSet, ListError> {
+        if let Matcher::Regex(_) = matcher {
+            return Err(ListError::new("a regular expression cannot follow '^'"));
+        }
+        let mut all = Selection::default();
+        self.all(None, &mut all)?;
+        let mut all = all.finish(self.sources);
+        let as_written = self.sources.names_as_written();
+        all.keep(|host| matcher.matches_host(&host.name, as_written, false));
+        Ok(all)
+    }
+
+    fn token(&mut self, token: Token<'_>, selection: &mut Selection) -> Result<(), ListError> {
+        if token.operator == b',' && !token.excluded {
+            match self.pattern(token.word)? {
+                None => self.hosts(token.word, selection)?,
+                Some(matcher @ Matcher::Regex(_)) => selection.keep.push(matcher),
+                Some(matcher) => {
+                    self.count_work(selection.set.len_at_most())?;
+                    selection.set.add(&self.matching(&matcher)?);
+                }
+            }
+            return selection.check_size();
+        }
+        let operand = self.operand(token.word)?;
+        // A group or file may exclude hosts that it does not have; only the user's own words are reported.
+        let word = |sign: char| self.open.is_empty().then(|| format!("{sign}{}", token.word));
+        if token.excluded {
+            selection.excluded.push(word('-'), operand);
+            return selection.check_size();
+        }
+        let mut filter = HostFilter::default();
+        match (token.operator, operand) {
+            (b'!', operand) => {
+                filter.push(word('!'), operand);
+                filter.remove_from(&mut selection.set, self.sources);
+            }
+            (b'&', operand) => {
+                filter.push(None, operand);
+                filter.keep_in(&mut selection.set, self.sources);
+            }
+            (_, Operand::Hosts(hosts)) => symmetric_difference(&mut selection.set, &hosts, self.sources),
+            (_, Operand::Pattern(matcher)) => {
+                let hosts = self.matching(&matcher)?;
+                symmetric_difference(&mut selection.set, &hosts, self.sources);
             }
         }
+        self.count_work(selection.set.len_at_most())?;
         selection.check_size()
     }
 
@@ -453,13 +498,13 @@ impl<'a> Expander<'a> {
 
     /// Expands the content of a group. Group names without a source in it belong to the same source.
     fn group_text(&mut self, found: GroupText) -> Result<HostSet, ListError> {
-        self.count_work(found.text.len() / 4 + WORK_PER_SOURCE)?;
+        self.count_work(found.text.len() / 4 + WORK_PER_GROUP)?;
         let outer = self.within.replace(found.source);
         let mut selection = Selection::default();
         let numbered = found.text.trim_ascii().contains(&b'\n');
         self.lines(&found.text, &found.place, numbered, false, &mut selection)?;
         self.within = outer;
-        Ok(selection.finish())
+        Ok(selection.finish(self.sources))
     }
 
     fn all(&mut self, source: Option<&str>, selection: &mut Selection) -> Result<(), ListError> {

@@ -4,6 +4,8 @@ use regex::{Regex, RegexBuilder};
 
 use super::error::ListError;
 use super::range;
+use super::spelling::short_name;
+use crate::text::normalized_host_name;
 
 /// Memory of one compiled expression, in bytes.
 const REGEX_LIMIT: usize = 1 << 20;
@@ -48,6 +50,26 @@ impl Matcher {
         match self {
             Matcher::Regex(_) => 1,
             Matcher::Globs(globs) => globs.len(),
+        }
+    }
+
+    /// Wildcards match a host in every spelling. An expression sees the name as written, and in every spelling only if it
+    /// `removes` hosts: one that selects must not reach more hosts than its author saw.
+    pub fn matches_host(&self, name: &str, as_written: bool, removes: bool) -> bool {
+        let name_matches = self.matches(name);
+        if name_matches || as_written {
+            return name_matches;
+        }
+        let name = normalized_host_name(name);
+        let spellings = [&*name, short_name(&name)];
+        match self {
+            Matcher::Regex(regex) => removes && spellings.iter().any(|name| regex.is_match(name)),
+            Matcher::Globs(globs) => globs.iter().any(|glob| {
+                let glob = normalized_host_name(glob);
+                spellings
+                    .iter()
+                    .any(|name| glob_matches(glob.as_bytes(), name.as_bytes()))
+            }),
         }
     }
 

@@ -17,6 +17,7 @@ mod product;
 mod range;
 mod set;
 mod sources;
+mod spelling;
 
 pub use addr::AddrRange;
 pub use cfrun_hosts::CfrunHostsFile;
@@ -24,14 +25,15 @@ pub use cfrun_hosts::{CfrunHost, CfrunHosts, OutputLevel};
 pub use error::ListError;
 pub use fold::{FoldStyle, StepThreshold, fold, fold_parts, in_fold_order, unfolded};
 pub use groups::{Groups, clustershell};
-pub use host::Host;
+pub use host::{Host, InvalidHost};
 pub use list::filter::HostFilter;
 pub use list::{HOST_LIMIT, expand, expand_lines, expand_with, filter_with, only_filters};
 pub use natural::natural;
 pub use nodeset::{exact_set, expand_nodeset, expand_rangeset, written};
 pub use range::indices;
 pub use set::HostSet;
-pub use sources::{GroupName, GroupText, ListSources};
+pub use sources::{GroupName, GroupText, ListNote, ListSources, TextOnly};
+pub use spelling::{merge_spellings, short_name, spelled_alike, symmetric_difference};
 
 #[cfg(test)]
 mod properties;

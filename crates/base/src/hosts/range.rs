@@ -118,10 +118,10 @@ pub(super) fn group_names(word: &str) -> Result<Vec<String>, String> {
 }
 
 /// The indices below `len` in ranges such as `0-3,9` or `1-9/2`, in ascending order without duplicates.
-pub fn indices(text: &str, len: usize) -> Result<Vec<usize>, String> {
+pub fn indices(text: &str, len: usize) -> Result<Vec<usize>, super::ListError> {
     let mut found = std::collections::BTreeSet::new();
     for part in text.split(',') {
-        let range = Range::parse(part.trim())?;
+        let range = Range::parse(part.trim()).map_err(super::ListError::new)?;
         let last = range.last.min((len as u64).saturating_sub(1));
         if range.first < len as u64 {
             found.extend((range.first..=last).step_by(range.step as usize).map(|n| n as usize));
@@ -132,7 +132,7 @@ pub fn indices(text: &str, len: usize) -> Result<Vec<usize>, String> {
 
 impl<'a> Pattern<'a> {
     /// The error is one sentence.
-    pub fn parse(name: &'a str) -> Result<Self, String> {
+    pub(super) fn parse(name: &'a str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut rest = name;
         // A short text can expand to a million names, so the length of each is limited before that.

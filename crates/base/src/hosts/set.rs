@@ -9,6 +9,7 @@ use super::fold::{FoldStyle, Set, fold_parts, split_numbers, write_products};
 use super::host::Host;
 use super::product::{self, Combination, Member, Operator, Spans};
 use super::range::Pattern;
+use super::spelling::{self, NameKind};
 use crate::text::same_host;
 
 /// The most words that a set keeps unexpanded.
@@ -342,31 +343,23 @@ impl HostSet {
         }
     }
 
-    /// Whether a host has a user or port of its own.
-    fn has_logins(&self) -> bool {
-        let has_login = |host: &Host| host.user.is_some() || host.port.is_some();
+    /// Whether the predicate holds for a host, or for a word that is not expanded yet.
+    fn any_word(&self, holds: impl Fn(&Host) -> bool) -> bool {
         if self.is_product() {
-            self.steps
-                .iter()
-                .flat_map(|step| &step.words)
-                .any(|word| has_login(&word.host))
+            let mut words = self.steps.iter().flat_map(|step| &step.words);
+            words.any(|word| holds(&word.host))
         } else {
-            self.hosts().iter().any(has_login)
+            self.hosts().iter().any(holds)
         }
     }
 
-    /// Removes hosts. One without user and port is removed under every user and port.
-    pub fn exclude(&mut self, other: &HostSet) {
-        self.minus(other);
-        if self.has_logins() {
-            self.keep(|host| !other.contains(&host.without_login()));
-        }
+    /// Whether a host has a user or port of its own.
+    pub(super) fn has_logins(&self) -> bool {
+        self.any_word(|host| host.user.is_some() || host.port.is_some())
     }
 
-    /// Whether [`HostSet::exclude`] would remove something.
-    pub fn has_any_of(&self, other: &HostSet) -> bool {
-        other.iter().any(|host| self.contains(host))
-            || self.has_logins() && self.iter().any(|host| other.contains(&host.without_login()))
+    pub(super) fn has_kind(&self, kind: NameKind) -> bool {
+        self.any_word(|host| spelling::kind(&host.name) == kind)
     }
 
     /// Intersection.

@@ -1,6 +1,9 @@
 //! Files, standard input and groups that a host list refers to.
 
+use std::fmt;
+
 use super::error::ListError;
+use super::host::Host;
 
 /// A reference to a group, `@source:name`.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +23,23 @@ pub struct GroupText {
     pub place: String,
     /// The source of the group.
     pub source: String,
+}
+
+/// A remark on a word that removes hosts. The word includes its sign or option.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListNote {
+    RemovesNothing(String),
+    /// It removes these hosts, which the list has in another spelling.
+    OtherSpelling(String, Vec<Host>),
+}
+
+impl fmt::Display for ListNote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ListNote::RemovesNothing(word) => write!(f, "{word}: no such host is in the list"),
+            ListNote::OtherSpelling(word, hosts) => write!(f, "{word} leaves out {}", super::fold(hosts)),
+        }
+    }
 }
 
 /// Reads what a host list refers to.
@@ -49,6 +69,20 @@ pub trait ListSources {
     fn all(&mut self, _source: Option<&str>) -> Result<Option<GroupText>, ListError> {
         Ok(None)
     }
+    /// Whether a file exists. It decides where a file name with blanks ends.
+    fn is_file(&self, _name: &str) -> bool {
+        false
+    }
+    /// Whether a short name and a full name are different hosts, as in pdsh and ClusterShell.
+    fn names_as_written(&self) -> bool {
+        false
+    }
+    /// Whether a short and a full name that are both in a list are one machine. By default they are unless the domain is a
+    /// single label, as in `web1.dc2`.
+    fn same_machine(&mut self, _short: &str, full: &str) -> bool {
+        full.trim_end_matches('.').matches('.').count() > 1
+    }
+    fn note(&mut self, _note: ListNote) {}
 }
 
 /// Refuses lists that refer to files, standard input or groups.

@@ -241,16 +241,16 @@ fn indices_are_parsed_like_ranges() {
 fn filters_match_names_and_patterns() {
     assert_eq!(names("web[1-3],db1,/^web/,-/3/"), ["web1", "web2"]);
     assert_eq!(names("web[1-3],db1!web*"), ["db1"]);
-    assert_eq!(why("a^/b/"), "an expression cannot follow a '^': it names no hosts");
+    assert_eq!(why("a^/b/"), "a regular expression cannot follow '^'");
     assert_eq!(why("web*"), "groups are not known here");
     let many = "-a*,".repeat(257);
     assert_eq!(why(&many), "more than 256 expressions or wildcard words");
     for (filter, kept, left) in [("n1,w*,/9$/", "n[1,9],web1", "n2"), ("n[1-9]", "n[1-2,9]", "web1")] {
-        let filter = HostFilter::parse(filter, &mut TextOnly).unwrap();
+        let filter = HostFilter::parse("-x", filter, &mut TextOnly).unwrap();
         let all = expand("n[1-2],web1,n9").unwrap();
         let (mut some, mut others) = (all.clone(), all);
-        filter.keep_in(&mut some);
-        filter.remove_from(&mut others);
+        filter.keep_in(&mut some, &mut TextOnly);
+        filter.remove_from(&mut others, &mut TextOnly);
         assert_eq!((fold(some.iter()), fold(others.iter())), (kept.into(), left.into()));
     }
     assert!(only_filters("-n1 /x/").unwrap() && !only_filters("-n1,n2").unwrap() && !only_filters("").unwrap());
@@ -400,8 +400,8 @@ fn case_and_final_dot_make_no_other_host() {
     assert_eq!(list("db1.Example.org,DB1.example.org."), "db1.Example.org");
     assert_eq!(list("n[1-3],-N2."), "n[1,3]");
     assert_eq!(list("N[1-3]&n[2-9]"), "N[2-3]");
-    let filter = HostFilter::parse("WEB2", &mut TextOnly).unwrap();
+    let filter = HostFilter::parse("-x", "WEB2", &mut TextOnly).unwrap();
     let mut set = expand("web2.,web3").unwrap();
-    filter.remove_from(&mut set);
+    filter.remove_from(&mut set, &mut TextOnly);
     assert_eq!(fold(set.iter()), "web3");
 }

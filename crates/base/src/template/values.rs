@@ -25,11 +25,27 @@ impl Default for Values {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum ValueError {
+    #[error("invalid token name '{0}'")]
+    Name(String),
+    #[error("expected a JSON object, found {0}")]
+    NotObject(&'static str),
+    #[error("line {0} is not valid UTF-8")]
+    NotUtf8(usize),
+    #[error(transparent)]
+    Text(#[from] text::TextError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("{0}: found {1}")]
+    LookAlike(serde_json::Error, text::LookAlike),
+}
+
 impl Values {
     /// Fails if the name is not valid for a token.
-    pub fn set(&mut self, name: &str, value: impl Into<String>) -> Result<(), String> {
+    pub fn set(&mut self, name: &str, value: impl Into<String>) -> Result<(), ValueError> {
         if name.is_empty() || name.chars().any(|c| c.is_whitespace() || c.is_control()) {
-            return Err(format!("'{name}' is no name of a token"));
+            return Err(ValueError::Name(name.into()));
         }
         if let Value::Object(map) = &mut self.data {
             map.insert(name.to_string(), Value::String(value.into()));
@@ -38,16 +54,13 @@ impl Values {
     }
 
     /// Adds all members of a JSON object; other types are an error.
-    pub fn merge(&mut self, value: Value) -> Result<(), String> {
+    pub fn merge(&mut self, value: Value) -> Result<(), ValueError> {
         match (value, &mut self.data) {
             (Value::Object(new), Value::Object(map)) => {
                 map.extend(new);
                 Ok(())
             }
-            (other, _) => Err(format!(
-                "expected an object with values by name, found {}",
-                kind(&other)
-            )),
+            (other, _) => Err(ValueError::NotObject(kind(&other))),
         }
     }
 
@@ -74,11 +87,11 @@ impl Values {
 }
 
 /// Parses a JSON file as people save it. A number that would be written in another way stays as it is written, as text: `1.10`.
-pub fn parse_json(bytes: &[u8]) -> Result<Value, String> {
-    let json = text::read(bytes).map_err(|e| e.to_string())?;
+pub fn parse_json(bytes: &[u8]) -> Result<Value, ValueError> {
+    let json = text::read(bytes)?;
     if let Err(e) = json.to_str() {
         let line = json[..e.valid_up_to()].lines_with_terminator().count().max(1);
-        return Err(format!("line {line} has a character that is not UTF-8"));
+        return Err(ValueError::NotUtf8(line));
     }
     if let Err(e) = serde_json::from_slice::<Value>(&json) {
         let line = json
@@ -87,11 +100,11 @@ pub fn parse_json(bytes: &[u8]) -> Result<Value, String> {
             .unwrap_or_default();
         let from = e.column().saturating_sub(1).min(line.len());
         return Err(match text::look_alike(text::whole_chars(line, from, line.len())) {
-            Some(found) => format!("{e}: there is {found}"),
-            None => e.to_string(),
+            Some(found) => ValueError::LookAlike(e, found),
+            None => e.into(),
         });
     }
-    serde_json::from_slice(&with_written_numbers(&json)).map_err(|e| e.to_string())
+    serde_json::from_slice(&with_written_numbers(&json)).map_err(ValueError::Json)
 }
 
 /// Valid JSON with quotes around the numbers that serde_json would not write back as they are.
@@ -174,9 +187,9 @@ mod tests {
 
     #[test]
     fn json_errors_name_look_alikes() {
-        let error = parse_json("{\n  “A”: 1}".as_bytes()).unwrap_err();
+        let error = parse_json("{\n  “A”: 1}".as_bytes()).unwrap_err().to_string();
         assert!(error.ends_with("there is a typographic quote (U+201C)"), "{error}");
-        let error = parse_json("{\"A\":\u{a0}1}".as_bytes()).unwrap_err();
+        let error = parse_json("{\"A\":\u{a0}1}".as_bytes()).unwrap_err().to_string();
         assert!(error.ends_with("there is a no-break space (U+00A0)"), "{error}");
     }
 }

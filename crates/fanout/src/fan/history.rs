@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::result::{Report, State};
-use dsau_base::hosts::Host;
+use dsau_base::hosts::{Host, InvalidHost};
 use dsau_base::sys::Paths;
 
 /// How many reports of a tool are kept.
@@ -64,11 +64,25 @@ pub struct RunReport {
     /// Whether `%h` and the like in the command stood for the host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub subst: bool,
+    /// How the hosts took turns.
+    #[serde(default, flatten)]
+    pub rolling: Rolling,
     /// When it began (RFC 3339).
     pub started: String,
     /// When it ended (RFC 3339).
     pub ended: String,
     pub hosts: Vec<HostRecord>,
+}
+
+/// `--batch`, `--delay` and `--max-failures` of a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rolling {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_failures: Option<String>,
 }
 
 /// One host of a run.
@@ -108,6 +122,8 @@ pub enum HostFilter {
     Succeeded,
     Failed,
     Unreachable,
+    /// All that did not succeed.
+    Unfinished,
     All,
 }
 
@@ -142,10 +158,11 @@ impl From<&Report> for HostRecord {
 
 impl RunReport {
     /// The hosts to run on again. Stopped hosts count as unreachable: their result is unknown.
-    pub fn select(&self, which: HostFilter) -> Result<Vec<Host>, String> {
+    pub fn select(&self, which: HostFilter) -> Result<Vec<Host>, InvalidHost> {
         let wanted = |kind| match which {
             HostFilter::All => true,
             HostFilter::Succeeded => kind == EndKind::Succeeded,
+            HostFilter::Unfinished => kind != EndKind::Succeeded,
             HostFilter::Failed => kind == EndKind::Failed,
             HostFilter::Unreachable => matches!(kind, EndKind::Unreachable | EndKind::Stopped),
         };
@@ -268,6 +285,7 @@ mod tests {
             ssh_options: vec!["Port=2222".into()],
             gateway: None,
             subst: true,
+            rolling: Rolling::default(),
             started: format!("2026-11-21T23:21:{:02}.{:03}Z", number / 1000, number % 1000),
             ended: "2026-11-21T23:22:00Z".into(),
             hosts: reports.iter().map(HostRecord::from).collect(),

@@ -166,6 +166,16 @@ impl EventLoop<'_> {
         }
     }
 
+    fn cancel_unstarted(&mut self) {
+        for waiting in std::mem::take(&mut self.waiting) {
+            if waiting.attempt == 1 {
+                self.report(waiting.job, State::Cancelled, Duration::ZERO, 0);
+            } else {
+                self.waiting.push_back(waiting);
+            }
+        }
+    }
+
     fn report(&mut self, job: usize, state: State, took: Duration, attempts: u32) {
         let report = self.jobs[job].report(state, took, attempts);
         self.sink.done(job, &report);
@@ -186,6 +196,9 @@ impl EventLoop<'_> {
     fn start(&mut self) {
         let now = Instant::now();
         while self.running.len() < self.window() {
+            if self.sink.draining() {
+                self.cancel_unstarted();
+            }
             let ready = |w: &QueuedJob| w.not_before.is_none_or(|time| time <= now);
             let Some(next) = self
                 .waiting

@@ -42,6 +42,10 @@ pub trait Sink {
     fn closed(&self) -> bool {
         false
     }
+    /// No further host is to be started; those that are running finish.
+    fn draining(&self) -> bool {
+        false
+    }
     /// Further descriptors to poll for input. Asked for once.
     fn watch(&mut self) -> Vec<OwnedFd> {
         Vec::new()

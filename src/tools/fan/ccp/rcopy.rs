@@ -35,7 +35,7 @@ pub(super) fn run(
         let path = BString::from(source.as_bytes());
         let name = Path::new(source).file_name().map(|name| BString::from(name.as_bytes()));
         let name = name.ok_or_else(|| Fail::usage(format!("'{path}' has no name that a copy could get")))?;
-        if named.iter().any(|(_, known)| *known == name) {
+        if name.find_byteset(b"*?[").is_none() && named.iter().any(|(_, known)| *known == name) {
             return Err(Fail::usage(format!("another source is called {name} too")));
         }
         named.push((path, name));

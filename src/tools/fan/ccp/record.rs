@@ -73,6 +73,7 @@ impl CopyReport {
             ssh_options: targets.ssh.options.clone(),
             gateway: None,
             subst: false,
+            rolling: Default::default(),
             started: jiff::Timestamp::now().to_string(),
             ended: String::new(),
             hosts: Vec::new(),

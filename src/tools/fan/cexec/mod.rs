@@ -69,6 +69,12 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
             env: &options.command.env,
         },
     )?;
+    if let (Some(reports::Which::Unfinished), Some((_, run))) = (options.reports.retry, &retried) {
+        // A rolling run resumes as one.
+        options.batch = options.batch.or(run.rolling.batch);
+        options.delay = options.delay.or(run.rolling.delay);
+        options.max_failures = options.max_failures.or(run.rolling.max_failures.clone());
+    }
     let mut targets = match &retried {
         Some((hosts, run)) => Targets::from_report(&options.targets, hosts.clone(), run)?,
         None => Targets::from_args(&options.targets, &profile.groups)?,
@@ -112,7 +118,12 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     if let Some(dir) = output_dirs.iter().flatten().find(|dir| !dir.is_dir()) {
         return Err(Fail::usage(format!("{} is not a directory", dir.display())));
     }
-    let halt = HaltLimit::from_args(options.halt.as_deref())?;
+    let halt = HaltLimit::from_args("--halt", options.halt.as_deref())?;
+    let max_failures = HaltLimit::from_args("--max-failures", options.max_failures.as_deref())?;
+    if max_failures.is_some() && !gateways.is_empty() && options.batch.is_none() {
+        return Err(Fail::usage("--max-failures with gateways requires --batch")
+            .hint("a gateway starts all hosts that it is given"));
+    }
     let interactive = options.interactive;
     if interactive && targets.stdin_used {
         return Err(Fail::usage(
@@ -128,6 +139,9 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         let fail = Fail::usage("no command given").hint("try 'cexec uptime', or 'cexec -i' for a prompt");
         return Err(split_list::hint_at_empty_variable(fail, &matches));
     }
+    if !options.local && !interactive {
+        targets.confirm_default()?;
+    }
     if let Some(retries) = options.retries {
         targets.options.patience = retries;
     }
@@ -141,6 +155,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         gateways,
         subst: options.command.subst || kept.is_some_and(|run| run.subst),
         halt,
+        max_failures,
         headers: headers(&options, profile),
         show_saved: profile.shows_saved,
         errors: profile.errors,

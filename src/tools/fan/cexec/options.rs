@@ -54,7 +54,10 @@ pub(super) struct Options {
     /// Retry up to N times if a host is down or does not answer
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub retries: Option<u32>,
-    /// Stop the run when this many hosts have failed
+    /// Start no further hosts when this many have failed; running commands finish
+    #[arg(long, value_name = "N|N%")]
+    pub max_failures: Option<String>,
+    /// Kill the commands on all hosts, healthy ones too, when this many have failed; see --max-failures
     #[arg(long, value_name = "N|N%")]
     pub halt: Option<String>,
     /// Serve the hosts in batches of N, one after the other
@@ -103,7 +106,7 @@ impl Options {
     }
 }
 
-/// How many failed hosts stop the run (`--halt`).
+/// How many failed hosts stop the run (`--halt`, `--max-failures`).
 #[derive(Clone, Copy)]
 pub(super) enum HaltLimit {
     Hosts(usize),
@@ -111,7 +114,7 @@ pub(super) enum HaltLimit {
 }
 
 impl HaltLimit {
-    pub fn from_args(text: Option<&str>) -> Result<Option<Self>, Fail> {
+    pub fn from_args(option: &str, text: Option<&str>) -> Result<Option<Self>, Fail> {
         let Some(text) = text else {
             return Ok(None);
         };
@@ -124,7 +127,7 @@ impl HaltLimit {
         };
         let wrong = || {
             Fail::usage(format!(
-                "--halt: '{text}' is neither a number of hosts nor a percentage"
+                "{option}: '{text}' is neither a number of hosts nor a percentage"
             ))
         };
         limit.map(Some).ok_or_else(wrong)

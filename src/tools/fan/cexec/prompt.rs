@@ -240,9 +240,9 @@ impl Prompt<'_> {
         };
         match change {
             HostChange::Remove => {
-                HostFilter::parse(list, &mut source)
+                HostFilter::parse("-", list, &mut source)
                     .map_err(fail)?
-                    .remove_from(&mut set);
+                    .remove_from(&mut set, &mut source);
             }
             HostChange::Set if hosts::only_filters(list).map_err(fail)? => {
                 set = hosts::filter_with(list, set, &mut source).map_err(fail)?;
@@ -258,6 +258,8 @@ impl Prompt<'_> {
                 }
             }
         }
+        hosts::merge_spellings(&mut set, &mut source);
+        source.report_notes(self.invocation.prog);
         if set.is_empty() {
             return Err(Fail::usage("no hosts would be left"));
         }

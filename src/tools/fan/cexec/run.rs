@@ -13,7 +13,7 @@ use crate::tools::fan::targets::{self, GroupsOf, SystemSources, Targets};
 use crate::tools::fan::{cannot_run, cannot_write, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::Host;
-use dsau_fanout::fan::{self, CommandWrapper, Job, Report, State, StopSignals, history, relay};
+use dsau_fanout::fan::{self, CommandWrapper, Job, Report, Sink, State, StopSignals, history, relay};
 
 /// What all commands of one `cexec` have in common; with `--interactive` there are many.
 pub struct Invocation<'a> {
@@ -32,6 +32,7 @@ pub struct Invocation<'a> {
     /// `%h` and the like in the command stand for the host.
     pub subst: bool,
     pub halt: Option<HaltLimit>,
+    pub max_failures: Option<HaltLimit>,
     pub headers: Headers,
     pub show_saved: bool,
     pub errors: ErrorOutput,
@@ -59,7 +60,7 @@ impl Invocation<'_> {
         let mut sink = self.output_sink(targets, format);
         let results = self.run_batches(&jobs, targets, &mut sink).map_err(cannot_run)?;
         let written = history::write(&self.reports_dir, &self.report(targets, words, started, &results));
-        let halted = sink.halted();
+        let halted = sink.halted() || (sink.draining() && results.iter().any(|result| result.attempts == 0));
         let shown = sink.finish();
         let (typed_ahead, output_closed) = (sink.typed_ahead(), sink.output_closed());
         // It holds the lock on standard output, which messages below need.
@@ -94,6 +95,7 @@ impl Invocation<'_> {
             report_on_enter: !given.command.stdin && !targets.stdin_used,
             keep_typed: given.interactive,
             halt_after: self.halt.map(|limit| limit.of_hosts(targets.hosts.len())),
+            drain_after: self.max_failures.map(|limit| limit.of_hosts(targets.hosts.len())),
             headers: self.headers.clone(),
         };
         let (hosts, labels) = if given.labels.short {
@@ -114,13 +116,26 @@ impl Invocation<'_> {
         let mut results = Vec::with_capacity(jobs.len());
         for batch in jobs.chunks(size) {
             let begin = Instant::now();
-            while !results.is_empty() && begin.elapsed() < pause && self.stop.signal().is_none() && !sink.halted() {
+            while !results.is_empty()
+                && begin.elapsed() < pause
+                && self.stop.signal().is_none()
+                && !sink.halted()
+                && !sink.draining()
+            {
                 std::thread::sleep(Duration::from_millis(50).min(pause - begin.elapsed().min(pause)));
             }
             sink.first_job = results.len();
-            results.extend(match self.gateways.as_slice() {
-                [] => fan::run(batch, &targets.options, Some(&self.stop), sink)?,
-                gateways => relay::run(batch, gateways, &targets.ssh, &targets.options, Some(&self.stop), sink)?,
+            results.extend(if self.gateways.is_empty() || sink.draining() {
+                fan::run(batch, &targets.options, Some(&self.stop), sink)?
+            } else {
+                relay::run(
+                    batch,
+                    &self.gateways,
+                    &targets.ssh,
+                    &targets.options,
+                    Some(&self.stop),
+                    sink,
+                )?
             });
         }
         Ok(results)
@@ -147,6 +162,11 @@ impl Invocation<'_> {
             ssh_options: targets.ssh.options.clone(),
             gateway: self.gateway_list.clone(),
             subst: self.subst,
+            rolling: history::Rolling {
+                batch: self.options.batch,
+                delay: self.options.delay,
+                max_failures: self.options.max_failures.clone(),
+            },
             started,
             ended: jiff::Timestamp::now().to_string(),
             hosts: (results.iter().enumerate())
@@ -167,5 +187,8 @@ impl Invocation<'_> {
             "{}: halted: {failed} hosts failed, {killed} terminated, {waiting} not started",
             self.prog
         ));
+        if self.max_failures.is_some() {
+            stderr_line("  hint: 'cexec --retry unfinished' resumes the run");
+        }
     }
 }

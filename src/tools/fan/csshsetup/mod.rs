@@ -121,6 +121,7 @@ fn hosts_from_args(given: &options::Options) -> Result<(Vec<Host>, bool), Fail> 
         let name = file.display().to_string();
         set.add(&hosts::expand_lines(&bytes, &name, &mut groups).map_err(|e| fail(&e))?);
     }
+    groups.report_notes(TOOL.name);
     if set.is_empty() {
         Err(Fail::usage("no host given").hint("try 'csshsetup HOST' or 'csshsetup -r -f FILE'"))
     } else {

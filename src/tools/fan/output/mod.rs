@@ -480,6 +480,12 @@ impl Sink for OutputSink {
         self.progress_line.woken(&self.hosts)
     }
 
+    fn draining(&self) -> bool {
+        self.options
+            .drain_after
+            .is_some_and(|limit| self.progress_line.failed() >= limit)
+    }
+
     fn closed(&self) -> bool {
         self.out.closed() || self.write_error.is_some() || self.halted()
     }

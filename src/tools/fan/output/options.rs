@@ -31,6 +31,8 @@ pub struct OutputOptions {
     pub by_line: bool,
     /// The number of failed hosts that stops the run.
     pub halt_after: Option<usize>,
+    /// After this many failed hosts no further one is started.
+    pub drain_after: Option<usize>,
     pub headers: Headers,
 }
 

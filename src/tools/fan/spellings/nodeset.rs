@@ -218,7 +218,7 @@ impl Request {
         Ok(set)
     }
 
-    /// One argument; `-` stands for the words of standard input.
+    /// One argument, with a node set on each line; `-` stands for the words of standard input.
     fn read(&self, text: &str, sources: &mut SystemSources) -> Result<HostSet, ListError> {
         let one = |text: &str, sources: &mut SystemSources| {
             if self.has("-R") {
@@ -227,11 +227,14 @@ impl Request {
                 hosts::expand_nodeset(text, sources)
             }
         };
+        let mut set = HostSet::new();
         if text != "-" {
-            return one(text, sources);
+            for line in text.lines() {
+                set.add(&one(line, sources)?);
+            }
+            return Ok(set);
         }
         let bytes = sources.stdin()?;
-        let mut set = HostSet::new();
         for line in String::from_utf8_lossy(&bytes).lines() {
             let line = line.split('#').next().unwrap_or_default();
             for word in line.split_whitespace() {
@@ -314,7 +317,7 @@ fn steps(text: &str) -> Result<Option<StepThreshold>, Fail> {
 fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let request = Request::parse(items)?;
     request.check()?;
-    let style = request.style()?;
+    let mut style = request.style()?;
     let groupsconf = request.value("--groupsconf").map(PathBuf::from);
     let sources = &mut SystemSources::new(&GroupsOf::ClusterShell(groupsconf));
     if let Some(name) = request.value("-s") {
@@ -340,6 +343,11 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         return print(lines.map_err(|e| unusable_list(None, &e))?);
     }
     let set = request.evaluate(spelling.name, sources)?;
+    if let Some(StepThreshold::Millionths(share)) = style.steps {
+        // A percentage refers to the whole set, not to the hosts of one name.
+        let count = (set.len() * share as usize).div_ceil(1_000_000);
+        style.steps = Some(StepThreshold::Count(count.max(3)));
+    }
     let parts = match request.number("--split")? {
         _ if ["-I", "--pick", "--split", "--contiguous", "-O", "-R"]
             .iter()

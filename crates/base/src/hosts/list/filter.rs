@@ -1,83 +1,164 @@
-//! Selects hosts from a given set (`-x`, `-i`).
+//! Selects hosts from a given set: `-x`, `-i`, and the words of a list after `-`, `!` and `&`.
+
+use std::collections::HashSet;
 
 use super::{Expander, Selection, as_seen};
 use crate::hosts::error::ListError;
 use crate::hosts::host::Host;
-use crate::hosts::lexer::tokens;
 use crate::hosts::matcher::Matcher;
 use crate::hosts::set::HostSet;
-use crate::hosts::sources::ListSources;
+use crate::hosts::sources::{ListNote, ListSources};
+use crate::hosts::spelling::{self, short_name};
+use crate::text::normalized_host_name;
 
 /// The hosts that a list names, and those that its patterns match.
+#[derive(Default)]
 pub struct HostFilter {
     set: HostSet,
     matchers: Vec<Matcher>,
-    /// The words that are host names, not groups or patterns, with their hosts.
-    words: Vec<(String, HostSet)>,
+    /// The words to report on, as the user wrote them.
+    words: Vec<(String, Operand)>,
+}
+
+#[derive(Clone)]
+pub(super) enum Operand {
+    Hosts(HostSet),
+    Pattern(Matcher),
 }
 
 impl HostFilter {
-    pub fn parse(text: &str, sources: &mut dyn ListSources) -> Result<Self, ListError> {
+    /// `option` precedes the words of the list in notes, such as `-x`.
+    pub fn parse(option: &str, text: &str, sources: &mut dyn ListSources) -> Result<Self, ListError> {
         let mut expander = Expander::new(sources);
         expander.adding = false;
-        let (mut selection, mut matchers, mut words) = (Selection::default(), Vec::new(), Vec::new());
+        let mut filter = HostFilter::default();
         let text = &*as_seen(text)?;
-        let tokens = tokens(text)?;
-        let plain = tokens.iter().all(|token| token.operator == b',' && !token.excluded);
-        for token in tokens {
-            let group = !plain || token.word.starts_with(['@', '^']);
-            let at = |e: ListError| e.at(text, token.word);
-            match if group {
-                None
-            } else {
-                Matcher::parse(token.word).map_err(at)?
-            } {
-                Some(matcher) => {
-                    expander.filter(&matcher)?;
-                    matchers.push(matcher);
+        let tokens = expander.tokens(text)?;
+        if tokens.iter().all(|token| token.operator == b',' && !token.excluded) {
+            for token in tokens {
+                let operand = expander.operand(token.word).map_err(|e| e.at(text, token.word))?;
+                filter.push(Some(format!("{option} {}", token.word)), operand);
+            }
+        } else {
+            let mut selection = Selection::default();
+            expander.text(text, &mut selection)?;
+            let hosts = selection.finish(expander.sources);
+            filter.push(Some(format!("{option} {text}")), Operand::Hosts(hosts));
+        }
+        Ok(filter)
+    }
+
+    /// Adds an operand; with `word` it is reported if it removes no host.
+    pub(super) fn push(&mut self, word: Option<String>, operand: Operand) {
+        self.words.extend(word.map(|word| (word, operand.clone())));
+        match operand {
+            Operand::Hosts(hosts) => self.set.add(&hosts),
+            Operand::Pattern(matcher) => self.matchers.push(matcher),
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: HostFilter) {
+        self.set.add(&other.set);
+        self.matchers.extend(other.matchers);
+        self.words.extend(other.words);
+    }
+
+    pub(super) fn hosts(&self) -> &HostSet {
+        &self.set
+    }
+
+    /// The hosts of `set` that the filter names as they are written there. A name without user and port covers all of them.
+    fn named_in(&self, set: &HostSet) -> HostSet {
+        let mut named = set.clone();
+        if set.has_logins() {
+            named.keep(|host| self.set.contains(host) || self.set.contains(&host.without_login()));
+        } else {
+            named.and(&self.set);
+        }
+        named
+    }
+
+    /// Removes the selected hosts from a set, and reports the words that select none.
+    pub fn remove_from(&self, set: &mut HostSet, sources: &mut dyn ListSources) {
+        if self.matchers.is_empty() && self.set.is_empty() {
+            return;
+        }
+        let as_written = sources.names_as_written();
+        let mut removed = self.named_in(set);
+        let mut respelled = HostSet::new();
+        if !as_written {
+            respelled = spelling::named_otherwise(set, &self.set, sources);
+            removed.add(&respelled);
+        }
+        let matches = |matcher: &Matcher, host: &Host| matcher.matches_host(&host.name, as_written, true);
+        if !self.matchers.is_empty() {
+            let matching = set
+                .iter()
+                .filter(|host| self.matchers.iter().any(|matcher| matches(matcher, host)));
+            removed.add(&matching.cloned().collect());
+        }
+        let label = |host: &Host| normalized_host_name(short_name(&host.name)).into_owned();
+        let labels = |set: &HostSet| set.iter().map(label).collect::<HashSet<String>>();
+        // With one word the hosts of a large range need not be listed.
+        let alone = self.words.len() == 1 && self.matchers.is_empty();
+        let removed_labels = if alone { HashSet::new() } else { labels(&removed) };
+        let respelled_labels = labels(&respelled);
+        for (word, operand) in &self.words {
+            let effective = match operand {
+                Operand::Pattern(matcher) => removed.iter().any(|host| matches(matcher, host)),
+                Operand::Hosts(hosts) if hosts.is_empty() => true,
+                Operand::Hosts(_) if alone => !removed.is_empty(),
+                Operand::Hosts(hosts) => hosts.iter().any(|host| removed_labels.contains(&label(host))),
+            };
+            match operand {
+                _ if !effective => sources.note(ListNote::RemovesNothing(word.clone())),
+                Operand::Hosts(hosts) if !respelled.is_empty() && !respelled_labels.is_disjoint(&labels(hosts)) => {
+                    let own = labels(hosts);
+                    let hosts = respelled.iter().filter(|host| own.contains(&label(host)));
+                    sources.note(ListNote::OtherSpelling(word.clone(), hosts.cloned().collect()));
                 }
-                None if plain && !group => {
-                    let mut own = Selection::default();
-                    expander.token(token, &mut own).map_err(at)?;
-                    let own = own.finish();
-                    selection.set.add(&own);
-                    words.push((token.word.to_string(), own));
-                }
-                None => expander.token(token, &mut selection).map_err(at)?,
+                _ => {}
             }
         }
-        Ok(HostFilter {
-            set: selection.finish(),
-            matchers,
-            words,
-        })
+        set.minus(&self.set);
+        if set.has_logins() || !respelled.is_empty() || !self.matchers.is_empty() {
+            set.minus(&removed);
+        }
     }
 
-    /// The words that are host names but match nothing in the set, with their hosts.
-    pub fn without_match<'a>(&'a self, set: &'a HostSet) -> impl Iterator<Item = (&'a str, &'a HostSet)> {
-        let words = self.words.iter();
-        let words = words.filter(|(_, hosts)| !hosts.is_empty() && !set.has_any_of(hosts));
-        words.map(|(word, hosts)| (word.as_str(), hosts))
-    }
-
-    fn matches(&self, host: &Host) -> bool {
-        self.set.contains(host) || self.matchers.iter().any(|matcher| matcher.matches(&host.name))
-    }
-
-    /// Removes the selected hosts from a set.
-    pub fn remove_from(&self, set: &mut HostSet) {
-        set.exclude(&self.set);
-        if !self.matchers.is_empty() {
-            set.keep(|host| !self.matches(host));
+    /// For the `-x` of pdsh and clush, after [`HostFilter::remove_from`] on `before`: a word that named no host as written
+    /// removes those that have this name without their domain, which is how these tools show them.
+    pub fn remove_short_names(&self, before: &HostSet, set: &mut HostSet, sources: &mut dyn ListSources) {
+        for (word, operand) in &self.words {
+            let Operand::Hosts(hosts) = operand else { continue };
+            if hosts.iter().any(|host| before.contains(host)) {
+                continue;
+            }
+            let mut found = spelling::named_otherwise(set, hosts, sources);
+            found.keep(|host| short_name(&host.name) != host.name);
+            if !found.is_empty() {
+                set.minus(&found);
+                sources.note(ListNote::OtherSpelling(word.clone(), found.into_iter().collect()));
+            }
         }
     }
 
     /// Removes all other hosts.
-    pub fn keep_in(&self, set: &mut HostSet) {
-        if self.matchers.is_empty() {
-            set.and(&self.set)
-        } else {
-            set.keep(|host| self.matches(host))
+    pub fn keep_in(&self, set: &mut HostSet, sources: &mut dyn ListSources) {
+        let as_written = sources.names_as_written();
+        let mut named = HostSet::new();
+        if !as_written {
+            named = spelling::named_otherwise(set, &self.set, sources);
         }
+        if self.matchers.is_empty() && named.is_empty() && !set.has_logins() {
+            return set.and(&self.set);
+        }
+        named.add(&self.named_in(set));
+        let matches = |host: &Host| {
+            self.matchers
+                .iter()
+                .any(|matcher| matcher.matches_host(&host.name, as_written, false))
+        };
+        set.keep(|host| named.contains(host) || matches(host));
     }
 }

@@ -1,5 +1,6 @@
 # Sends files from a host (ccp --rcopy). For each "get NAME" on standard input: an archive of that file or directory in records
 # of 10240 bytes, then the SHA-256 of each file in it. $1: "all" to send directories too. NAME is escaped for printf %b.
+# For "list PATTERN": the name of each match, in hexadecimal.
 unset CDPATH
 export LC_ALL=C
 say() { printf 'dsau-ccp %s\n' "$*"; }
@@ -31,11 +32,22 @@ get() {
     say end
     exit $e
 }
+list() {
+    W=$(printf %b. "$1")
+    s=${W%.}
+    # A file that has the pattern as its name wins. A pattern without a match stays as it is, and "get" reports it.
+    IFS=
+    if [ -e "$s" ]; then set -- "$s"; else set -- $s; fi
+    unset IFS
+    for s; do say "match $(printf %s "$s" | od -An -v -tx1 | tr -d ' \n')"; done
+    say listed
+}
 bad=0
 say ready
 while read -r verb a; do
     case $verb in
     get) (get "$a" "$1") || bad=1 ;;
+    list) (list "$a") ;;
     done) exit $bad ;;
     esac
 done

@@ -4,6 +4,7 @@
 mod staging;
 mod tar_reader;
 
+use std::collections::{HashSet, VecDeque};
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
@@ -15,6 +16,7 @@ use super::job::Input;
 use super::protocol::{HostProtocol, LoginOutput, ProtocolFactory, Reply};
 use crate::ssh;
 use dsau_base::sys::at::Dir;
+use dsau_base::text::visible;
 use staging::StagingDir;
 use tar_reader::TarReader;
 
@@ -30,6 +32,9 @@ const HELLO: &[u8] = b"dsau-ccp ready";
 /// The longest line, in bytes.
 const LINE: usize = 16 * 1024;
 
+/// Files that one pattern may match on a host.
+const MAX_MATCHES: usize = 10_000;
+
 /// What is copied from every host, and where to.
 #[derive(Debug)]
 pub struct Download {
@@ -41,7 +46,7 @@ pub struct Download {
 }
 
 impl Download {
-    /// `sources`: paths on the hosts, each with the name here to which `.` and the suffix of the host are added. `place`:
+    /// `sources`: paths or shell patterns on the hosts, each with the name here to which `.` and the suffix of the host are added. `place`:
     /// an existing directory. `keep`: keep the times of the source.
     pub fn new(
         sources: Vec<(BString, BString)>,
@@ -75,12 +80,23 @@ impl Download {
 impl ProtocolFactory for Download {
     fn begin(self: Arc<Self>, job: usize) -> Box<dyn HostProtocol> {
         Box::new(HostDownload {
-            download: self,
+            download: Arc::clone(&self),
             job,
             line: Vec::new(),
             phase: Phase::Hello,
             greeting: LoginOutput::default(),
-            source: 0,
+            queue: self
+                .sources
+                .iter()
+                .map(|(path, name)| Source {
+                    path: path.clone(),
+                    name: name.clone(),
+                    is_pattern: path.find_byteset(b"*?[").is_some(),
+                })
+                .collect(),
+            matches: Vec::new(),
+            name: BString::default(),
+            names: HashSet::new(),
             tar: TarReader::default(),
             stage: None,
             troubles: Vec::new(),
@@ -91,10 +107,36 @@ impl ProtocolFactory for Download {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Hello,
+    Listing,
     Wait,
     Archive,
     Sums,
     Over,
+}
+
+/// A path on a host, and its name here without the suffix.
+struct Source {
+    path: BString,
+    name: BString,
+    is_pattern: bool,
+}
+
+impl Source {
+    /// From a `match` line of a host.
+    fn matched(hex: &[u8]) -> Option<Source> {
+        let byte = |pair: &[u8]| {
+            u8::from_str_radix(pair.to_str().ok()?, 16)
+                .ok()
+                .filter(|&byte| byte != 0)
+        };
+        let path: BString = hex.chunks(2).map(byte).collect::<Option<Vec<u8>>>()?.into();
+        let name = path.to_path().ok()?.file_name()?.as_encoded_bytes().into();
+        Some(Source {
+            path,
+            name,
+            is_pattern: false,
+        })
+    }
 }
 
 /// The state of the dialogue with one host.
@@ -104,7 +146,12 @@ struct HostDownload {
     line: Vec<u8>,
     phase: Phase,
     greeting: LoginOutput,
-    source: usize,
+    queue: VecDeque<Source>,
+    /// The matches of the pattern that is being listed.
+    matches: Vec<Source>,
+    /// The name here of the source being received, and those of all that were requested.
+    name: BString,
+    names: HashSet<BString>,
     tar: TarReader,
     stage: Option<StagingDir>,
     troubles: Vec<String>,
@@ -114,18 +161,25 @@ impl HostDownload {
     /// Asks for the next source, or ends the dialogue.
     fn request_next(&mut self, reply: &mut Reply) {
         self.stage = None;
-        match self.download.sources.get(self.source) {
-            Some((path, _)) => {
-                self.phase = Phase::Wait;
-                let name = ssh::encode(path);
-                reply.send_bytes([b"get ", name.as_slice(), b"\n"].concat());
+        while let Some(Source { path, name, is_pattern }) = self.queue.pop_front() {
+            if !is_pattern && !self.names.insert(name.clone()) {
+                self.troubles.push(format!(
+                    "{}: not copied: another source has the same file name",
+                    visible(&path)
+                ));
+                continue;
             }
-            None => {
-                self.phase = Phase::Over;
-                reply.send_bytes("done\n");
-                reply.close();
-            }
+            let (phase, verb) = if is_pattern {
+                (Phase::Listing, "list ")
+            } else {
+                (Phase::Wait, "get ")
+            };
+            (self.phase, self.name) = (phase, name);
+            return reply.send_bytes([verb.as_bytes(), &ssh::encode(&path), b"\n"].concat());
         }
+        self.phase = Phase::Over;
+        reply.send_bytes("done\n");
+        reply.close();
     }
 
     fn fail(&mut self, why: impl Into<String>, reply: &mut Reply) {
@@ -147,6 +201,22 @@ impl HostDownload {
                 self.request_next(reply);
             }
             (Phase::Hello, _) => self.greeting.line(line, reply),
+            (Phase::Listing, Some(b"listed")) => {
+                for source in self.matches.drain(..).rev() {
+                    self.queue.push_front(source);
+                }
+                self.request_next(reply);
+            }
+            (Phase::Listing, Some(said)) => {
+                if self.matches.len() >= MAX_MATCHES {
+                    return Err(io::Error::other(format!(
+                        "a pattern matches more than {MAX_MATCHES} files"
+                    )));
+                }
+                // `.` and `..`, which some shells give for `.*`, have no file name.
+                self.matches
+                    .extend(said.strip_prefix(b"match ").and_then(Source::matched));
+            }
             (Phase::Wait, Some(b"archive")) => {
                 self.tar = TarReader::default();
                 self.stage = Some(StagingDir::new(&self.download.place, self.download.keep)?);
@@ -157,12 +227,10 @@ impl HostDownload {
                     let name = self.name();
                     stage.finish(&self.download.place, name.as_bstr(), &mut self.troubles)?;
                 }
-                self.source += 1;
                 self.request_next(reply);
             }
             // This source cannot be sent; the host has said why on its standard error.
             (Phase::Wait, Some(b"next")) => {
-                self.source += 1;
                 self.request_next(reply);
             }
             (Phase::Sums, None) => {
@@ -177,9 +245,8 @@ impl HostDownload {
 
     /// The name of the present source here.
     fn name(&self) -> BString {
-        let (_, name) = &self.download.sources[self.source];
         let suffix = &self.download.suffixes[self.job];
-        [name.as_bytes(), b".", suffix.as_bytes()].concat().into()
+        [self.name.as_bytes(), b".", suffix.as_bytes()].concat().into()
     }
 }
 

@@ -265,7 +265,7 @@ impl Trust<'_> {
     }
 
     /// Looks on the host for the reason why it refuses our key: logs in with the password, or as root.
-    pub fn inside(&self, offer: &PasswordLogin<'_>, program: &Path) -> io::Result<Result<Vec<String>, String>> {
+    pub(super) fn inside(&self, offer: &PasswordLogin<'_>, program: &Path) -> io::Result<Result<Vec<String>, String>> {
         let user = login(&offer.host, offer.effective, &self.ssh);
         let keys = self.own_keys(&offer.effective.identities).join("\n") + "\n";
         let command = ssh::multiline_script(LOOK, &[user.as_bytes()]);

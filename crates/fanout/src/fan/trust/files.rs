@@ -97,7 +97,7 @@ pub fn key_location(effective: &HostConfig) -> KeyLocation {
     };
     match files.as_slice() {
         [] => KeyLocation::Default,
-        [small]
+        [small, ..]
             if small
                 .parent()
                 .is_some_and(|dir| dir.ends_with(".ssh/dsau/known_hosts.d")) =>
@@ -126,7 +126,7 @@ impl Trust<'_> {
     }
 
     /// Runs the script on this machine.
-    pub fn here(&self, verb: Verb, group: &str, input: &str) -> io::Result<Result<HomeReport, String>> {
+    pub(super) fn here(&self, verb: Verb, group: &str, input: &str) -> io::Result<Result<HomeReport, String>> {
         if verb == Verb::Add {
             std::fs::create_dir_all(&self.home)?;
         }

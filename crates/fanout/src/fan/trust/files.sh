@@ -96,10 +96,13 @@ names() { [ ! -e $conf ] || sed -n 's/^Host //p' $conf | tr ' ' '\n' | sed '/^$/
 configure() {
     learn=
     "${ssh:-ssh}" -G dsau.invalid 2>/dev/null </dev/null | grep -qi '^updatehostkeys \(true\|yes\)$' && learn=1
+    # Hashed lines for other ports of these hosts cannot be found and copied, so ssh keeps reading known_hosts, unless it is large.
+    hashed=$(grep -cs '^|1|' .ssh/known_hosts) also=
+    [ "${hashed:-0}" -eq 0 ] || [ "$hashed" -gt 200 ] || also=' ~/.ssh/known_hosts'
     sort -u $d/t.names | tr '\n' ' ' | fold -s -w 800 | sed 's/ *$//' | {
         echo "# Written by csshsetup, which takes it away again with --undo."
         while read -r line || [ -n "$line" ]; do
-            printf 'Host %s\n    UserKnownHostsFile ~/.ssh/dsau/known_hosts.d/%s\n' "$line" "$group"
+            printf 'Host %s\n    UserKnownHostsFile ~/.ssh/dsau/known_hosts.d/%s%s\n' "$line" "$group" "$also"
             printf '    StrictHostKeyChecking yes\n    HashKnownHosts no\n'
             [ -z "$learn" ] || echo '    UpdateHostKeys yes'
             [ -z "$1" ] || printf '    KexAlgorithms %s\n' "$1"

@@ -90,21 +90,33 @@ pub(in crate::ssh) struct Login<'a> {
     pub argv: &'a [OsString],
 }
 
+/// Why connections cannot be shared.
+#[derive(Debug, thiserror::Error)]
+pub enum NoMultiplexing {
+    #[error("{0}: the ssh configuration has its own multiplexing settings")]
+    Configured(String),
+    #[error("this user has no runtime directory")]
+    NoRuntimeDir,
+    #[error("{0}: {1}")]
+    Dir(PathBuf, std::io::Error),
+    #[error("{0}: invalid socket path")]
+    SocketPath(PathBuf),
+}
+
 impl MultiplexOptions {
-    /// Makes the directory of the sockets. The error says in one sentence why connections cannot be shared: the user's
-    /// ssh configuration has settings of its own for that (ignored with `forced`), or there is no private directory.
-    pub fn prepare(paths: &Paths, seconds: u32, forced: bool) -> Result<Self, String> {
+    /// Makes the directory of the sockets. `forced` ignores the multiplexing settings of the user's ssh configuration.
+    pub fn prepare(paths: &Paths, seconds: u32, forced: bool) -> Result<Self, NoMultiplexing> {
         let config = user_config::read();
         if let (Some(own), false) = (&config.custom_multiplexing, forced) {
-            return Err(format!("{own}: connections are left to the configuration of ssh"));
+            return Err(NoMultiplexing::Configured(own.to_string()));
         }
-        let dir = socket_dir(paths).ok_or("there is no run-time directory of this user's own")?;
-        make_private(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+        let dir = socket_dir(paths).ok_or(NoMultiplexing::NoRuntimeDir)?;
+        make_private(&dir).map_err(|e| NoMultiplexing::Dir(dir.clone(), e))?;
         // ssh expands `%` and `~` in a ControlPath.
         let plain = |b: &u8| b.is_ascii_alphanumeric() || b"/._-".contains(b);
         let bytes = dir.as_os_str().as_bytes();
         if bytes.len() + 1 + NAME_LENGTH > PATH_LIMIT || !bytes.iter().all(plain) {
-            return Err(format!("{}: no path for a socket", dir.display()));
+            return Err(NoMultiplexing::SocketPath(dir));
         }
         Ok(MultiplexOptions {
             dir,

@@ -377,9 +377,10 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
     if worker(&command)? || sudo {
         return Err(Fail::usage("files are copied by ssh, as the user who logs in").hint("-l names another user"));
     }
-    // Without --dest: the directory of the first file, on both sides.
+    // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {
-        Some(dest) => dest.into(),
+        Some(dest) => Some(dest.into()),
+        None if !back => None,
         None => {
             let whole = std::path::absolute(first)
                 .map_err(|e| Fail::usage("the place of the copy cannot be told").because(e))?;
@@ -387,10 +388,13 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
             if !dir.as_bytes().ends_with(b"/") {
                 dir.push("/");
             }
-            dir
+            Some(dir)
         }
     };
-    command.words.push(dest);
+    match dest {
+        Some(dest) => command.words.push(dest),
+        None => command.push("--same-path"),
+    }
     command.push("--recursive");
     if command.has("-p") {
         command.push("--preserve");

@@ -9,6 +9,7 @@ use super::options::{ForeignOption, Mapping, ParsedArg, flag, value};
 use super::{CommandLine, InfoOptions, Spelling, ssh_args, variable};
 use crate::tools::fan::compat::CompatProfile;
 use crate::tools::fan::exit_status::StatusRule;
+use crate::tools::fan::targets::GroupsOf;
 use crate::tools::fan::{ccp, cexec};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_fanout::ssh;
@@ -147,6 +148,7 @@ fn pdsh(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let profile = CompatProfile {
         prog: spelling.name,
         status_rule,
+        groups: GroupsOf::Pdsh,
         ..CompatProfile::own(spelling.name)
     };
     if command.words.is_empty() {
@@ -175,7 +177,7 @@ fn copy(spelling: &Spelling, items: Vec<ParsedArg>, more: &[&str]) -> Result<Exi
     for option in more {
         command.push(option);
     }
-    (ccp::TOOL.main)(&command.into_args())
+    ccp::run(&command.into_args(), &GroupsOf::Pdsh)
 }
 
 /// Translates the options and variables that pdsh and pdcp share. Returns true if commands run on this machine.

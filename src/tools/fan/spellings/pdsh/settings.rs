@@ -26,7 +26,7 @@ pub fn print(prog: &str, command: CommandLine, local: bool) -> Result<Exit, Fail
     };
     let line: Vec<OsString> = command.ours.into_iter().filter(is_of_targets).collect();
     let given: TargetOptions = crate::tools::options(&cexec::TOOL, &line)?;
-    let targets = Targets::from_args(&given, &GroupsOf::Dsau)?;
+    let targets = Targets::from_args(&given, &GroupsOf::Pdsh)?;
     let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
     let here = user.as_ref().map_or("?", |user| &user.name);
     let program = std::env::current_exe().unwrap_or_default();

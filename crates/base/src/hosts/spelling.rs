@@ -1,0 +1,145 @@
+//! The spellings of a host name. `web1`, `WEB1` and `web1.example.com.` name one host, for every operator of a list.
+
+use std::collections::HashMap;
+
+use super::host::Host;
+use super::set::HostSet;
+use super::sources::ListSources;
+use crate::text::{normalized_host_name, same_host};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NameKind {
+    Short,
+    Full,
+    Address,
+}
+
+/// The name may contain ranges.
+pub(super) fn kind(name: &str) -> NameKind {
+    let is_numeric = |label: &str| label.bytes().all(|b| b.is_ascii_digit() || b"[],-/".contains(&b));
+    match name.trim_end_matches('.').rsplit_once('.') {
+        _ if name.contains(':') => NameKind::Address,
+        Some((_, last)) if is_numeric(last) => NameKind::Address,
+        Some(_) => NameKind::Full,
+        None => NameKind::Short,
+    }
+}
+
+/// A name without its domain. An address stays whole.
+pub fn short_name(name: &str) -> &str {
+    match kind(name) {
+        NameKind::Address => name,
+        NameKind::Short | NameKind::Full => name.split('.').next().unwrap_or(name),
+    }
+}
+
+/// Whether two names are equal apart from case and a final dot, or one is the other without its domain.
+pub fn spelled_alike(one: &str, other: &str) -> bool {
+    same_host(one, other) || same_host(short_name(one), other) || same_host(one, short_name(other))
+}
+
+/// Whether one set has short names and the other full ones. Large ranges are not expanded to find out.
+fn may_differ_in_spelling(one: &HostSet, other: &HostSet) -> bool {
+    let mixed = |short: &HostSet, full: &HostSet| full.has_kind(NameKind::Full) && short.has_kind(NameKind::Short);
+    mixed(one, other) || mixed(other, one)
+}
+
+/// The pairs of a host of `set` and a host of `other` of which one has the short name of the other.
+fn pairs<'a>(set: &'a HostSet, other: &'a HostSet) -> Vec<(&'a Host, &'a Host)> {
+    if !may_differ_in_spelling(set, other) {
+        return Vec::new();
+    }
+    let key = |host: &'a Host, kind| (normalized_host_name(short_name(&host.name)), kind == NameKind::Full);
+    let mut by_label: HashMap<_, Vec<&Host>> = HashMap::new();
+    for host in other.iter().filter(|host| kind(&host.name) != NameKind::Address) {
+        by_label.entry(key(host, kind(&host.name))).or_default().push(host);
+    }
+    let mut found = Vec::new();
+    for host in set.iter() {
+        let opposite = match kind(&host.name) {
+            NameKind::Short => NameKind::Full,
+            NameKind::Full => NameKind::Short,
+            NameKind::Address => continue,
+        };
+        let alike = by_label.get(&key(host, opposite)).into_iter().flatten();
+        found.extend(alike.map(|&other| (host, other)));
+    }
+    found
+}
+
+fn same_login(one: &Host, other: &Host) -> bool {
+    (&one.user, one.port) == (&other.user, other.port)
+}
+
+fn same_machine(one: &Host, other: &Host, sources: &mut dyn ListSources) -> bool {
+    match kind(&one.name) {
+        NameKind::Short => sources.same_machine(&one.name, &other.name),
+        _ => sources.same_machine(&other.name, &one.name),
+    }
+}
+
+/// The hosts of `set` that `other` names in another spelling. Where `set` has both spellings, they may be two machines, and
+/// `sources` decides.
+pub(super) fn named_otherwise(set: &HostSet, other: &HostSet, sources: &mut dyn ListSources) -> HostSet {
+    let mut found = HostSet::new();
+    for (host, named) in pairs(set, other) {
+        if named.covers_login(host)
+            && !other.contains(host)
+            && (!set.contains(named) || same_machine(host, named, sources))
+        {
+            found.insert(host.clone());
+        }
+    }
+    found
+}
+
+/// Keeps the first spelling of each host that is in the set under its short and its full name.
+pub fn merge_spellings(set: &mut HostSet, sources: &mut dyn ListSources) {
+    if sources.names_as_written() {
+        return;
+    }
+    let (mut first, mut repeated) = (HostSet::new(), HostSet::new());
+    for (host, other) in pairs(set, set) {
+        let is_new = !repeated.contains(host) && !first.contains(other) && !first.contains(host);
+        if is_new && same_login(host, other) && same_machine(host, other, sources) {
+            first.insert(host.clone());
+            repeated.insert(other.clone());
+        }
+    }
+    set.minus(&repeated);
+}
+
+/// The symmetric difference, in which a host may have another spelling on each side.
+pub fn symmetric_difference(set: &mut HostSet, other: &HostSet, sources: &mut dyn ListSources) {
+    let mut common = HostSet::new();
+    if !sources.names_as_written() {
+        for (host, named) in pairs(set, other) {
+            let ambiguous = set.contains(named) || other.contains(host);
+            if same_login(host, named) && (!ambiguous || same_machine(host, named, sources)) {
+                common.insert(host.clone());
+                common.insert(named.clone());
+            }
+        }
+    }
+    set.xor(other);
+    set.minus(&common);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_and_full_names_are_alike() {
+        for (one, other, alike) in [
+            ("web1", "WEB1.example.com.", true),
+            ("web1.", "web1", true),
+            ("web1.a.example", "web1.b.example", false),
+            ("web1", "web11.example.com", false),
+            ("10", "10.0.0.1", false),
+        ] {
+            assert_eq!(spelled_alike(one, other), alike, "{one} {other}");
+            assert_eq!(spelled_alike(other, one), alike, "{other} {one}");
+        }
+    }
+}
