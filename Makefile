@@ -1,5 +1,5 @@
 # make            what is shipped: the multi-call dsau and cfservd
-# make test       everything: format, lints, unit, tool, lab and manual page tests
+# make test       installs what it needs, then: format, lints, unit, tool, lab and manual page tests
 # make demo       sets up, changes and repairs four hosts, and shows every command
 # make demo-ha    a master that survives a power cut: three members of a cluster and two clients
 # make lab        the same four hosts, to try things on
@@ -39,10 +39,18 @@ lint:
 	$(CARGO) fmt --check
 	$(CARGO) clippy --locked --all-targets -- -D warnings
 	mandoc -T lint -W warning man/*.[1-9]
+	tests/lint
 
-test: lint
+# Tests that skip write their names and reasons there, see tests/kit.
+test: export DSAU_SKIP_LOG = $(abspath $(TARGET))/skipped.log
+test:
+	@tests/setup
+	@mkdir -p $(TARGET) && : >$(DSAU_SKIP_LOG)
+	@$(MAKE) --no-print-directory lint
 	$(CARGO) test --locked --no-run
 	@$(MAKE) --no-print-directory --jobs=2 test-tools test-lab
+	@sort -u $(DSAU_SKIP_LOG) | cut -f 2 | sort | uniq -c | awk '{ print; n += $$1 } END { print n + 0, "tests skipped" }'
+	@[ $$(id -u) = 0 ] || echo 'The tests with several hosts, clusters and packages need root: run "make test" as root.'
 
 # Most tests wait more than they compute, those of the lab most of all.
 test-tools test-packages test-lab: export RUST_TEST_THREADS = $(shell expr $$(nproc) \* 3)
@@ -121,6 +129,8 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	[ ! -d $(DESTDIR)/sbin ] || [ -e $(DESTDIR)/sbin/init.d ] || ln -sfn ..$(INITD) $(DESTDIR)/sbin/init.d
 	[ -e $(DESTDIR)/etc/cmcluster.conf ] || install -m 644 init/cmcluster.conf $(DESTDIR)/etc/cmcluster.conf
 	install -d $(DESTDIR)/etc/cmcluster
+	mandoc -T markdown man/cfagent.conf.5 >$(OPT)/share/doc/cfengine/reference.md
+	chmod 644 $(OPT)/share/doc/cfengine/reference.md
 	ln -sfn ../share/doc/cfengine $(OPT)/doc/cfengine
 	for page in man/*.[1-9]; do \
 		install -D -m 644 $$page $(DESTDIR)/usr/share/man/man$${page##*.}/$${page##*/} || exit 1; \

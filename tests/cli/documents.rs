@@ -173,7 +173,7 @@ fn run(file: &str) -> Vec<String> {
 
 #[test]
 fn every_example_of_the_reference_says_what_the_reference_says() {
-    let wrong = run("reference.md");
+    let wrong = run("examples.md");
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
