@@ -8,7 +8,8 @@ use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 use crate::agent_once::{self, Said};
-use support::server::{Host, Master};
+use support::server::Host;
+use support::sync::Site;
 
 /// Longer than a stamp is too young to be relied on.
 const SETTLED: Duration = Duration::from_millis(300);
@@ -16,16 +17,22 @@ const SETTLED: Duration = Duration::from_millis(300);
 const RULE: &str = "type=checksum backup=false";
 
 /// A master that serves `srv`, and a client that keeps a copy of it.
-struct Site {
-    master: Master,
-    client: Host,
+struct TreeCopy {
+    site: Site,
     rule: &'static str,
 }
 
-impl Site {
-    fn new(rule: &'static str) -> Site {
-        let (server, client) = (Host::new("127.0.0.1"), Host::new("127.0.0.2"));
-        server.meets(&client);
+impl std::ops::Deref for TreeCopy {
+    type Target = Site;
+    fn deref(&self) -> &Site {
+        &self.site
+    }
+}
+
+impl TreeCopy {
+    fn new(rule: &'static str) -> TreeCopy {
+        let site = Site::new(Host::new("127.0.0.2"), &[], "");
+        let server = &site.master.host;
         server.write("srv/f", "content one\n");
         server.write("srv/d/g", "another\n");
         server.write("srv/d/h", "a third\n");
@@ -34,21 +41,7 @@ impl Site {
             server.write(&format!("srv/many/{number:02}"), &format!("{number}\n"));
         }
         symlink("../f", server.root.path().join("srv/d/l")).unwrap();
-        let policy =
-            "control:\n AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/srv 127.0.0.2 root=127.0.0.2\n";
-        Site {
-            master: Master::start(server, policy),
-            client,
-            rule,
-        }
-    }
-
-    fn there(&self, path: &str) -> PathBuf {
-        self.master.host.root.path().join("srv").join(path)
-    }
-
-    fn here(&self, path: &str) -> PathBuf {
-        self.client.root.path().join("copy").join(path)
+        TreeCopy { site, rule }
     }
 
     fn run(&self) -> Said {
@@ -60,14 +53,8 @@ impl Site {
     }
 
     fn run_from(&self, servers: &str, control: &str) -> Said {
-        let policy = format!(
-            "control:\n actionsequence = ( copy )\n BindToInterface = ( 127.0.0.2 )\n{control}copy:\n {} dest={} recurse=inf \
-             server={servers} {}\n",
-            self.there("").display().to_string().trim_end_matches('/'),
-            self.here("").display().to_string().trim_end_matches('/'),
-            self.rule
-        );
-        let file = self.client.write("p.cf", &policy);
+        let control = format!(" BindToInterface = ( 127.0.0.2 )\n{control}");
+        let file = self.policy(&control, "", &format!("server={servers} {}", self.rule));
         agent_once::run(&self.client.paths(), &file, self.master.port)
     }
 
@@ -112,7 +99,7 @@ fn seen(top: &Path) -> Vec<(PathBuf, u32, u32, Vec<u8>)> {
 
 #[test]
 fn a_copy_comes_from_the_first_server_that_answers_and_where_none_does_each_is_named() {
-    let site = Site::new(RULE);
+    let site = TreeCopy::new(RULE);
     let said = site.run_from("no1.invalid|127.0.0.1|no2.invalid", " Inform = ( on )\n");
     assert_eq!((said.status, said.counts.repaired), (0, 1), "{:#?}", said.lines);
     assert_eq!(seen(&site.here("")), seen(&site.there("")));
@@ -136,14 +123,14 @@ fn a_copy_comes_from_the_first_server_that_answers_and_where_none_does_each_is_n
 
 /// A change is repaired by the next run, and then there is nothing more to do.
 #[track_caller]
-fn noticed(rules: &[&'static str], change: impl Fn(&Site)) {
+fn noticed(rules: &[&'static str], change: impl Fn(&TreeCopy)) {
     for rule in rules {
-        let site = Site::new(rule);
+        let site = TreeCopy::new(rule);
         site.repairs();
         change(&site);
         site.repairs();
         site.is_kept();
-        let site = Site::new(rule);
+        let site = TreeCopy::new(rule);
         site.repairs();
         sleep(SETTLED);
         site.is_kept();
@@ -231,7 +218,7 @@ fn drift_on_the_client_of_this_very_moment_is_noticed() {
 
 #[test]
 fn changes_of_the_same_moment_as_the_copy_are_noticed_on_both_sides() {
-    let site = Site::new(RULE);
+    let site = TreeCopy::new(RULE);
     site.repairs();
     for round in 0..40 {
         fs::write(site.there("f"), format!("round {round:06}")).unwrap();
@@ -291,7 +278,7 @@ fn a_file_in_place_of_a_directory_and_the_reverse_are_noticed() {
 
 #[test]
 fn a_tree_that_did_not_change_is_one_short_reply_and_drift_is_noticed_all_the_same() {
-    let site = Site::new(RULE);
+    let site = TreeCopy::new(RULE);
     site.repairs();
     let lists = || site.master.log().matches("sent the manifest").count();
     let first = lists();
@@ -312,7 +299,7 @@ fn a_tree_that_did_not_change_is_one_short_reply_and_drift_is_noticed_all_the_sa
 
 #[test]
 fn a_memory_that_is_damaged_or_of_another_tree_is_as_good_as_none() {
-    let site = Site::new(RULE);
+    let site = TreeCopy::new(RULE);
     site.repairs();
     sleep(SETTLED);
     site.is_kept();
@@ -351,7 +338,7 @@ fn a_memory_that_is_damaged_or_of_another_tree_is_as_good_as_none() {
 #[test]
 fn sync_is_off_rename_or_full_and_anything_else_is_told() {
     for (word, told) in [("off", 0), ("rename", 0), ("full", 0), ("often", 1)] {
-        let site = Site::new(RULE);
+        let site = TreeCopy::new(RULE);
         let said = site.run_with(&format!(" Sync = ( {word} )\n"));
         assert_eq!((said.status, said.counts.repaired), (0, 1), "{:#?}", said.lines);
         assert_eq!(seen(&site.here("")), seen(&site.there("")));
@@ -366,7 +353,7 @@ fn a_transfer_that_failed_is_a_failed_promise_is_said_and_counts() {
     if !is_root() {
         return;
     }
-    let site = Site::new(RULE);
+    let site = TreeCopy::new(RULE);
     site.repairs();
     sleep(SETTLED);
     site.is_kept();

@@ -28,7 +28,8 @@ use self::disk::Disk;
 use self::moment::{Dice, Lengths, PARTS, Part, Watch};
 use self::tree::{DIRS, Tree};
 use crate::agent_once;
-use support::server::{Host, Master, all};
+use support::server::{Host, all};
+use support::sync::Site;
 
 const CLIENT: &str = "127.0.0.2";
 
@@ -62,9 +63,8 @@ struct Tally {
 }
 
 /// A master, a client that keeps a copy of its tree, and a cable between them.
-struct Site {
-    master: Master,
-    client: Host,
+struct FaultySync {
+    site: Site,
     cable: Cable,
     policy: PathBuf,
     tree: Tree,
@@ -80,31 +80,34 @@ struct Site {
     disk: Option<Disk>,
 }
 
-impl Site {
-    fn new(disk: bool) -> Option<Site> {
+impl std::ops::Deref for FaultySync {
+    type Target = Site;
+    fn deref(&self) -> &Site {
+        &self.site
+    }
+}
+
+impl std::ops::DerefMut for FaultySync {
+    fn deref_mut(&mut self) -> &mut Site {
+        &mut self.site
+    }
+}
+
+impl FaultySync {
+    fn new(disk: bool) -> Option<FaultySync> {
         if !root_here() {
             return None;
         }
         let (moments, files, large) = extent();
         println!("{moments} moments of a sync of {files} files and one of {large} bytes");
-        let server = Host::new("127.0.0.1");
         let place = tempfile::tempdir().unwrap();
         let disk = if disk { Some(Disk::mounted(place.path())?) } else { None };
-        let client = Host::in_root(place, CLIENT);
-        server.meets(&client);
-        let rules = "control:\n AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/srv 127.0.0.2 root=127.0.0.2\n";
-        let master = Master::start(server, rules);
-        let rule = format!(
-            "control:\n actionsequence = ( copy )\n TimeOut = ( 3 )\n UndoSpace = ( 64 )\ncopy:\n {} dest={} recurse=inf \
-             server=127.0.0.1 type=checksum backup=false purge=true\n",
-            master.host.root.path().join("srv/all").display(),
-            client.root.path().join("copy").display(),
-        );
-        let mut site = Site {
-            policy: client.write("p.cf", &rule),
-            cable: Cable::new(master.port),
-            master,
-            client,
+        let site = Site::new(Host::in_root(place, CLIENT), &[], "");
+        let control = " TimeOut = ( 3 )\n UndoSpace = ( 64 )\n";
+        let mut site = FaultySync {
+            policy: site.policy(control, "all", "server=127.0.0.1 type=checksum backup=false purge=true"),
+            cable: Cable::new(site.master.port),
+            site,
             tree: Tree::new(files, large),
             dice: Dice::new(),
             lengths: Default::default(),
@@ -257,7 +260,12 @@ impl Site {
     }
 
     /// The whole of one fault: `strike` is called in the middle of a run, `mend` after it has ended.
-    fn suffers(&mut self, title: &str, mut strike: impl FnMut(&mut Site, &mut Child), mut mend: impl FnMut(&mut Site)) {
+    fn suffers(
+        &mut self,
+        title: &str,
+        mut strike: impl FnMut(&mut FaultySync, &mut Child),
+        mut mend: impl FnMut(&mut FaultySync),
+    ) {
         let (moments, ..) = extent();
         for round in 1..=moments {
             self.version += 1;
@@ -298,13 +306,13 @@ impl Site {
 
 #[test]
 fn a_client_that_is_killed_leaves_old_files_and_new_ones_and_the_next_run_completes() {
-    let Some(mut site) = Site::new(false) else { return };
+    let Some(mut site) = FaultySync::new(false) else { return };
     site.suffers("client killed", |_, child| child.kill().unwrap(), |_| ());
 }
 
 #[test]
 fn a_server_that_is_killed_leaves_old_files_and_new_ones_and_the_next_run_completes() {
-    let Some(mut site) = Site::new(false) else { return };
+    let Some(mut site) = FaultySync::new(false) else { return };
     site.suffers(
         "server killed",
         |site, _| site.master.kill(),
@@ -314,8 +322,8 @@ fn a_server_that_is_killed_leaves_old_files_and_new_ones_and_the_next_run_comple
 
 #[test]
 fn a_link_that_is_cut_or_silent_leaves_old_files_and_new_ones_and_the_next_run_completes() {
-    let Some(mut site) = Site::new(false) else { return };
-    let strike = |site: &mut Site, _: &mut Child| {
+    let Some(mut site) = FaultySync::new(false) else { return };
+    let strike = |site: &mut FaultySync, _: &mut Child| {
         let state = if site.dice.below(8) == 0 { SILENT } else { CUT };
         site.cable.set(state);
     };
@@ -324,7 +332,7 @@ fn a_link_that_is_cut_or_silent_leaves_old_files_and_new_ones_and_the_next_run_c
 
 #[test]
 fn copy_goes_on_when_the_server_is_back_at_once() {
-    let Some(mut site) = Site::new(false) else { return };
+    let Some(mut site) = FaultySync::new(false) else { return };
     for (part, by_class) in [(Part::Writing, false), (Part::Placing, false), (Part::Writing, true)] {
         if by_class {
             site.copies_by_class();
@@ -345,8 +353,8 @@ fn copy_goes_on_when_the_server_is_back_at_once() {
 
 #[test]
 fn a_disk_that_is_full_leaves_old_files_and_new_ones_and_the_next_run_completes() {
-    let Some(mut site) = Site::new(true) else { return };
-    let disk = |site: &Site, way: fn(&Disk)| site.disk.as_ref().map(way).unwrap();
+    let Some(mut site) = FaultySync::new(true) else { return };
+    let disk = |site: &FaultySync, way: fn(&Disk)| site.disk.as_ref().map(way).unwrap();
     site.suffers(
         "disk full",
         |site, _| disk(site, Disk::fill),
@@ -356,14 +364,14 @@ fn a_disk_that_is_full_leaves_old_files_and_new_ones_and_the_next_run_completes(
 
 #[test]
 fn rights_that_are_taken_away_leave_old_files_and_new_ones_and_the_next_run_completes() {
-    let Some(mut site) = Site::new(false) else { return };
+    let Some(mut site) = FaultySync::new(false) else { return };
     // Root without the right to pass over permissions.
     site.before = vec!["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--"];
     let may = Command::new("setpriv").args(&site.before[1..]).arg("true").status();
     if !may.is_ok_and(|status| status.success()) {
         return testkit::skip("no setpriv");
     }
-    let all = |site: &Site, mode: u32| {
+    let all = |site: &FaultySync, mode: u32| {
         for dir in site.dirs() {
             let _ = fs::set_permissions(dir, Permissions::from_mode(mode));
         }
@@ -376,10 +384,10 @@ fn a_clock_that_is_set_leaves_old_files_and_new_ones_and_the_next_run_completes(
     if std::env::var_os("DSAU_FAULTS_CLOCK").is_none() {
         return testkit::skip_optional("DSAU_FAULTS_CLOCK does not say that the clock of this machine may be set");
     }
-    let Some(mut site) = Site::new(false) else { return };
+    let Some(mut site) = FaultySync::new(false) else { return };
     site.harmless = true;
     let clock = Clock::guarded();
-    let strike = |site: &mut Site, _: &mut Child| {
+    let strike = |site: &mut FaultySync, _: &mut Child| {
         clock.jump(i64::try_from(site.dice.below(3000)).unwrap() - 1500);
     };
     // Put back: a second jump, the other way.

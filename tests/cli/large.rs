@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use dsau::sys::Paths;
 
 use crate::agent_once::{self, Said};
-use support::server::{Host, Master};
+use support::server::Host;
+use support::sync::Site;
 
 const SIZE: usize = 24_000_000;
 
@@ -99,37 +100,29 @@ fn run(root: &Path, port: u16) -> Said {
 }
 
 /// A server with a large and a small file, and a client.
-struct Site {
-    master: Master,
-    client: Host,
+struct LargeCopy {
+    site: Site,
     proxy: Proxy,
     content: Vec<u8>,
 }
 
-impl Site {
-    fn new(rule: &str) -> Site {
-        let (server, client) = (Host::new("127.0.0.1"), Host::new("127.0.0.1"));
-        server.meets(&client);
-        server.write("srv/a", "small\n");
-        server.write("srv/z", "small, too\n");
-        let policy =
-            "control:\n AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/srv 127.0.0.1 root=127.0.0.1\n";
-        let master = Master::start(server, policy);
-        let proxy = Proxy::to(master.port);
-        let mut site = Site {
-            master,
-            client,
-            proxy,
-            content: noise(1, SIZE),
-        };
-        site.serve();
-        let policy = format!(
-            "control:\n actionsequence = ( copy )\ncopy:\n {} dest={} recurse=inf server=127.0.0.1 backup=false {rule}\n",
-            site.master.host.root.path().join("srv").display(),
-            site.client.root.path().join("copy").display(),
-        );
-        site.client.write("p.cf", &policy);
-        site
+impl std::ops::Deref for LargeCopy {
+    type Target = Site;
+    fn deref(&self) -> &Site {
+        &self.site
+    }
+}
+
+impl LargeCopy {
+    fn new(rule: &str) -> LargeCopy {
+        let site = Site::new(Host::new("127.0.0.1"), &[], "");
+        site.master.host.write("srv/a", "small\n");
+        site.master.host.write("srv/z", "small, too\n");
+        site.policy("", "", &format!("server=127.0.0.1 backup=false {rule}"));
+        let (proxy, content) = (Proxy::to(site.master.port), noise(1, SIZE));
+        let mut copy = LargeCopy { site, proxy, content };
+        copy.serve();
+        copy
     }
 
     /// Writes the content to the served file.
@@ -137,7 +130,7 @@ impl Site {
         fs::write(self.master.host.root.path().join("srv/large"), &self.content).unwrap();
     }
 
-    fn here(&self) -> PathBuf {
+    fn copy(&self) -> PathBuf {
         self.client.root.path().join("copy/large")
     }
 
@@ -147,14 +140,14 @@ impl Site {
         let before = self.proxy.came();
         let said = run(self.client.root.path(), self.proxy.port);
         assert_eq!((said.status, said.counts.repaired), (0, 1), "{:#?}", said.lines);
-        assert!(fs::read(self.here()).unwrap() == self.content);
+        assert!(fs::read(self.copy()).unwrap() == self.content);
         assert_eq!(self.names(), ["a", "large", "z"]);
         self.proxy.came() - before
     }
 
     /// The names in the directory of the copy.
     fn names(&self) -> Vec<String> {
-        let names = fs::read_dir(self.here().parent().unwrap()).unwrap();
+        let names = fs::read_dir(self.copy().parent().unwrap()).unwrap();
         let mut names: Vec<String> = names
             .map(|name| name.unwrap().file_name().into_string().unwrap())
             .collect();
@@ -168,7 +161,7 @@ impl Site {
         let names = self.names();
         let parts: Vec<&String> = names.iter().filter(|name| name.starts_with(".dsau-part.")).collect();
         assert_eq!(parts.len(), 1, "{names:?}");
-        fs::metadata(self.here().with_file_name(parts[0])).unwrap().len()
+        fs::metadata(self.copy().with_file_name(parts[0])).unwrap().len()
     }
 }
 
@@ -190,7 +183,7 @@ pub fn noise(seed: u64, len: usize) -> Vec<u8> {
 #[test]
 fn small_change_in_large_file_sends_little() {
     for rule in ["type=checksum", "type=mtime", "type=checksum purge=true"] {
-        let mut site = Site::new(rule);
+        let mut site = LargeCopy::new(rule);
         assert!(site.repairs() as usize > SIZE);
         // Overwritten, inserted and removed bytes; then an equal file with another time.
         site.content[12_000_000..12_500_000].copy_from_slice(&noise(2, 500_000));
@@ -211,7 +204,7 @@ fn small_change_in_large_file_sends_little() {
 
 #[test]
 fn basis_changed_during_transfer_is_not_used() {
-    let mut site = Site::new("type=checksum");
+    let mut site = LargeCopy::new("type=checksum");
     site.repairs();
     // Enough new data at the front that the rest of the old file, which has moved, is not copied yet when the proxy stops.
     site.content.splice(2_000_000..10_000_000, noise(2, 8_005_000));
@@ -226,7 +219,7 @@ fn basis_changed_during_transfer_is_not_used() {
         assert!(start.elapsed() < support::PATIENCE);
         thread::sleep(Duration::from_millis(5));
     }
-    let old = fs::File::options().write(true).open(site.here()).unwrap();
+    let old = fs::File::options().write(true).open(site.copy()).unwrap();
     old.write_all_at(b"drift", 20_000_000).unwrap();
     let before = site.proxy.came();
     site.proxy.allow(u64::MAX);
@@ -237,14 +230,14 @@ fn basis_changed_during_transfer_is_not_used() {
         "{:#?}",
         said.lines
     );
-    assert!(fs::read(site.here()).unwrap() == site.content);
+    assert!(fs::read(site.copy()).unwrap() == site.content);
     assert_eq!(site.names(), ["a", "large", "z"]);
     assert!(site.proxy.came() - before > SIZE as u64, "it came whole");
 }
 
 #[test]
 fn new_and_unrelated_files_are_sent_whole() {
-    let mut site = Site::new("type=checksum");
+    let mut site = LargeCopy::new("type=checksum");
     site.repairs();
     site.content = noise(9, SIZE);
     site.serve();
@@ -254,18 +247,18 @@ fn new_and_unrelated_files_are_sent_whole() {
 
 #[test]
 fn interrupted_transfer_resumes() {
-    let mut site = Site::new("type=checksum");
+    let mut site = LargeCopy::new("type=checksum");
     for first in [true, false] {
         if !first {
             site.content = noise(5, SIZE);
             site.serve();
         }
-        let old = fs::read(site.here()).ok();
+        let old = fs::read(site.copy()).ok();
         site.proxy.cuts.store(true, Ordering::SeqCst);
         site.proxy.allow(16_000_000);
         let said = run(site.client.root.path(), site.proxy.port);
         assert_eq!((said.status, said.counts.failed), (1, 1), "{:#?}", said.lines);
-        assert!(fs::read(site.here()).ok() == old, "the old file stays");
+        assert!(fs::read(site.copy()).ok() == old, "the old file stays");
         let part = site.part();
         assert!((12_000_000..=16_000_000).contains(&part), "{part}");
         site.proxy.allow(u64::MAX);
@@ -276,7 +269,7 @@ fn interrupted_transfer_resumes() {
 
 #[test]
 fn changed_middle_arrives_over_a_line_that_breaks() {
-    let mut site = Site::new("type=checksum");
+    let mut site = LargeCopy::new("type=checksum");
     site.repairs();
     // What stays at the end is copied first, so that every part is as long as the file.
     site.content[4_000_000..20_000_000].copy_from_slice(&noise(5, 16_000_000));
@@ -290,13 +283,13 @@ fn changed_middle_arrives_over_a_line_that_breaks() {
         breaks += 1;
         assert!(breaks <= 3, "each run has to go on where the last one ended");
     }
-    assert!(breaks > 0 && fs::read(site.here()).unwrap() == site.content);
+    assert!(breaks > 0 && fs::read(site.copy()).unwrap() == site.content);
     assert_eq!(site.names(), ["a", "large", "z"]);
 }
 
 #[test]
 fn killed_client_resumes_transfer() {
-    let mut site = Site::new("type=checksum");
+    let mut site = LargeCopy::new("type=checksum");
     site.repairs();
     let old = site.content.clone();
     site.content = noise(5, SIZE);
@@ -309,7 +302,7 @@ fn killed_client_resumes_transfer() {
     let written = || {
         let names = site.names();
         let part = names.iter().find(|name| name.starts_with(".dsau-part."))?;
-        fs::metadata(site.here().with_file_name(part))
+        fs::metadata(site.copy().with_file_name(part))
             .ok()
             .map(|meta| meta.len())
     };
@@ -319,7 +312,7 @@ fn killed_client_resumes_transfer() {
     }
     client.kill().unwrap();
     client.wait().unwrap();
-    assert!(fs::read(site.here()).unwrap() == old, "the old file stays");
+    assert!(fs::read(site.copy()).unwrap() == old, "the old file stays");
     let part = site.part();
     site.proxy.allow(u64::MAX);
     let came = site.repairs();
@@ -328,7 +321,7 @@ fn killed_client_resumes_transfer() {
 
 #[test]
 fn damaged_partial_file_is_not_trusted() {
-    let mut site = Site::new("type=checksum");
+    let mut site = LargeCopy::new("type=checksum");
     site.proxy.cuts.store(true, Ordering::SeqCst);
     site.proxy.allow(16_000_000);
     assert_eq!(run(site.client.root.path(), site.proxy.port).status, 1);
@@ -340,7 +333,7 @@ fn damaged_partial_file_is_not_trusted() {
         .unwrap();
     let part = fs::File::options()
         .write(true)
-        .open(site.here().with_file_name(name))
+        .open(site.copy().with_file_name(name))
         .unwrap();
     part.write_all_at(b"something else", 4_000_000).unwrap();
     part.write_all_at(&noise(8, 3_000_000), 8_000_000).unwrap();

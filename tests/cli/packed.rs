@@ -11,12 +11,12 @@ use dsau::wire::{self, Code, Reply};
 
 use crate::agent_once::{self, Said};
 use crate::large::{Proxy, noise};
-use support::server::{Host, Master};
+use support::server::Host;
+use support::sync::Site;
 
 /// A server, a client, and a counting proxy between them.
-struct Site {
-    master: Master,
-    client: Host,
+struct CountedCopy {
+    site: Site,
     proxy: Proxy,
 }
 
@@ -29,17 +29,19 @@ fn text(seed: usize, lines: usize) -> String {
     (0..lines).map(line).collect()
 }
 
-impl Site {
+impl std::ops::Deref for CountedCopy {
+    type Target = Site;
+    fn deref(&self) -> &Site {
+        &self.site
+    }
+}
+
+impl CountedCopy {
     /// `words` are options of the server, `control` belongs to its policy.
-    fn new(words: &[&str], control: &str) -> Site {
-        let (server, client) = (Host::new("127.0.0.1"), Host::new("127.0.0.1"));
-        server.meets(&client);
-        let policy = format!(
-            "control:\n AllowMultipleConnectionsFrom = ( 127. )\n{control}admit:\n $ROOT/srv 127.0.0.1 root=127.0.0.1\n"
-        );
-        let master = Master::start_by(server, &policy, Command::new("env"), words);
-        let proxy = Proxy::to(master.port);
-        Site { master, client, proxy }
+    fn new(words: &[&str], control: &str) -> CountedCopy {
+        let site = Site::new(Host::new("127.0.0.1"), words, control);
+        let proxy = Proxy::to(site.master.port);
+        CountedCopy { site, proxy }
     }
 
     /// Many small text files and a large one.
@@ -66,13 +68,7 @@ impl Site {
     }
 
     fn run(&self, control: &str) -> Said {
-        let policy = format!(
-            "control:\n actionsequence = ( copy )\n{control}copy:\n {} dest={} recurse=inf server=127.0.0.1 \
-             type=checksum backup=false\n",
-            self.master.host.root.path().join("srv").display(),
-            self.client.root.path().join("copy").display(),
-        );
-        let policy = self.client.write("p.cf", &policy);
+        let policy = self.policy(control, "", "server=127.0.0.1 type=checksum backup=false");
         agent_once::run(&Paths::under(self.client.root.path()), &policy, self.proxy.port)
     }
 
@@ -114,7 +110,7 @@ const FORMS: [&[&str]; 2] = [&[], &["--one-process"]];
 #[test]
 fn packed_text_needs_a_third_of_the_bytes() {
     for form in FORMS {
-        let site = Site::new(form, "");
+        let site = CountedCopy::new(form, "");
         site.texts();
         let content = site.content();
         let on = site.copies(ON);
@@ -129,12 +125,12 @@ fn packed_text_needs_a_third_of_the_bytes() {
 #[test]
 fn compress_off_on_server_packs_nothing() {
     for form in FORMS {
-        let site = Site::new(form, OFF);
+        let site = CountedCopy::new(form, OFF);
         site.texts();
         let on = site.copies(ON);
         assert!(on > site.content(), "{form:?}: {on}");
         for word in [AUTO, ON] {
-            let site = Site::new(form, word);
+            let site = CountedCopy::new(form, word);
             site.texts();
             let on = site.copies(ON);
             assert!(on * 3 < site.content(), "{form:?} {word}: {on}");
@@ -145,7 +141,7 @@ fn compress_off_on_server_packs_nothing() {
 #[test]
 fn incompressible_files_cost_nothing_extra() {
     for form in FORMS {
-        let site = Site::new(form, "");
+        let site = CountedCopy::new(form, "");
         for i in 0..40 {
             let path = site.master.host.write(&format!("srv/f{i}"), "");
             fs::write(path, noise(2 * i + 1001, 20_000)).unwrap();
@@ -162,7 +158,7 @@ fn incompressible_files_cost_nothing_extra() {
 
 #[test]
 fn packed_partial_transfers_are_smaller_and_resume() {
-    let site = Site::new(&[], "");
+    let site = CountedCopy::new(&[], "");
     let mut content = text(1, 120_000);
     site.master.host.write("srv/large", &content);
     let whole = site.copies(ON);
