@@ -62,7 +62,7 @@ pub fn dispatch(args: &[OsString]) -> Exit {
 }
 
 fn no_tool(name: &str) -> Fail {
-    Fail::usage(format!("there is no tool '{name}'")).hint("'dsau --list' names them")
+    Fail::usage(format!("unknown tool '{name}'")).hint("'dsau --list' names them")
 }
 
 /// Prints the shell completion of one tool, generated from its clap command.

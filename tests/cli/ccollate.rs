@@ -97,7 +97,7 @@ fn name_that_is_no_file_does_not_cost_other_hosts() {
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8(output.stderr).unwrap();
     assert!(
-        said.starts_with("ccollate: '/usr/bin/env' cannot be the name of a file"),
+        said.starts_with("ccollate: '/usr/bin/env' is not a valid file name"),
         "{said}"
     );
     assert_eq!(said.lines().count(), 3);

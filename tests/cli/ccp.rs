@@ -112,11 +112,8 @@ fn without_any_hosts_the_copy_is_made_on_this_machine() {
 fn wrong_usage_and_missing_sources_are_told_before_any_host_is_called() {
     let hosts = Hosts::new();
     for (args, said) in [
-        (vec!["-w", "n1"], "ccp: something to copy is needed\n"),
-        (
-            vec!["-w", "n1", "a", ""],
-            "ccp: an empty name can be neither source nor target\n",
-        ),
+        (vec!["-w", "n1"], "ccp: no files to copy\n"),
+        (vec!["-w", "n1", "a", ""], "ccp: source and target must not be empty\n"),
         (
             vec!["-w", "n1", "--delete", "a", "b"],
             "arguments were not provided: --recursive",

@@ -291,7 +291,7 @@ fn wrong_usage_is_one_sentence_and_status_2() {
         (&["-w", "n1", "-x", "n1", "true"], "cexec: no hosts are selected"),
         (
             &["-w", "-oProxyCommand=x", "true"],
-            "cexec: '-oProxyCommand=x' only says ",
+            "cexec: '-oProxyCommand=x' only filters ",
         ),
         (&["-w", "@web", "true"], "cexec: -w: there is no group '@web'"),
         (&["--nonsense"], "cexec: "),
@@ -543,7 +543,7 @@ fn local_script_runs_on_hosts_without_a_trace() {
     let output = run(&hosts, &["--script", "/bin/sh", "-w", "n1"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
-        err(&output).contains("it is a program and no script"),
+        err(&output).contains("it is a binary, not a script"),
         "{}",
         err(&output)
     );
@@ -571,7 +571,7 @@ fn retry_of_a_script_needs_its_variables() {
     let output = run(&hosts, &["--retry", "failed", "--report", "9"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
-        err(&output).contains("there is no report 9: they are 1 to 2"),
+        err(&output).contains("there is no report 9: valid numbers are 1 to 2"),
         "{}",
         err(&output)
     );
@@ -648,7 +648,7 @@ fn progress_line_on_terminal_and_report_on_enter() {
     terminal.exp_string("[2/3] at work: n2").unwrap();
     terminal.send_line("").unwrap();
     terminal
-        .exp_string("cexec: 2 of 3 hosts done; at work: n2\r\n")
+        .exp_string("cexec: 2 of 3 hosts done; running: n2\r\n")
         .unwrap();
     std::fs::write(hosts.home("n2").join("go"), "").unwrap();
     terminal.exp_eof().unwrap();
@@ -744,6 +744,6 @@ fn list_expanded_by_the_shell_is_noticed() {
     }
     let run = |args: &[&str]| hosts.tool("cexec").current_dir(dir.path()).args(args).output().unwrap();
     let output = run(&["-w", "db1", "db2", "uptime"]);
-    assert!(err(&output).contains("'db2' is taken for the command") && err(&output).contains("quotes"));
+    assert!(err(&output).contains("'db2' is treated as the command") && err(&output).contains("quotes"));
     assert_eq!(err(&run(&["-w", "db1", "true"])), "");
 }

@@ -78,7 +78,7 @@ fn exclusion_that_matches_nobody_is_told() {
         ("n[1-2].x.org", "n1", "-x n1 leaves out n1.x.org", 1),
         ("joe@n[1-2]", "n1", "", 1),
         ("n[1-2]:22", "N1.", "", 1),
-        ("n[1-2]", "/9/", "", 2),
+        ("n[1-2]", "/9/", "-x /9/: no such host", 2),
         ("n[1-2]", "n[2-9]", "", 1),
     ] {
         let output = run(&hosts, &["-w", list, "-x", exclusion, "echo x"]);
@@ -95,13 +95,13 @@ fn exclusion_that_matches_nobody_is_told() {
 fn list_cut_by_a_variable_is_noticed() {
     let hosts = Hosts::new();
     for (args, told) in [
-        (&["-w", "n1", "n2", "n3", "true"][..], "'n2' is taken for the command"),
-        (&["-w", "web,", "db", "true"], "'db' is taken for the command"),
+        (&["-w", "n1", "n2", "n3", "true"][..], "'n2' is treated as the command"),
+        (&["-w", "web,", "db", "true"], "'db' is treated as the command"),
         (
             &["-w", "n[1-9]", "-x", "n1", "n2", "true"],
-            "'n2' is taken for the command",
+            "'n2' is treated as the command",
         ),
-        (&["-w", "uptime"], "'uptime' is taken for the list of hosts"),
+        (&["-w", "uptime"], "'uptime' is treated as the list of hosts"),
         (&["-w", "n1.x.org", "n2.x.org", "true"], "quotes"),
     ] {
         let output = run(&hosts, args);
@@ -326,4 +326,28 @@ mod spellings {
             prop_assert_eq!(called, Vec::from_iter(wanted), "{:?}", lists);
         }
     }
+}
+
+#[test]
+fn groups_of_the_policy_are_host_groups() {
+    let hosts = Hosts::new();
+    let inputs = "root/var/opt/dsau/cfengine_master/inputs";
+    write(
+        &hosts,
+        &format!("{inputs}/cfrun.hosts"),
+        "domain=site.invalid\nweb1\nweb2\ndb1\n",
+    );
+    let policy = "classes:\n web = ( web1 web2 )\n db = ( db1 )\n local = ( FileExists(/etc/x) )\n";
+    write(&hosts, &format!("{inputs}/cfagent.conf"), policy);
+    write(&hosts, "root/etc/dsau/groups.d/a.groups", "db: db9\n");
+    assert_eq!(
+        out(&run(&hosts, &["-q", "-w", "@web!web2,@db"])),
+        ["db9", "web1.site.invalid"]
+    );
+    let output = run(&hosts, &["-q", "-w", "@local"]);
+    assert!(
+        !output.status.success() && err(&output).contains("cannot tell"),
+        "{}",
+        err(&output)
+    );
 }

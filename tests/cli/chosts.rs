@@ -69,8 +69,8 @@ fn invalid_lists_are_status_2() {
     let output = run(&["-"], "n1\nn[2\n");
     assert_eq!((output.status.code(), &output.stdout[..]), (Some(1), &b"n1\n"[..]));
     let said = |args: &[&str]| String::from_utf8(run(args, "").stderr).unwrap();
-    assert!(said(&["--autostep", "2", "n1"]).contains("from 3 on"));
-    assert!(said(&["--axis", "0", "n1"]).contains("--axis is a list of places"));
+    assert!(said(&["--autostep", "2", "n1"]).contains("at least 3"));
+    assert!(said(&["--axis", "0", "n1"]).contains("--axis is a list of positions"));
     assert!(said(&["-O", "x", "n1"]).contains("-O needs one %s"));
     assert!(said(&["-I", "3-1", "n1"]).contains("runs backwards"));
     assert!(said(&["--groupsource", "no", "-a"]).contains("there is no group source 'no'"));
@@ -168,7 +168,7 @@ fn groups_are_listed_and_regrouped() {
     assert_eq!(out(&["-c", "@s:*"]), "2\n");
     assert_eq!(
         run(&["@s:small"]).1.lines().next().unwrap(),
-        "chosts: the command of source 's' for the group 'small' ends with status 1"
+        "chosts: the command of source 's' for the group 'small' exited with status 1"
     );
     assert_eq!(run(&["@nix"]).0, Some(2));
 }

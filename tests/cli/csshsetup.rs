@@ -142,7 +142,7 @@ fn wrong_usage_is_one_clear_sentence() {
         (
             &["--fingerprint", "MD5:00:11", "n1"],
             2,
-            "csshsetup: invalid value 'MD5:00:11' for '--fingerprint <SHA256:FP>': a fingerprint is SHA256:... as",
+            "csshsetup: invalid value 'MD5:00:11' for '--fingerprint <SHA256:FP>': a fingerprint must be SHA256:... as",
         ),
         (
             &["--nonsense"],
@@ -194,7 +194,7 @@ fn undo_removes_the_host_key_file() {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     assert!(
         text(&output.stdout)
-            .ends_with("new1: set up\nnew2: already set up; its host key is in a known_hosts file of its own now\n"),
+            .ends_with("new1: set up\nnew2: already set up; its host key was moved to a separate known_hosts file\n"),
         "{}",
         text(&output.stdout)
     );
@@ -211,7 +211,7 @@ fn undo_removes_the_host_key_file() {
     assert_eq!(output.status.code(), Some(3));
     assert!(
         text(&output.stderr)
-            .starts_with("csshsetup: the key exchange z is not allowed for new1 by the configuration of ssh\n")
+            .starts_with("csshsetup: the key exchange z is not allowed for new1 by the ssh configuration\n")
     );
     assert_eq!(run(&hosts, &["--kex", "b", "new1"]).status.code(), Some(0));
     let part = fs::read_to_string(dir.join("dsau/config.d/hosts")).unwrap();
@@ -228,7 +228,7 @@ fn undo_removes_the_host_key_file() {
     );
     assert!(
         text(&output.stderr).starts_with(
-            "csshsetup: down1: not undone, neither on it nor here (--forget does it here): cannot connect"
+            "csshsetup: down1: not undone on the host or on this machine (--forget undoes it here): cannot connect"
         ),
         "{}",
         text(&output.stderr)
@@ -237,7 +237,7 @@ fn undo_removes_the_host_key_file() {
     assert!(!dir.join("dsau").exists());
     assert!(!hosts.home("new1").join(".ssh").exists());
     let output = run(&hosts, &["--undo", "--forget", "down1"]);
-    assert!(text(&output.stderr).contains("down1: not undone on it, only here: "));
+    assert!(text(&output.stderr).contains("down1: undone on this machine only: "));
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn without_a_terminal_a_password_is_not_waited_for() {
         .unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        text(&output.stderr).contains("csshsetup: new1: its password is needed and there is no terminal to ask on"),
+        text(&output.stderr).contains("csshsetup: new1: its password is needed, but there is no terminal"),
         "{}",
         text(&output.stderr)
     );
@@ -304,12 +304,12 @@ fn a_password_is_asked_once_for_all_hosts_and_again_where_it_was_refused() {
         .env_remove("SSH_ASKPASS");
     let mut terminal = rexpect::session::spawn_command(command, Some(300_000)).unwrap();
     terminal
-        .exp_string("password of root on 3 hosts, ask[1-3] (Enter alone: asked for each): ")
+        .exp_string("password of root on 3 hosts, ask[1-3] (empty: ask for each host): ")
         .unwrap();
     std::thread::sleep(std::time::Duration::from_millis(200));
     terminal.send_line("same").unwrap();
     terminal
-        .exp_string("password of root on ask3 (Enter alone: leave it out): ")
+        .exp_string("password of root on ask3 (empty: skip it): ")
         .unwrap();
     std::thread::sleep(std::time::Duration::from_millis(200));
     terminal.send_line("o'ther").unwrap();
@@ -349,7 +349,7 @@ fn host_keys_are_fetched_again_when_the_first_scan_gets_none() {
         out.starts_with("newlate1: its host key is not known here; it presents\n"),
         "{out}"
     );
-    assert!(err.contains("newmute1: its host key could not be fetched"), "{err}");
+    assert!(err.contains("newmute1: cannot fetch its host key"), "{err}");
 }
 
 #[test]

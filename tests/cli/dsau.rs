@@ -21,7 +21,7 @@ fn a_tool_that_does_not_exist_is_named_with_a_hint() {
         .arg("frobnicate")
         .assert()
         .code(2)
-        .stderr(predicate::str::contains("there is no tool 'frobnicate'"));
+        .stderr(predicate::str::contains("unknown tool 'frobnicate'"));
 }
 
 #[test]

@@ -222,9 +222,9 @@ fn a_gateway_that_makes_no_sense_is_refused() {
         (&["--gateway", "gw[1-", "-w", "n1", "true"][..], "--gateway"),
         (
             &["--gateway", "gw1", "--local", "-w", "n1", "true"][..],
-            "needs no gateway",
+            "cannot use a gateway",
         ),
-        (&["--relay", "2"][..], "is not a share"),
+        (&["--relay", "2"][..], "invalid share"),
     ] {
         let output = run(&hosts, true, args, "");
         assert_eq!(output.status.code(), Some(2));

@@ -116,7 +116,7 @@ fn hosts_and_the_form_of_the_output_are_changed_at_the_prompt_and_commands_run_h
         ("+n[", "cexec: '[' without ']'\r\n"),
         ("+-", "cexec: standard input can be read only once\r\n"),
         ("@nix", "cexec: there is no group '@nix' in "),
-        ("?x", "cexec: '?x' is no command\r\n"),
+        ("?x", "cexec: unknown command '?x'\r\n"),
         ("?", "hosts: n[4-5] (2)\r\n"),
         ("!echo $((40 + 2)); exit 3", "42\r\ncexec: here: exit status: 3\r\n"),
     ] {
@@ -176,7 +176,7 @@ fn what_is_typed_while_a_command_runs_is_run_after_it() {
     say(&mut terminal, "until [ -e go ]; do sleep 0.1; done");
     expect(&mut terminal, "at work: n1 n2");
     say(&mut terminal, "echo a$((2))z");
-    expect(&mut terminal, "cexec: 0 of 2 hosts done; at work: n[1-2]\r\n");
+    expect(&mut terminal, "cexec: 0 of 2 hosts done; running: n[1-2]\r\n");
     for host in ["n1", "n2"] {
         std::fs::write(hosts.home(host).join("go"), "").unwrap();
     }
@@ -235,7 +235,7 @@ fn a_line_that_cannot_be_obeyed_ends_the_input_before_anything_goes_to_the_wrong
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
         "cexec: '[' without ']'\n    n[2\n     ^\n  \
-         hint: in line 2 of standard input, after which nothing was done\n"
+         hint: in line 2 of standard input; later lines were not run\n"
     );
     let long = format!("echo {}\n", "x".repeat(140_000));
     let output = lines(&hosts, &["-w", "n1"], &long);

@@ -114,7 +114,7 @@ fn what_cannot_be_repeated_is_refused_with_the_reason() {
     let of_cexec = fs::read_dir(&reports).unwrap().next().unwrap().unwrap().path();
     refused(
         &["--retry", "all", "--report", of_cexec.to_str().unwrap()],
-        "it is one of cexec",
+        "it is a report of cexec",
     );
     let place = tempfile::tempdir().unwrap();
     fs::write(place.path().join("f"), "x").unwrap();
@@ -129,5 +129,5 @@ fn what_cannot_be_repeated_is_refused_with_the_reason() {
     );
     refused(&["--report", "1", "-w", "n1", "f"], "--retry");
     drop(place);
-    refused(&["--retry", "all"], "cannot go back to ");
+    refused(&["--retry", "all"], "cannot change to ");
 }

@@ -120,7 +120,7 @@ fn a_name_must_fit_in_full_and_a_wrong_signal_is_named() {
     let (_, _, status) = run(&hosts, "ckill", &["-f", "-w", "n1", "-m", &mark, "s"]);
     assert_eq!(status, Some(1));
     let (_, err, status) = run(&hosts, "ckill", &["-s", "FOO", "-w", "n1", "x"]);
-    assert_eq!((err.as_str(), status), ("ckill: there is no signal 'FOO'\n", Some(2)));
+    assert_eq!((err.as_str(), status), ("ckill: unknown signal 'FOO'\n", Some(2)));
 }
 
 #[test]

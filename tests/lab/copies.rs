@@ -62,7 +62,7 @@ fn copy_retry_serves_only_failed_hosts() {
                 "{}",
                 ran.err
             );
-            assert!(ran.err.contains("client16: the copy did not arrive whole\n"), "{}", ran.err);
+            assert!(ran.err.contains("client16: the copy arrived truncated\n"), "{}", ran.err);
             assert_eq!(told(&ran, "ccp", "client16"), "exit status 1", "{}", ran.err);
             assert_eq!(calm(&ran), ["client14: Welcome"], "{}", ran.err);
             assert_eq!(ran.err.matches("client14: Have a nice day\n").count(), 1, "{}", ran.err);

@@ -101,11 +101,7 @@ fn full_disk_and_dead_host_are_reported() {
         "{}",
         ran.err
     );
-    assert!(
-        ran.err.contains("client1: the copy did not arrive whole\n"),
-        "{}",
-        ran.err
-    );
+    assert!(ran.err.contains("client1: the copy arrived truncated\n"), "{}", ran.err);
     assert!(ran.err.contains("ccp: client2: "), "{}", ran.err);
     assert!(!ran.err.contains("client3"), "{}", ran.err);
     assert_eq!(lab.ok("client1", "ls -A /srv/data; cat /srv/data/f"), "f\nold\n");

@@ -81,7 +81,7 @@ pub fn named(ran: &Ran, tool: &str, limit: &str) {
 #[test]
 fn manual_commands_work_on_sixteen_hosts() {
     CLUSTER.with(|lab| {
-        for now in ["; its host key is in a known_hosts file of its own now", ""] {
+        for now in ["; its host key was moved to a separate known_hosts file", ""] {
             let ran = lab.sh("master", "csshsetup client7");
             assert_eq!((ran.code, ran.out), (0, format!("client7: already set up{now}\n")));
         }

@@ -185,9 +185,9 @@ fn enter_and_usr1_show_pending_hosts() {
         let mut child = lab.type_to("master", line);
         see(&mut child, "[1/2] at work: client2");
         type_in(&mut child, "\n");
-        see(&mut child, "cexec: 1 of 2 hosts done; at work: client2\r\n");
+        see(&mut child, "cexec: 1 of 2 hosts done; running: client2\r\n");
         lab.ok("master", "pkill -USR1 -x cexec");
-        see(&mut child, "cexec: 1 of 2 hosts done; at work: client2\r\n");
+        see(&mut child, "cexec: 1 of 2 hosts done; running: client2\r\n");
         lab.ok("client2", "pkill -xf 'sleep 3203'");
         assert_eq!(ended(child).code, 143);
         // Without a progress line and a terminal.
@@ -206,7 +206,7 @@ fn enter_and_usr1_show_pending_hosts() {
             ran.all()
         );
         assert!(
-            ran.err.starts_with("cexec: 0 of 2 hosts done; at work: client"),
+            ran.err.starts_with("cexec: 0 of 2 hosts done; running: client"),
             "{}",
             ran.err
         );

@@ -85,7 +85,7 @@ fn undo_restores_both_sides() {
     assert_eq!(ran.code, 1, "{}", ran.all());
     assert!(
         ran.err
-            .contains("csshsetup: client2: not undone, neither on it nor here (--forget does it here): "),
+            .contains("csshsetup: client2: not undone on the host or on this machine (--forget undoes it here): "),
         "{}",
         ran.all()
     );
@@ -114,7 +114,7 @@ fn old_known_hosts_pins_are_kept() {
         (ran.code, ran.out.as_str()),
         (
             0,
-            "client1: already set up; its host key is in a known_hosts file of its own now\n"
+            "client1: already set up; its host key was moved to a separate known_hosts file\n"
         ),
         "{}",
         ran.all()
@@ -179,10 +179,10 @@ fn one_password_question_for_all_hosts() {
         "csshsetup --yes-host-keys client[1-3]",
         &[
             (
-                "password of root on 3 hosts, client[1-3] (Enter alone: asked for each): ",
+                "password of root on 3 hosts, client[1-3] (empty: ask for each host): ",
                 PASSWORD,
             ),
-            ("password of root on client3 (Enter alone: leave it out): ", "other"),
+            ("password of root on client3 (empty: skip it): ", "other"),
         ],
     );
     for host in ["client1", "client2", "client3"] {
@@ -211,7 +211,7 @@ fn one_password_question_for_all_hosts() {
     );
     // A wrong password can be typed again.
     lab.ok("master", "csshsetup --undo client1");
-    let again = "refused; password of root on client1 (Enter alone: leave it out): ";
+    let again = "refused; password of root on client1 (empty: skip it): ";
     let ran = typed(
         &lab,
         "csshsetup --yes-host-keys client1",
@@ -287,8 +287,7 @@ fn prune_removes_departed_members() {
     let ran = lab.sh("master", "csshsetup -r --prune -f /root/members.txt");
     assert_eq!(ran.code, 0, "{}", ran.all());
     assert!(
-        ran.out
-            .contains("client3: not a member any more; taken away on 2 hosts\n"),
+        ran.out.contains("client3: no longer a member; removed from 2 hosts\n"),
         "{}",
         ran.all()
     );
@@ -384,7 +383,7 @@ fn check_names_the_reason_and_changes_nothing() {
         "client1: works: 10.78.1.2 port 22, OpenSSH_",
         "client2: does not work: it refuses our key (/root/.ssh/id_ed25519): ",
         "client2: does not work: on the host, /root can be written by others (mode 777); chmod go-w /root",
-        "client3: does not work: its login prints 8 bytes before the answer of any command: 'Welcome'",
+        "client3: does not work: its login prints 8 bytes before the output of every command: 'Welcome'",
         "client4: does not work: its host key has changed: it presents ssh-ed25519 SHA256:",
         "/root/.ssh/dsau/known_hosts.d/hosts",
         "client5: does not work: 10.78.1.6 port 22 does not answer: ",

@@ -60,7 +60,7 @@ fn parse(path: &Path, text: &str) -> Result<Nodes, FileError> {
                 let alone = address.is_some_and(|ip: &str| ip.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()));
                 let member: Option<&str> = name.take().or(address.take());
                 let member = member.ok_or_else(|| at("a node has neither name nor ring0_addr".into()))?;
-                Host::named(member).map_err(at)?;
+                Host::named(member).map_err(|e| at(e.to_string()))?;
                 // A node with a loopback address is in no cluster: the sample configuration of Debian's package has one.
                 if !alone {
                     nodes.members.push(member.to_string());

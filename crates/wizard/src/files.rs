@@ -105,7 +105,9 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
         ("DEFAULT_CLIENT_DNS_DOMAIN", &content.domain),
         ("CFSERVD_DOMAIN_LIST", &content.domain_list),
     ] {
-        values.set(token, value.as_str()).map_err(FilesError::ResolvedHost)?;
+        values
+            .set(token, value.as_str())
+            .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
     }
     Ok(template::render(Language::Tokens, &shown, &text, &values)?)
 }
@@ -113,7 +115,7 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
 fn with_clients(bytes: &[u8], clients: &[String]) -> Result<Vec<u8>, FilesError> {
     let mut file = CfrunHostsFile::from_bytes(bytes);
     for client in clients {
-        file.add(client).map_err(FilesError::ResolvedHost)?;
+        file.add(client).map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
     }
     Ok(file.to_bytes())
 }

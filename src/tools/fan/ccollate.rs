@@ -360,7 +360,7 @@ pub fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fail> {
     for name in &no_file {
         let name = dsau_base::text::visible(name);
         stderr_line(&format!(
-            "{}: '{name}' cannot be the name of a file: its output was skipped",
+            "{}: '{name}' is not a valid file name: its output was skipped",
             profile.prog
         ));
     }

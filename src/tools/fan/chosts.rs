@@ -378,7 +378,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
         None => None,
         Some(text) => Some(axes(text).ok_or_else(|| {
             Fail::usage(format!(
-                "--axis is a list of places such as 1 or 1-2, or -1 for the last, not '{text}'"
+                "--axis must be a list of positions such as 1 or 1-2, or -1 for the last, not '{text}'"
             ))
         })?),
     };

@@ -108,7 +108,7 @@ fn parse_signal(text: &str) -> Result<Signal, Fail> {
     let number = text.parse().ok().and_then(|number: i32| Signal::try_from(number).ok());
     number
         .or_else(|| Signal::from_str(&full).ok())
-        .ok_or_else(|| Fail::usage(format!("there is no signal '{text}'")))
+        .ok_or_else(|| Fail::usage(format!("unknown signal '{text}'")))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
@@ -184,7 +184,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .and_then(|at| hit.iter().find(|(host, _)| *host == at))
             .map_or(0, |(_, found)| found.len());
         if done < wanted && answer.report.state.is_ok() {
-            stderr_line(&format!("{}: {label}: {} had ended already", TOOL.name, wanted - done));
+            stderr_line(&format!("{}: {label}: {} had already exited", TOOL.name, wanted - done));
         }
     }
     // A host that could not list its processes counts as failed, though nothing was sent to it.

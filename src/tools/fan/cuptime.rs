@@ -59,10 +59,7 @@ enum SortBy {
 }
 
 fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cuptime",
-        "Show how long hosts are up and how busy they are",
-    ))
+    Options::augment_args(crate::tools::base("cuptime", "Show the uptime and load of many hosts"))
 }
 
 struct HostUptime {

@@ -37,7 +37,7 @@ struct Options {
 fn command() -> clap::Command {
     Options::augment_args(crate::tools::base(
         "cwall",
-        "Write to everybody who is logged in, on many hosts",
+        "Send a message to all logged-in users on many hosts",
     ))
 }
 
@@ -49,7 +49,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(exit) = targets.dry_run(&options.targets) {
         return Ok(exit);
     }
-    let internal = |error: io::Error| Fail::new(Exit::Internal, "cannot keep the message").because(error);
+    let internal = |error: io::Error| Fail::new(Exit::Internal, "cannot buffer the message").because(error);
     let words: Vec<&OsStr> = options.words.iter().map(OsString::as_os_str).collect();
     let mut message = words.join(OsStr::new(" ")).as_bytes().to_vec();
     if words.is_empty() {

@@ -4,26 +4,40 @@ use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 
 use dsau_base::diag::stderr_line;
-use dsau_base::hosts::{GroupName, GroupText, Groups, ListError, ListNote, ListSources, TextOnly};
+use dsau_base::hosts::{CfrunHosts, GroupName, GroupText, Groups, ListError, ListNote, ListSources, spelled_alike};
 use dsau_base::sys::Paths;
 use dsau_base::text;
+use dsau_wizard::names::{NameService, SystemNameService};
 
 /// The groups `all`, `up` and `down` of the source `cluster`.
 fn cluster_group(paths: &Paths, which: &str) -> Result<Vec<String>, ListError> {
     let cluster = dsau_cluster::here(paths).map_err(ListError::new)?;
     let members = cluster.members().to_vec();
     if members.is_empty() {
-        return Err(ListError::new("this machine is in no cluster"));
+        return Err(ListError::new("this machine is not in a cluster"));
     }
     if which == "all" {
         return Ok(members);
     }
     let up = cluster.up();
-    let up = up.ok_or_else(|| ListError::new("which members of the cluster are up cannot be told from here"))?;
+    let up = up.ok_or_else(|| ListError::new("cannot determine which cluster members are up"))?;
     Ok(members
         .into_iter()
         .filter(|member| up.contains(member) == (which == "up"))
         .collect())
+}
+
+/// The members of a group that the master's policy defines in `classes:`, among the hosts that it manages.
+fn policy_group(paths: &Paths, name: &str) -> Option<Result<Vec<String>, ListError>> {
+    let groups = dsau_master::groups::Groups::read(&paths.edited_inputs());
+    groups.names().get(name)?;
+    let clients = CfrunHosts::read(&paths.cfrun_hosts()).ok()?.hosts;
+    let mut hosts: Vec<String> = clients.into_iter().map(|host| host.name).collect();
+    // A master that the wizard has set up manages itself too.
+    let own = SystemNameService.own().filter(|_| paths.wizard_answers().exists());
+    let own = own.filter(|own| !hosts.iter().any(|host| spelled_alike(host, own)));
+    hosts.extend(own);
+    Some(groups.members(name, &hosts).map_err(ListError::new))
 }
 
 /// The groups that host lists can name.
@@ -105,7 +119,20 @@ impl ListSources for SystemSources {
     }
 
     fn group(&mut self, group: GroupName<'_>) -> Result<GroupText, ListError> {
-        self.with_warnings(|groups| groups.group(group))
+        let error = match self.with_warnings(|groups| groups.group(group)) {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        let is_undefined = |names: Vec<String>| names.iter().all(|name| name != group.name);
+        if group.source.is_some() || self.names_as_written || !self.names(group.within).is_ok_and(is_undefined) {
+            return Err(error);
+        }
+        let members = policy_group(&Paths::from_env(), group.name).ok_or(error)??;
+        Ok(GroupText {
+            text: members.join("\n").into_bytes(),
+            place: format!("class {} of the policy", group.name),
+            source: "cfrun".into(),
+        })
     }
 
     fn names(&mut self, source: Option<&str>) -> Result<Vec<String>, ListError> {
@@ -124,12 +151,12 @@ impl ListSources for SystemSources {
         self.names_as_written
     }
 
-    /// The resolver decides where it knows both names.
+    /// The resolver decides where it knows both names. Otherwise they are, unless the domain is one label: `web1.dc2`.
     fn same_machine(&mut self, short: &str, full: &str) -> bool {
         let addresses = |name: &str| (name, 0).to_socket_addrs().ok().map(Vec::from_iter);
         match addresses(short).and_then(|short| Some((short, addresses(full)?))) {
             Some((short, full)) => short.iter().any(|address| full.contains(address)),
-            None => TextOnly.same_machine(short, full),
+            None => full.trim_end_matches('.').matches('.').count() > 1,
         }
     }
 

@@ -42,7 +42,7 @@ pub static TOOLS: &[&Tool] = &[
 
 /// The fan-out could not start: no descriptors, no signal handlers.
 fn cannot_run(error: std::io::Error) -> Fail {
-    Fail::new(Exit::Internal, "cannot run anything").because(error)
+    Fail::new(Exit::Internal, "cannot start the run").because(error)
 }
 
 fn cannot_write(error: std::io::Error) -> Fail {

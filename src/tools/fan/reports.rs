@@ -80,17 +80,17 @@ pub fn retry(
             let found = number.checked_sub(1).and_then(|at| all.into_iter().nth(at));
             found.ok_or_else(|| match count {
                 0 => Fail::usage("there is no report yet"),
-                _ => Fail::usage(format!("there is no report {number}: they are 1 to {count}")),
+                _ => Fail::usage(format!("there is no report {number}: valid numbers are 1 to {count}")),
             })?
         }
     };
     let shown = path.display();
     let run = history::read(&path).map_err(|e| unusable(&format!("{shown}: {e}")))?;
     if run.tool != prog {
-        return Err(unusable(&format!("{shown}: it is one of {}", run.tool)));
+        return Err(unusable(&format!("{shown}: it is a report of {}", run.tool)));
     }
     if !run.exact {
-        return Err(unusable(&format!("{shown}: {what} of it is not UTF-8 text")));
+        return Err(unusable(&format!("{shown}: {what} in it is not valid UTF-8")));
     }
     if run.stdin && !others.stdin {
         return Err(

@@ -1,4 +1,4 @@
-//! Lists of hosts that the shell has cut into several words: the first is the list then, and the second is taken for the
+//! Lists of hosts that the shell has cut into several words: the first is the list then, and the second is treated as the
 //! command. The brackets of an unquoted list match files (`n[1-3]`), and an unquoted variable has blanks in it.
 
 use std::ffi::OsStr;
@@ -18,7 +18,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
     let hint = match () {
         () if expanded => {
             stderr_line(&format!(
-                "{prog}: '{}' is taken for {what}; it and '{}' are names of files here",
+                "{prog}: '{}' is treated as {what}; it and '{}' are local file names",
                 text.escape_debug(),
                 list.escape_debug()
             ));
@@ -26,7 +26,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
         }
         () if list.trim_end().ends_with(',') || is_like_one_of(&text, hosts) => {
             stderr_line(&format!(
-                "{prog}: '{}' is taken for {what}, and the list of hosts ends before it, with '{}'",
+                "{prog}: '{}' is treated as {what}, and the list of hosts ends before it, with '{}'",
                 text.escape_debug(),
                 list.escape_debug()
             ));
@@ -41,7 +41,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
 pub fn hint_at_empty_variable(fail: Fail, matches: &ArgMatches) -> Fail {
     match last_list(matches) {
         Some(list) if !list.is_empty() => fail.hint(format!(
-            "'{}' is taken for the list of hosts; if it is the command, a variable after -w is empty",
+            "'{}' is treated as the list of hosts; if it is the command, a variable after -w is empty",
             list.escape_debug()
         )),
         _ => fail,

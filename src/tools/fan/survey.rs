@@ -51,10 +51,8 @@ impl Survey {
             match after_marker(&answer.out) {
                 Some(at) => drop(answer.out.drain(..at)),
                 None if answer.report.state.is_ok() => {
-                    stderr_line(&format!(
-                        "{prog}: {label}: a start file of its login shell ends the shell"
-                    ));
-                    stderr_line("  hint: it may do so for terminals only (see .bashrc, .profile, .cshrc there)");
+                    stderr_line(&format!("{prog}: {label}: its login shell exits in a startup file"));
+                    stderr_line("  hint: it should do so only on terminals (see .bashrc, .profile, .cshrc there)");
                     answer.report.state = State::Exited(1);
                 }
                 None => {}
@@ -105,7 +103,7 @@ impl Survey {
             }
             if answer.truncated {
                 stderr_line(&format!(
-                    "{}: {label}: said more than 16 MiB; the rest is left out",
+                    "{}: {label}: output exceeds 16 MiB and was truncated",
                     self.prog
                 ));
             }

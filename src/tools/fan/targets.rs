@@ -226,15 +226,15 @@ fn labels(hosts: &[Host]) -> Vec<String> {
 fn ssh_option(text: &String) -> Result<String, Fail> {
     let fail = |why: &str| Err(Fail::usage(format!("--ssh-option {text}")).because(why));
     let Some((key, value)) = text.split_once('=') else {
-        return fail("it must read KEY=VALUE, as in ssh_config(5)");
+        return fail("expected KEY=VALUE, as in ssh_config(5)");
     };
     if key.is_empty() || !key.bytes().all(|b| b.is_ascii_alphanumeric()) || value.contains(['\n', '\0']) {
-        return fail("it must read KEY=VALUE, as in ssh_config(5)");
+        return fail("expected KEY=VALUE, as in ssh_config(5)");
     }
     let own = [
-        ("ControlMaster", "--mux and --no-mux say whether connections are kept"),
-        ("ControlPath", "--mux and --no-mux say whether connections are kept"),
-        ("ControlPersist", "--persist says how long connections are kept"),
+        ("ControlMaster", "use --mux or --no-mux"),
+        ("ControlPath", "use --mux or --no-mux"),
+        ("ControlPersist", "use --persist"),
         (
             "LogLevel",
             "the messages of ssh are needed to tell its failures from those of the command",
@@ -243,9 +243,9 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
             "RequestTTY",
             "a terminal would mix the two outputs; commands end with the connection without one",
         ),
-        ("RemoteCommand", "the command stands on the command line"),
-        ("ConnectTimeout", "-t says how long to wait for a connection"),
-        ("BatchMode", "nothing can be asked while many hosts are served"),
+        ("RemoteCommand", "give the command on the command line"),
+        ("ConnectTimeout", "use -t"),
+        ("BatchMode", "ssh cannot prompt during a run on many hosts"),
     ];
     match own.iter().find(|(own, _)| own.eq_ignore_ascii_case(key)) {
         Some((_, why)) => fail(why),
@@ -286,7 +286,7 @@ pub fn selected(lists: &[String], option: Option<&str>, source: &mut SystemSourc
     if hosts::only_filters(&text).map_err(fail)? {
         let (set, local) = default_hosts(source)?;
         if local {
-            let what = format!("'{text}' only says which hosts to keep or leave out, and no hosts are named elsewhere");
+            let what = format!("'{text}' only filters hosts, and there is no list to filter");
             return Err(Fail::usage(what).hint("see hostlist(7)"));
         }
         return Ok((hosts::filter_with(&text, set, source).map_err(fail)?, false));

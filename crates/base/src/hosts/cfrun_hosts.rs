@@ -118,7 +118,7 @@ impl Reader<'_> {
                 ParsedLine::Host { name, options, .. } if !options.is_empty() && !options.starts_with(b"-") => {
                     let word = options.fields().next().unwrap_or_default();
                     return Err(at(format!(
-                        "'{}' after '{name}' is no option of the agent; each host has a line of its own",
+                        "'{}' after '{name}' is not an agent option; list one host per line",
                         text::visible(word)
                     )));
                 }
@@ -141,14 +141,14 @@ impl Reader<'_> {
     fn include(&mut self, path: &Path, number: usize, value: &str) -> Result<(), FileError> {
         let at = |why: String| FileError::new(path, number, why);
         if value.is_empty() {
-            return Err(at("include= names no file".into()));
+            return Err(at("include= requires a file name".into()));
         }
         let name = path.parent().unwrap_or(Path::new("")).join(value);
         if self.open.contains(&name) {
             return Err(at(format!("{} includes itself", name.display())));
         }
         if self.open.len() >= INCLUDE_DEPTH {
-            return Err(at(format!("include= goes deeper than {INCLUDE_DEPTH} files")));
+            return Err(at(format!("include= is nested more than {INCLUDE_DEPTH} levels deep")));
         }
         self.includes += 1;
         if self.includes > MAX_INCLUDES {
@@ -161,7 +161,7 @@ impl Reader<'_> {
     fn setting(&mut self, path: &Path, number: usize, key: &str, value: &str) -> Result<(), FileError> {
         let at = |why: String| FileError::new(path, number, why);
         if value.contains("<%") {
-            return Err(at(format!("{key}= still holds the template token {value}")));
+            return Err(at(format!("{key}= still contains the template token {value}")));
         }
         let list = &mut self.list;
         match key {
@@ -171,10 +171,7 @@ impl Reader<'_> {
                     return Err(at(format!("'{value}' is not a domain name")));
                 }
                 if let Some((file, line)) = &self.domain_at {
-                    return Err(at(format!(
-                        "domain= is set a second time (first at {}:{line})",
-                        file.display()
-                    )));
+                    return Err(at(format!("domain= is set twice (first at {}:{line})", file.display())));
                 }
                 self.domain_at = Some((path.to_path_buf(), number));
                 list.domain = Some(domain.to_string());
@@ -196,21 +193,25 @@ impl Reader<'_> {
                     "normal" => OutputLevel::Normal,
                     "inform" => OutputLevel::Inform,
                     "error" => OutputLevel::Error,
-                    _ => return Err(at(format!("outputlevel= is normal, inform or error, not '{value}'"))),
+                    _ => {
+                        return Err(at(format!(
+                            "outputlevel= must be normal, inform or error, not '{value}'"
+                        )));
+                    }
                 }
             }
             "hostnamekeys" => {
                 list.host_name_keys = match value.to_ascii_lowercase().as_str() {
                     "true" | "yes" | "on" => true,
                     "false" | "no" | "off" => false,
-                    _ => return Err(at(format!("hostnamekeys= is true or false, not '{value}'"))),
+                    _ => return Err(at(format!("hostnamekeys= must be true or false, not '{value}'"))),
                 }
             }
             "bindtointerface" => match value.parse() {
                 Ok(address) => list.bind_to = Some(address),
                 Err(_) => return Err(at(format!("bindtointerface= needs an IP address, not '{value}'"))),
             },
-            _ => return Err(at(format!("there is no setting '{key}'"))),
+            _ => return Err(at(format!("unknown setting '{key}'"))),
         }
         Ok(())
     }
@@ -289,7 +290,7 @@ fn host(text: &[u8]) -> Result<(String, Option<u16>), String> {
     let port = match port.map(str::parse::<u16>) {
         None => None,
         Some(Ok(port @ 1..)) => Some(port),
-        Some(_) => return Err(format!("'{}' has no port from 1 to 65535 after the colon", shown())),
+        Some(_) => return Err(format!("invalid port in '{}': must be from 1 to 65535", shown())),
     };
     Ok((name.to_string(), port))
 }

@@ -31,7 +31,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
         let operator = c == b'&' || (matches!(c, b'!' | b'^') && alone);
         if operator && pending.is_none() {
             if found.is_empty() {
-                let why = format!("nothing stands before the '{}'", char::from(c));
+                let why = format!("nothing precedes the '{}'", char::from(c));
                 return Err(ListError::new(why).at(text, &text[at..at + 1]));
             }
             pending = Some(at);
@@ -117,7 +117,7 @@ fn end(text: &str, start: usize) -> Result<usize, ListError> {
         match (c, open) {
             (b'[', None) => open = Some(at),
             (b'[', Some(_)) => {
-                return Err(ListError::new("a bracket inside brackets").at(text, &text[at..at + 1]));
+                return Err(ListError::new("nested brackets").at(text, &text[at..at + 1]));
             }
             (b']', Some(_)) => open = None,
             (b']', None) => return Err(ListError::new("']' without '['").at(text, &text[at..at + 1])),
@@ -177,11 +177,11 @@ mod tests {
             (" , ,, ", ""),
             ("a!", "nothing follows the '!'"),
             ("a!,b", "nothing follows the '!'"),
-            ("&b", "nothing stands before the '&'"),
+            ("&b", "nothing precedes the '&'"),
             ("a - b", "a '-' by itself is standard input; '-NAME' leaves a host out"),
             ("a, -, b", ",a ,- ,b"),
             ("a - !b", ",a ,- ,-b"),
-            ("a[[1]]", "a bracket inside brackets"),
+            ("a[[1]]", "nested brackets"),
         ] {
             assert_eq!(cut(text), wanted, "{text}");
         }

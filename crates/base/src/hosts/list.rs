@@ -92,9 +92,7 @@ fn as_seen(text: &str) -> Result<Cow<'_, str>, ListError> {
     }
     text::plain(text).map_err(|found| {
         let written = found.ascii().unwrap_or(' ');
-        ListError::new(format!(
-            "{found} is in the list of hosts, where only '{written}' has a meaning"
-        ))
+        ListError::new(format!("the host list contains {found}; use '{written}'"))
     })
 }
 
@@ -208,7 +206,7 @@ impl<'a> Expander<'a> {
         match self.work {
             0..=MAX_WORK => Ok(()),
             _ => Err(ListError::limit(
-                "the list is too much work: its parts name or change the same hosts over and over",
+                "the list is too complex: it processes the same hosts too often",
             )),
         }
     }
@@ -420,12 +418,12 @@ impl<'a> Expander<'a> {
     /// Marks a file or group as being read; fails if it already is.
     fn enter(&mut self, word: &str) -> Result<(), ListError> {
         if let Some(at) = self.open.iter().position(|open| open == word) {
-            let ring = self.open[at..].join(" names ");
-            return Err(ListError::new(format!("'{word}' names itself: {ring} names {word}")));
+            let ring = self.open[at..].join(" -> ");
+            return Err(ListError::new(format!("'{word}' includes itself: {ring} -> {word}")));
         }
         if self.open.len() >= MAX_DEPTH {
             return Err(ListError::new(format!(
-                "files and groups name each other more than {MAX_DEPTH} deep"
+                "files and groups are nested more than {MAX_DEPTH} deep"
             )));
         }
         self.open.push(word.to_string());

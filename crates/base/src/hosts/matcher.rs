@@ -5,7 +5,7 @@ use regex::{Regex, RegexBuilder};
 use super::error::ListError;
 use super::range;
 use super::spelling::short_name;
-use crate::text::normalized_host_name;
+use crate::text::{normalized_host_name, wildcard};
 
 /// Memory of one compiled expression, in bytes.
 const REGEX_LIMIT: usize = 1 << 20;
@@ -39,7 +39,7 @@ impl Matcher {
         let pattern = range::Pattern::parse(word).map_err(|why| ListError::new(format!("'{word}': {why}")))?;
         if pattern.count() > MAX_GLOBS {
             return Err(ListError::new(format!(
-                "'{word}' is more than {MAX_GLOBS} wildcard words"
+                "'{word}' expands to more than {MAX_GLOBS} wildcard words"
             )));
         }
         Ok(Some(Matcher::Globs(pattern.names())))
@@ -68,7 +68,7 @@ impl Matcher {
                 let glob = normalized_host_name(glob);
                 spellings
                     .iter()
-                    .any(|name| glob_matches(glob.as_bytes(), name.as_bytes()))
+                    .any(|name| wildcard::matches(glob.as_bytes(), name.as_bytes()))
             }),
         }
     }
@@ -76,37 +76,11 @@ impl Matcher {
     pub fn matches(&self, name: &str) -> bool {
         match self {
             Matcher::Regex(regex) => regex.is_match(name),
-            Matcher::Globs(globs) => globs.iter().any(|glob| glob_matches(glob.as_bytes(), name.as_bytes())),
+            Matcher::Globs(globs) => globs
+                .iter()
+                .any(|glob| wildcard::matches(glob.as_bytes(), name.as_bytes())),
         }
     }
-}
-
-/// Matches `*` and `?` in O(glob length × name length).
-fn glob_matches(glob: &[u8], name: &[u8]) -> bool {
-    let (mut g, mut n) = (0, 0);
-    let mut star: Option<(usize, usize)> = None;
-    while n < name.len() {
-        match glob.get(g) {
-            Some(b'*') => {
-                star = Some((g, n));
-                g += 1;
-            }
-            Some(&c) if c == b'?' || c == name[n] => {
-                g += 1;
-                n += 1;
-            }
-            _ => match star {
-                // Backtrack: the last star takes one more character.
-                Some((at, from)) => {
-                    star = Some((at, from + 1));
-                    g = at + 1;
-                    n = from + 1;
-                }
-                None => return false,
-            },
-        }
-    }
-    glob[g..].iter().all(|&c| c == b'*')
 }
 
 #[cfg(test)]

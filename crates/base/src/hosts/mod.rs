@@ -32,7 +32,7 @@ pub use natural::natural;
 pub use nodeset::{exact_set, expand_nodeset, expand_rangeset, written};
 pub use range::indices;
 pub use set::HostSet;
-pub use sources::{GroupName, GroupText, ListNote, ListSources, TextOnly};
+pub use sources::{GroupName, GroupText, ListNote, ListSources};
 pub use spelling::{merge_spellings, short_name, spelled_alike, symmetric_difference};
 
 #[cfg(test)]

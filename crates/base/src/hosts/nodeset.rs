@@ -112,7 +112,7 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
     let end = [(text.len(), ',')];
     for (at, c) in text.char_indices().chain(end) {
         match c {
-            '[' if inside => return Err(ListError::new("a bracket inside brackets").at(text, &text[at..=at])),
+            '[' if inside => return Err(ListError::new("nested brackets").at(text, &text[at..=at])),
             '[' => inside = true,
             ']' if !inside => return Err(ListError::new("']' without '['").at(text, &text[at..=at])),
             ']' => inside = false,
@@ -121,9 +121,7 @@ fn operands(text: &str) -> Result<Vec<(char, &str)>, ListError> {
                 if word.is_empty() {
                     // The operator that lacks a side stands before the empty one, or after it.
                     let near = if found.is_empty() { c } else { operator };
-                    return Err(
-                        ListError::new(format!("there is nothing on one side of a '{near}'")).at(text, &text[from..at])
-                    );
+                    return Err(ListError::new(format!("missing operand for '{near}'")).at(text, &text[from..at]));
                 }
                 found.push((operator, word));
                 (operator, from) = (c, at + 1);
@@ -199,7 +197,7 @@ fn without_blanks(word: &str) -> String {
 fn check_range(range: &str) -> Result<(), ListError> {
     let (span, step) = range.split_once('/').unwrap_or((range, "1"));
     match span.split_once('-') {
-        None if step != "1" => Err(ListError::new(format!("'{range}' has a step and no end"))),
+        None if step != "1" => Err(ListError::new(format!("'{range}' has a step but no end"))),
         Some((low, high)) if low.len() != high.len() && (low.starts_with('0') && low.len() > 1) => Err(ListError::new(
             format!("the two ends of '{range}' have different numbers of digits"),
         )),

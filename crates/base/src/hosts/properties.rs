@@ -166,10 +166,10 @@ fn errors_name_the_limit() {
         "the list names more than 1000000 hosts (999700029999)"
     );
     let brackets = "a".to_string() + &"[1-9]".repeat(10_000);
-    assert!(why(&brackets).ends_with("a host name has at most 253 characters"));
+    assert!(why(&brackets).ends_with("a host name may have at most 253 characters"));
     // A million names of 100 kB each would be 100 GB.
     let long = "n".repeat(100_000) + "[1-1000000]";
-    assert!(why(&long).ends_with("a host name has at most 253 characters"));
+    assert!(why(&long).ends_with("a host name may have at most 253 characters"));
     let wide = format!("n[{}-{}]", "0".repeat(17) + "1", "0".repeat(12) + "200000");
     assert_eq!(expand(&wide).unwrap().len(), 200_000);
     let ranges = format!("n[{}]", "1,".repeat(1_000_000) + "1");
@@ -212,8 +212,8 @@ fn circular_references_end() {
         error
     };
     assert!(why("^1").ends_with("more than 8 deep"));
-    assert!(why("@ring1").ends_with("'@t:ring1' names itself: @t:ring1 names @t:ring2 names @t:ring1"));
-    let work = "the list is too much work: its parts name or change the same hosts over and over";
+    assert!(why("@ring1").ends_with("'@t:ring1' includes itself: @t:ring1 -> @t:ring2 -> @t:ring1"));
+    let work = "the list is too complex: it processes the same hosts too often";
     assert!(why("@same").ends_with(work));
     let again = "@all".to_string() + &"!n1".repeat(1000);
     assert!(why(&again).ends_with(work));
@@ -234,5 +234,5 @@ impl ListSources for Wide {
 #[test]
 fn trees_of_empty_files_hit_the_work_limit() {
     let error = expand_with("^1", &mut Wide).unwrap_err().to_string();
-    assert!(error.contains("the list is too much work"), "{error}");
+    assert!(error.contains("the list is too complex"), "{error}");
 }

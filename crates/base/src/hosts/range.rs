@@ -95,7 +95,7 @@ fn number(digits: &str, whole: &str) -> Result<u64, String> {
         return Err(format!("'{whole}' is not a range of numbers"));
     }
     if digits.len() > MAX_DIGITS {
-        return Err(format!("'{whole}' holds a number of more than {MAX_DIGITS} digits"));
+        return Err(format!("'{whole}' contains a number of more than {MAX_DIGITS} digits"));
     }
     digits
         .parse()
@@ -113,7 +113,7 @@ pub(super) fn group_names(word: &str) -> Result<Vec<String>, String> {
     let pattern = Pattern::parse(word)?;
     match pattern.count() {
         0..=MAX_GROUPS => Ok(pattern.names()),
-        _ => Err(format!("'@{word}' is more than {MAX_GROUPS} groups")),
+        _ => Err(format!("'@{word}' expands to more than {MAX_GROUPS} groups")),
     }
 }
 
@@ -141,7 +141,7 @@ impl<'a> Pattern<'a> {
             longest += by;
             match longest {
                 0..=MAX_NAME => Ok(()),
-                _ => Err(format!("a host name has at most {MAX_NAME} characters")),
+                _ => Err(format!("a host name may have at most {MAX_NAME} characters")),
             }
         };
         while let Some(open) = rest.find('[') {

@@ -46,19 +46,22 @@ impl fmt::Display for ListNote {
 pub trait ListSources {
     /// The content of `^file`.
     fn file(&mut self, name: &str) -> Result<Vec<u8>, ListError> {
-        Err(ListError::new(format!("'^{name}': files are not read here")))
+        Err(ListError::new(format!("'^{name}': files are not supported here")))
     }
     /// Standard input, for `-`.
     fn stdin(&mut self) -> Result<Vec<u8>, ListError> {
-        Err(ListError::new("'-': standard input is not read here"))
+        Err(ListError::new("'-': standard input is not supported here"))
     }
     /// The content of `@name`.
     fn group(&mut self, group: GroupName<'_>) -> Result<GroupText, ListError> {
-        Err(ListError::new(format!("'@{}': groups are not known here", group.name)))
+        Err(ListError::new(format!(
+            "'@{}': groups are not supported here",
+            group.name
+        )))
     }
     /// The group names of a source, by default of the default source.
     fn names(&mut self, _source: Option<&str>) -> Result<Vec<String>, ListError> {
-        Err(ListError::new("groups are not known here"))
+        Err(ListError::new("groups are not supported here"))
     }
     /// Decides about an entry of a file or a group that cannot be used. `Ok`: it is left out, and the rest counts. By default the
     /// whole list fails.
@@ -77,10 +80,9 @@ pub trait ListSources {
     fn names_as_written(&self) -> bool {
         false
     }
-    /// Whether a short and a full name that are both in a list are one machine. By default they are unless the domain is a
-    /// single label, as in `web1.dc2`.
-    fn same_machine(&mut self, _short: &str, full: &str) -> bool {
-        full.trim_end_matches('.').matches('.').count() > 1
+    /// Whether a short and a full name that are both in a list are one machine.
+    fn same_machine(&mut self, _short: &str, _full: &str) -> bool {
+        false
     }
     fn note(&mut self, _note: ListNote) {}
 }

@@ -118,7 +118,7 @@ fn errors_are_one_sentence() {
     assert_eq!(why("n1-3]"), "']' without '['");
     assert_eq!(why("a!"), "nothing follows the '!'");
     assert_eq!(why("10.1.0.[255-256]"), "'10.1.0.256' is not a host name or address");
-    assert_eq!(why("h:0"), "'h:0' has no port from 1 to 65535 after the colon");
+    assert_eq!(why("h:0"), "invalid port in 'h:0': must be from 1 to 65535");
     assert_eq!(why("h;reboot"), "'h;reboot' is not a host name or address");
     assert_eq!(
         why("x@-oProxyCommand=y"),
@@ -161,7 +161,7 @@ fn lists_include_files_stdin_and_groups() {
     assert_eq!(set("x,-^/etc/web,w1,w10").unwrap(), "x");
     assert_eq!(
         set("^loop").unwrap_err().to_string(),
-        "loop:1: '^loop' names itself: ^loop names ^loop"
+        "loop:1: '^loop' includes itself: ^loop -> ^loop"
     );
     assert!(set("^deep").unwrap_err().to_string().ends_with("more than 8 deep"));
     let bad = set("^bad").unwrap_err();
@@ -242,7 +242,7 @@ fn filters_match_names_and_patterns() {
     assert_eq!(names("web[1-3],db1,/^web/,-/3/"), ["web1", "web2"]);
     assert_eq!(names("web[1-3],db1!web*"), ["db1"]);
     assert_eq!(why("a^/b/"), "a regular expression cannot follow '^'");
-    assert_eq!(why("web*"), "groups are not known here");
+    assert_eq!(why("web*"), "groups are not supported here");
     let many = "-a*,".repeat(257);
     assert_eq!(why(&many), "more than 256 expressions or wildcard words");
     for (filter, kept, left) in [("n1,w*,/9$/", "n[1,9],web1", "n2"), ("n[1-9]", "n[1-2,9]", "web1")] {
@@ -386,11 +386,11 @@ fn host_files_of_other_systems_are_read() {
     let error = |text: &[u8]| expand_lines(text, "f", &mut TextOnly).unwrap_err().to_string();
     assert_eq!(
         error("n1\n\u{201d}n2\u{201d}\n".as_bytes()),
-        "f:2: a typographic quote (U+201D) is in the list of hosts, where only '\"' has a meaning"
+        "f:2: the host list contains a typographic quote (U+201D); use '\"'"
     );
     assert_eq!(
         error(b"n1\xa0\n"),
-        "f:1: a host name is not UTF-8 text: there is a no-break space (U+00A0, byte 0xa0 of Windows-1252) in it"
+        "f:1: a host name is not UTF-8 text: it contains a no-break space (U+00A0, byte 0xa0 of Windows-1252)"
     );
 }
 

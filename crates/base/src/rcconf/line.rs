@@ -214,7 +214,7 @@ fn is_blank_rest(raw: &[u8]) -> bool {
 
 fn in_quotes(found: Option<LookAlike>) -> String {
     let what = found.map_or(String::new(), |found| found.to_string());
-    format!("the value has {what}; if it is meant, put the value between plain quotes: \"...\"")
+    format!("the value has {what}; if this is intended, enclose the value in plain quotes: \"...\"")
 }
 
 /// Quotes a value for the shell if needed, or always.

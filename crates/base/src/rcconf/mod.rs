@@ -140,7 +140,7 @@ impl RcFile {
     pub fn set(&mut self, key: &str, value: impl AsRef<[u8]>) -> Result<(), RcError> {
         let value = value.as_ref();
         if !line::is_key(key.as_bytes()) {
-            return Err(RcError::Value(format!("'{key}' is no name of a setting")));
+            return Err(RcError::Value(format!("invalid setting name '{key}'")));
         }
         if value.iter().any(|b| matches!(b, b'\n' | b'\r' | 0)) {
             return Err(RcError::Value(format!("the value of {key} has a line break")));

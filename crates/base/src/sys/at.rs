@@ -94,7 +94,7 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!(
-                    "the link '{}' was made by user {} and leads to what is not theirs: not followed",
+                    "the link '{}' was made by user {} and points to a file of another user: not followed",
                     part.as_bstr(),
                     maker.uid()
                 ),

@@ -22,7 +22,7 @@ pub fn assume(uid: Option<u32>, gid: Option<u32>, root: Option<&Path>, dir: Opti
     if let Some(uid) = uid {
         setuid(Uid::from_raw(uid))?;
         if geteuid().as_raw() != uid || (uid != 0 && setuid(Uid::from_raw(0)).is_ok()) {
-            return Err(io::Error::other("the rights of root could not be given up"));
+            return Err(io::Error::other("cannot drop root privileges"));
         }
     }
     if let Some(dir) = dir {

@@ -64,7 +64,7 @@ impl PidFile {
                 });
             }
         }
-        Err(io::Error::other("another process replaces it all the time").into())
+        Err(io::Error::other("another process keeps replacing it").into())
     }
 
     /// Writes the number of this process. Called after the daemon has detached, which changes it.

@@ -288,7 +288,7 @@ fn surroundings(builder: &mut std::process::Command, command: &Command) -> io::R
 
 fn c_path(path: &Path) -> io::Result<CString> {
     CString::new(path.as_os_str().as_bytes())
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a path holds a zero byte"))
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "a path contains a NUL byte"))
 }
 
 /// Reads until the pipe ends or the callback breaks. False: the time limit was reached.

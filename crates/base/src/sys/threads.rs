@@ -65,7 +65,7 @@ pub fn for_each<T: Send>(
         for thread in started {
             let other = thread
                 .join()
-                .unwrap_or_else(|_| Err(io::Error::other("a thread came to an end")));
+                .unwrap_or_else(|_| Err(io::Error::other("a worker thread terminated")));
             done = match (done, other) {
                 (Ok(mut done), Ok(more)) => {
                     done.extend(more);

@@ -201,10 +201,7 @@ mod tests {
         let error = tokens_of("x\n <%NAME", &Values::default()).unwrap_err();
         assert_eq!(error, "t:2:2: this '<%' has no '%>'; write '<%%' for a plain '<%'");
         let error = tokens_of("<%a b%>", &Values::default()).unwrap_err();
-        assert_eq!(
-            error,
-            "t:1:1: 'a b' is no name of a token; write '<%%' for a plain '<%'"
-        );
+        assert_eq!(error, "t:1:1: invalid token name 'a b'; write '<%%' for a plain '<%'");
     }
 
     #[test]

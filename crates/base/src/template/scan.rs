@@ -53,7 +53,7 @@ pub(super) fn pieces<'a>(file: &str, template: &'a [u8]) -> Result<Vec<Part<'a>>
             Ok(name) if !name.is_empty() && name.bytes().all(|b| plain(&b)) => {
                 pieces.push(Part::Token { name, line, column });
             }
-            _ => return Err(bad(format!("'{}' is no name of a token", crate::text::visible(name)))),
+            _ => return Err(bad(format!("invalid token name '{}'", crate::text::visible(name)))),
         }
         at = inner + length + 2;
     }

@@ -188,8 +188,8 @@ mod tests {
     #[test]
     fn json_errors_name_look_alikes() {
         let error = parse_json("{\n  “A”: 1}".as_bytes()).unwrap_err().to_string();
-        assert!(error.ends_with("there is a typographic quote (U+201C)"), "{error}");
+        assert!(error.ends_with("found a typographic quote (U+201C)"), "{error}");
         let error = parse_json("{\"A\":\u{a0}1}".as_bytes()).unwrap_err().to_string();
-        assert!(error.ends_with("there is a no-break space (U+00A0)"), "{error}");
+        assert!(error.ends_with("found a no-break space (U+00A0)"), "{error}");
     }
 }

@@ -164,14 +164,14 @@ pub fn plain(text: &str) -> Result<Cow<'_, str>, LookAlike> {
     }
 }
 
-/// Names the first look-alike of a text that caused an error, `there is a no-break space (U+00A0) in it`, or a zero byte.
+/// Names the first look-alike of a text that caused an error, `it contains a no-break space (U+00A0)`, or a zero byte.
 pub fn hint(text: &[u8]) -> Option<String> {
     if text.contains(&0) {
-        return Some("there are zero bytes in it, as in a damaged file".to_string());
+        return Some("it contains NUL bytes and may be damaged".to_string());
     }
     look_alikes(text)
         .next()
-        .map(|(_, found)| format!("there is {found} in it"))
+        .map(|(_, found)| format!("it contains {found}"))
 }
 
 /// At most the bytes `from..to` of a text, without half a character at either end.

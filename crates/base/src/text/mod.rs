@@ -21,12 +21,14 @@
 //! | `file` | reading a file with a limit for its size; errors with file and line |
 //! | `diagnostic` | errors and warnings with file, line, column, hint and excerpt |
 //! | `similar` | "did you mean" |
+//! | `wildcard` | shell wildcards |
 
 mod characters;
 mod diagnostic;
 mod file;
 mod format;
 mod similar;
+pub mod wildcard;
 
 pub use characters::{Kind, LookAlike, blanks, hint, look_alike, plain, visible, whole_chars};
 pub use diagnostic::{Diagnostic, Pos, format_error};

@@ -87,11 +87,11 @@ fn messages_name_what_nobody_sees() {
     assert_eq!(visible(b"\x93x\x94"), "<0x93>x<0x94>");
     assert_eq!(
         hint("ü a\u{ad}b".as_bytes()).unwrap(),
-        "there is a soft hyphen (U+00AD) in it"
+        "it contains a soft hyphen (U+00AD)"
     );
     assert_eq!(
         hint(b"\xfc \x93").unwrap(),
-        "there is a typographic quote (U+201C, byte 0x93 of Windows-1252) in it"
+        "it contains a typographic quote (U+201C, byte 0x93 of Windows-1252)"
     );
     assert_eq!(hint("ü".as_bytes()), None);
 }

@@ -1,5 +1,5 @@
 //! Time classes (`Hr03`, `Min00_05`, `Q1`, `Monday` …) and variables of a given local time:
-//! `share/doc/cfengine/reference.md`, "Hard classes" and "Variables and lists".
+//! cfagent.conf(5).
 
 use jiff::Zoned;
 

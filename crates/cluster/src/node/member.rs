@@ -171,7 +171,7 @@ impl Member {
             node: name.to_string(),
             why,
         };
-        let host = Host::named(name).map_err(failed)?;
+        let host = Host::named(name).map_err(|e| failed(e.to_string()))?;
         let remote = Remote {
             connection: Connection::open(ssh, &host, None)
                 .map_err(|error| failed(format!("cannot run ssh: {error}")))?,

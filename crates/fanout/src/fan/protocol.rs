@@ -70,7 +70,7 @@ impl LoginOutput {
         self.shown += line.len() + 1;
         reply.show(line);
         if self.shown > LOGIN_OUTPUT_LIMIT {
-            reply.show("(what this login prints besides is not shown)");
+            reply.show("(further login output is not shown)");
         }
     }
 }

@@ -200,7 +200,7 @@ impl Transcripts {
         if let Some(error) = &self.failed {
             return Err(io::Error::new(
                 error.kind(),
-                format!("output could not be kept: {error}"),
+                format!("cannot store the output: {error}"),
             ));
         }
         let text = &self.texts[job][stream as usize];

@@ -4,7 +4,7 @@ use bstr::{BString, ByteSlice};
 use dsau_base::hosts::Host;
 use proptest::prelude::*;
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 use std::process::{Command, Stdio};
 
 fn words(launch: &Launch) -> Vec<String> {

@@ -13,7 +13,6 @@
 //! | `backup` | `F.cfsaved` and the repository: [`Backup`] |
 //! | `link` | replacing a name by a link; restoring what had a name: [`SavedLink`] |
 //! | `remove` | removing trees |
-//! | `wild` | shell wildcards on byte strings |
 
 mod backup;
 mod digests;
@@ -27,11 +26,11 @@ mod scan;
 mod sparse;
 mod temp_files;
 mod tree;
-mod wild;
 
 pub use backup::{Backup, BackupsMade, Saved, canonical, save, save_unsynced};
 pub use digests::{Digested, Digests, Stamp, UnsavedDigests};
 pub use dsau_base::sys::at::{Dir, Meta, Node, Object};
+pub use dsau_base::text::wildcard::{any_matches, matches};
 pub use link::{SavedLink, place_hard_link, place_symlink};
 pub use local::Local;
 pub use place::Place;
@@ -43,4 +42,3 @@ pub use tree::{
     BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,
     SourceError, WriteAt,
 };
-pub use wild::{any_matches, matches};

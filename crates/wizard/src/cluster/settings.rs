@@ -235,7 +235,9 @@ impl PackageSettings {
         let own = FIELDS.iter().map(|field| field.token).zip(self.values());
         let none = ["SG_PKG_FS_UMOUNT_OPT", "SG_PKG_FS_FSCK_OPT"].map(|token| (token, String::new()));
         for (token, value) in own.chain(none) {
-            values.set(token, value.as_str()).map_err(FilesError::ResolvedHost)?;
+            values
+                .set(token, value.as_str())
+                .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
         }
         let render = |name: &str| -> Result<Vec<u8>, WizardError> {
             let path = paths.at("/opt/dsau/share/serviceguard/templates").join(name);

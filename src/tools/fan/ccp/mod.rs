@@ -99,13 +99,13 @@ fn transfers<'a>(options: &Options, paths: &'a [&OsString]) -> Result<Vec<Transf
     let same = options.same_path || paths.len() == 1;
     let (sources, target) = match paths {
         [] => {
-            return Err(Fail::usage("something to copy is needed").hint("try 'ccp FILE... TARGET'"));
+            return Err(Fail::usage("no files to copy").hint("try 'ccp FILE... TARGET'"));
         }
         all if same => (all, None),
         [sources @ .., target] => (sources, Some(target)),
     };
     if paths.iter().any(|path| path.is_empty()) {
-        return Err(Fail::usage("an empty name can be neither source nor target"));
+        return Err(Fail::usage("source and target must not be empty"));
     }
     let Some(target) = target else {
         let mut places: BTreeMap<PathBuf, Vec<&OsStr>> = BTreeMap::new();

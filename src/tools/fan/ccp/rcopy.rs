@@ -28,15 +28,15 @@ pub(super) fn run(
         return Err(usage());
     }
     if options.delete || options.per_host || options.same_path || options.recon {
-        return Err(Fail::usage("--rcopy goes only with -r, -p and --json"));
+        return Err(Fail::usage("--rcopy can be combined only with -r, -p and --json"));
     }
     let mut named: Vec<(BString, BString)> = Vec::new();
     for source in sources {
         let path = BString::from(source.as_bytes());
         let name = Path::new(source).file_name().map(|name| BString::from(name.as_bytes()));
-        let name = name.ok_or_else(|| Fail::usage(format!("'{path}' has no name that a copy could get")))?;
+        let name = name.ok_or_else(|| Fail::usage(format!("'{path}' has no file name")))?;
         if name.find_byteset(b"*?[").is_none() && named.iter().any(|(_, known)| *known == name) {
-            return Err(Fail::usage(format!("another source is called {name} too")));
+            return Err(Fail::usage(format!("more than one source is named {name}")));
         }
         named.push((path, name));
     }
@@ -58,5 +58,5 @@ pub(super) fn run(
 }
 
 fn usage() -> Fail {
-    Fail::usage("what to fetch and a directory of this machine are needed").hint("try 'ccp --rcopy FILE... DIRECTORY'")
+    Fail::usage("--rcopy requires a source and a local directory").hint("try 'ccp --rcopy FILE... DIRECTORY'")
 }

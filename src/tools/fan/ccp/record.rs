@@ -32,7 +32,13 @@ pub(super) fn place() -> PathBuf {
 /// The arguments of an earlier run, merged with those of this one. Changes to the directory of that run.
 pub(super) fn resume(args: &[OsString], options: &Options, run: &RunReport) -> Result<Options, Fail> {
     if let Some(from) = &run.from {
-        let fail = |e| Fail::new(Exit::Failed, format!("cannot go back to {from}, where that copy began")).because(e);
+        let fail = |e| {
+            Fail::new(
+                Exit::Failed,
+                format!("cannot change to {from}, the directory of the original copy"),
+            )
+            .because(e)
+        };
         std::env::set_current_dir(from).map_err(fail)?;
     }
     let mut line: Vec<OsString> = args.iter().take_while(|arg| *arg != "--").cloned().collect();

@@ -23,7 +23,7 @@ pub fn serve(options: &GatewayOptions) -> Result<Option<Exit>, Fail> {
     };
     let share = text.split_once('/').map(|(number, all)| (number.parse(), all.parse()));
     let Some((Ok(number), Ok(all))) = share.filter(|share| matches!(share, (Ok(1..), Ok(1..)))) else {
-        return Err(Fail::usage(format!("--relay: '{text}' is not a share")));
+        return Err(Fail::usage(format!("--relay: invalid share '{text}'")));
     };
     let stop = StopSignals::catch().map_err(cannot_run)?;
     relay::serve(number, all, &stop).map_err(|e| Fail::new(Exit::Internal, "cannot serve as a gateway").because(e))?;
@@ -36,7 +36,7 @@ pub fn from_list(list: Option<&str>, targets: &Targets) -> Result<Vec<Host>, Fai
         return Ok(Vec::new());
     };
     if targets.local {
-        return Err(Fail::usage("a command of this machine needs no gateway"));
+        return Err(Fail::usage("a local command cannot use a gateway"));
     }
     let set =
         hosts::expand_with(text, &mut SystemSources::default()).map_err(|e| unusable_list(Some("--gateway"), &e))?;

@@ -132,7 +132,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     }
     let (wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, kept)?;
     if kept.is_some_and(|run| run.subst) && !wrap.is_empty() {
-        let why = "a command of --subst cannot be repeated with --env, --chdir, --sudo or --script";
+        let why = "a command with --subst cannot be repeated with --env, --chdir, --sudo or --script";
         return Err(Fail::usage(why));
     }
     if !interactive && script.is_none() && words.iter().all(|word| word.is_empty()) {

@@ -131,7 +131,7 @@ impl Prompt<'_> {
             if line.is_empty() {
                 break;
             }
-            let place = format!("in line {number} of standard input, after which nothing was done");
+            let place = format!("in line {number} of standard input; later lines were not run");
             if line.last() != Some(&b'\n') && line.len() as u64 == MAX_LINE {
                 return Err(Fail::usage("a command is longer than 128 KiB").hint(place));
             }
@@ -285,7 +285,7 @@ fn parse(line: &[u8]) -> Result<PromptCommand<'_>, Fail> {
         (b'=' | b'@', [_, ..]) => HostChange::Set,
         (b'!' | b'+' | b'-' | b'@' | b'?', _) => {
             let line = String::from_utf8_lossy(line.trim_ascii_end());
-            return Err(Fail::usage(format!("'{line}' is no command")).hint("'?' shows the commands of this prompt"));
+            return Err(Fail::usage(format!("unknown command '{line}'")).hint("'?' shows the commands of this prompt"));
         }
         _ if matches!(line.trim_ascii_end(), b"quit" | b"exit") => return Ok(PromptCommand::Exit),
         _ => return Ok(PromptCommand::Run(line)),
@@ -338,7 +338,7 @@ impl Editor {
             && let Err(error) = append_history(&mut self.editor, file)
         {
             stderr_line(&format!(
-                "{}: the history cannot be kept in {}: {error}",
+                "{}: cannot save the history in {}: {error}",
                 self.prog,
                 file.display()
             ));

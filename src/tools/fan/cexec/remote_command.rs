@@ -90,7 +90,7 @@ fn read_script(path: &PathBuf) -> Result<Vec<u8>, Fail> {
     let read = || text::read_to_limit(File::open(path)?, SCRIPT_LIMIT);
     let script = read().map_err(|e| fail(&text::error_text(&e)))?;
     if script.starts_with(b"\x7fELF") {
-        return Err(fail(&"it is a program and no script").hint("copy it with ccp(1) and run it then"));
+        return Err(fail(&"it is a binary, not a script").hint("copy it with ccp(1) and then run it"));
     }
     Ok(script)
 }
@@ -102,7 +102,7 @@ fn variable(text: &str) -> Result<(OsString, OsString), Fail> {
     };
     let begins = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     if !begins || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
-        return Err(Fail::usage(format!("--env: '{name}' cannot be the name of a variable")));
+        return Err(Fail::usage(format!("--env: invalid variable name '{name}'")));
     }
     let value = value.ok_or_else(|| Fail::usage(format!("--env: the variable {name} is not set here")))?;
     Ok((name.into(), value))
@@ -122,7 +122,7 @@ pub fn jobs(
             "standard input cannot be both the list of hosts and the input of the command",
         ));
     }
-    let keep = |e: io::Error| Fail::new(Exit::Internal, "cannot keep standard input").because(e);
+    let keep = |e: io::Error| Fail::new(Exit::Internal, "cannot buffer standard input").because(e);
     let bond = match () {
         () if stdin => OnDisconnect::EndInput,
         () if options.detach => OnDisconnect::Continue,

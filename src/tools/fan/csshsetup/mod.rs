@@ -106,7 +106,7 @@ pub(in crate::tools) fn print_password(answer: Result<Vec<u8>, ()>) -> Result<Ex
 }
 
 fn internal(error: io::Error) -> Fail {
-    Fail::new(Exit::Internal, "cannot go on").because(error)
+    Fail::new(Exit::Internal, "cannot continue").because(error)
 }
 
 /// The hosts, and whether all entries of the lists could be read.

@@ -82,7 +82,7 @@ pub(super) fn command() -> clap::Command {
 fn fingerprint(text: &str) -> Result<String, String> {
     match text.strip_prefix("SHA256:") {
         Some(rest) if !rest.is_empty() => Ok(text.trim_end_matches('=').to_string()),
-        _ => Err("a fingerprint is SHA256:... as 'ssh-keygen -l' prints it".into()),
+        _ => Err("a fingerprint must be SHA256:... as 'ssh-keygen -l' prints it".into()),
     }
 }
 
@@ -92,7 +92,7 @@ fn group(text: &str) -> Result<String, String> {
     if text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.len() <= 64 && text.chars().all(plain) {
         Ok(text.to_string())
     } else {
-        Err("a group is a word of letters, digits and . _ -".into())
+        Err("a group name may contain only letters, digits and . _ -".into())
     }
 }
 

@@ -98,7 +98,7 @@ impl SetupDialog for Terminal<'_> {
 fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
     let Ok(mut terminal) = OpenOptions::new().read(true).write(true).open("/dev/tty") else {
         return Ok(Some(
-            "its host key is not known here and there is no terminal to ask on; compare the fingerprint, then use \
+            "its host key is not known here and there is no terminal for confirmation; compare the fingerprint, then use \
              --fingerprint"
                 .into(),
         ));
@@ -108,7 +108,7 @@ fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
         answer.clear();
         write!(
             terminal,
-            "Compare with what 'ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub' says on each host itself.\n\
+            "Compare with what 'ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub' prints on each host.\n\
              Trust these keys and pin them? (yes/no) "
         )?;
         while !answer.ends_with(b"\n") {

@@ -157,7 +157,7 @@ impl ProgressLine {
         }
         if !self.running.is_empty() {
             let names = hosts::fold(self.running.iter().map(|&job| &hosts[job]));
-            text += &format!("; at work: {names}");
+            text += &format!("; running: {names}");
         }
         text
     }

@@ -73,12 +73,14 @@ fn dshbak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let mut command = CommandLine::translate("ccollate", items)?;
     if command.has("-f") {
         if !command.contains("--dir") {
-            return Err(Fail::usage("-f is only of use with -d").hint("-d names the directory that -f makes"));
+            return Err(Fail::usage("-f requires -d").hint("-d names the directory that -f makes"));
         }
         command.push("--force");
     }
     if command.has("-c") && command.contains("--dir") {
-        return Err(Fail::new(Exit::Failed, "-c and -d do not go together").hint("-d writes one file for each host"));
+        return Err(
+            Fail::new(Exit::Failed, "-c and -d are mutually exclusive").hint("-d writes one file for each host")
+        );
     }
     if command.has("-c") {
         command.push("--coalesce");

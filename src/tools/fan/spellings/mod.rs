@@ -177,7 +177,7 @@ fn interactive_option() -> Result<&'static str, Fail> {
     if command.get_arguments().any(|arg| arg.get_id() == "interactive") {
         Ok("--interactive")
     } else {
-        Err(Fail::usage("no command is given").hint("it stands after the options"))
+        Err(Fail::usage("no command given").hint("put it after the options"))
     }
 }
 

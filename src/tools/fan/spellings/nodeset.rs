@@ -104,9 +104,7 @@ impl Request {
             let value = value.to_string_lossy().into_owned();
             if let Some((_, found)) = COMMANDS.iter().find(|(own, _)| *own == name) {
                 if command.is_some_and(|given| given != *found) {
-                    return Err(Fail::usage(
-                        "only one of -c -e -f -l -L -r --groupsources can be done at a time",
-                    ));
+                    return Err(Fail::usage("only one of -c -e -f -l -L -r --groupsources can be given"));
                 }
                 command = Some(*found);
             }
@@ -117,7 +115,7 @@ impl Request {
                 _ => options.push((name, value)),
             }
         }
-        let nothing = || Fail::usage("no command is given").hint("-f folds, -e expands, -c counts");
+        let nothing = || Fail::usage("no command given").hint("-f folds, -e expands, -c counts");
         Ok(Request {
             options,
             command: command.ok_or_else(nothing)?,
@@ -151,10 +149,10 @@ impl Request {
                 refuse("-a, -l and -r are for names, not for numbers (-R)")
             }
             () if self.has("--split") && self.has("--contiguous") => {
-                refuse("--split and --contiguous do not go together")
+                refuse("--split and --contiguous are mutually exclusive")
             }
             () if self.has("--axis") && matches!(self.command, Command::Expand | Command::Count) => {
-                refuse("--axis says how to fold (-f)")
+                refuse("--axis requires -f")
             }
             () => Ok(()),
         }
@@ -167,7 +165,7 @@ impl Request {
             Some("0") => Some(Vec::new()),
             Some(text) => Some(chosts::axes(text).ok_or_else(|| {
                 Fail::usage(format!(
-                    "--axis is a list of places such as 1 or 1-2, or -1 for the last, not '{text}'"
+                    "--axis must be a list of positions such as 1 or 1-2, or -1 for the last, not '{text}'"
                 ))
             })?),
         };
@@ -299,7 +297,11 @@ impl Request {
 
 /// The threshold of `--autostep`; none: steps are not written.
 fn steps(text: &str) -> Result<Option<StepThreshold>, Fail> {
-    let wrong = || Fail::usage(format!("--autostep is a number, a percentage or 'auto', not '{text}'"));
+    let wrong = || {
+        Fail::usage(format!(
+            "--autostep must be a number, a percentage or 'auto', not '{text}'"
+        ))
+    };
     Ok(match text.strip_suffix('%') {
         _ if text == "auto" => Some(StepThreshold::Millionths(1_000_000)),
         Some(percent) => {

@@ -65,7 +65,7 @@ pub fn read(
     let mut args = args.iter();
     let mut only_words = false;
     let unknown = |name: &str| {
-        Fail::usage(format!("there is no option {name}")).hint(format!("'{prog} -h' names those that are understood"))
+        Fail::usage(format!("unknown option {name}")).hint(format!("'{prog} -h' lists the supported options"))
     };
     let missing = |name: &str| Fail::usage(format!("{name} needs a value"));
     while let Some(arg) = args.next() {

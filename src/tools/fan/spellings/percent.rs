@@ -19,7 +19,7 @@ pub fn format(format: &str, value: Value<'_>) -> Result<String, String> {
         }
         let end = after.find(|c: char| c.is_ascii_alphabetic());
         let Some(end) = end.filter(|&end| after[..end].bytes().all(|b| b"-+ #0123456789.".contains(&b))) else {
-            return Err(format!("'%{after}' is not the place of a value, such as %s"));
+            return Err(format!("'%{after}' is not a conversion such as %s"));
         };
         let (spec, kind) = (&after[..end], &after[end..=end]);
         let text = match (value, kind) {
@@ -33,7 +33,7 @@ pub fn format(format: &str, value: Value<'_>) -> Result<String, String> {
     }
     match used {
         1 => Ok(out + rest),
-        _ => Err(format!("'{format}' has {used} places for one value")),
+        _ => Err(format!("'{format}' has {used} conversions for one value")),
     }
 }
 

@@ -40,10 +40,8 @@ const FLAGS: &[(char, &str)] = &[
 pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
     let words = split(source, text)?;
     let refuse = |what: &str| {
-        Fail::usage(format!(
-            "{source}: '{what}' is no argument of ssh that can be passed on"
-        ))
-        .hint("--ssh-option of cexec(1) takes options of ssh_config(5)")
+        Fail::usage(format!("{source}: unsupported ssh argument '{what}'"))
+            .hint("--ssh-option of cexec(1) takes options of ssh_config(5)")
     };
     let mut ours = Vec::new();
     let mut rest = words.iter();

@@ -54,10 +54,10 @@ fn errors_name_file_and_line() {
         why("\n\nmaxchild=0\n"),
         "cfrun.hosts:3: maxchild= needs a number of at least 1, not '0'"
     );
-    assert_eq!(why("h1\ncolour=red\n"), "cfrun.hosts:2: there is no setting 'colour'");
+    assert_eq!(why("h1\ncolour=red\n"), "cfrun.hosts:2: unknown setting 'colour'");
     assert_eq!(
         why("h1:99999\n"),
-        "cfrun.hosts:1: 'h1:99999' has no port from 1 to 65535 after the colon"
+        "cfrun.hosts:1: invalid port in 'h1:99999': must be from 1 to 65535"
     );
     assert_eq!(why("-rf\n"), "cfrun.hosts:1: '-rf' is not a host name or address");
     assert_eq!(
@@ -66,11 +66,11 @@ fn errors_name_file_and_line() {
     );
     assert_eq!(
         why("domain = <%DEFAULT_CLIENT_DNS_DOMAIN%>\n"),
-        "cfrun.hosts:1: domain= still holds the template token <%DEFAULT_CLIENT_DNS_DOMAIN%>"
+        "cfrun.hosts:1: domain= still contains the template token <%DEFAULT_CLIENT_DNS_DOMAIN%>"
     );
     assert_eq!(
         why("domain=a.b\ndomain=c.d\n"),
-        "cfrun.hosts:2: domain= is set a second time (first at cfrun.hosts:1)"
+        "cfrun.hosts:2: domain= is set twice (first at cfrun.hosts:1)"
     );
     assert_eq!(
         why("include=gone\n"),
@@ -141,7 +141,7 @@ fn file_from_windows_is_read() {
 
 #[test]
 fn second_host_on_a_line_is_an_error() {
-    let each = "is no option of the agent; each host has a line of its own";
+    let each = "is not an agent option; list one host per line";
     assert_eq!(why("a\nb c\n"), format!("cfrun.hosts:2: 'c' after 'b' {each}"));
     assert_eq!(why("b, c, d\n"), format!("cfrun.hosts:1: 'c,' after 'b' {each}"));
     assert_eq!(

@@ -220,7 +220,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
             continue;
         }
         if content.starts_with('\t') || line.trim_start_matches(' ').starts_with('\t') {
-            return Err(at("a tab cannot indent a line of YAML"));
+            return Err(at("YAML must not be indented with tabs"));
         }
         let item = content.strip_prefix("- ").or((content == "-").then_some(""));
         let entry = key(content).filter(|_| item.is_none());
@@ -246,7 +246,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
                 source.groups.insert(name.clone(), scalars(value).map_err(at)?);
                 group = Some((name, indent));
             }
-            _ => return Err(at("this is neither a source, nor a group of one with its hosts")),
+            _ => return Err(at("expected a source, or a group with its hosts")),
         }
     }
     Ok(found)
@@ -288,7 +288,9 @@ fn key(text: &str) -> Option<(String, &str)> {
 fn scalars(value: &str) -> Result<String, &'static str> {
     let value = value.trim();
     if let Some(inside) = value.strip_prefix('[') {
-        let inside = inside.strip_suffix(']').ok_or("a list in brackets ends on its line")?;
+        let inside = inside
+            .strip_suffix(']')
+            .ok_or("a bracketed list must end on the same line")?;
         let (mut texts, mut depth, mut quote, mut from) = (Vec::new(), 0, None, 0);
         for (at, c) in inside.char_indices() {
             match (quote, c) {
@@ -312,7 +314,7 @@ fn scalars(value: &str) -> Result<String, &'static str> {
             Some(text) => Ok(text.to_string()),
             None => Err("a quote is not closed on this line"),
         },
-        Some('{' | '&' | '*' | '!' | '|' | '>') => Err("only texts and lists of texts can be the hosts of a group"),
+        Some('{' | '&' | '*' | '!' | '|' | '>') => Err("the hosts of a group must be a string or a list of strings"),
         _ => Ok(value.to_string()),
     }
 }
@@ -353,14 +355,17 @@ mod tests {
     fn other_yaml_is_refused_with_its_line() {
         assert_eq!(
             of("a:\n  b: {c: d}\n").unwrap_err(),
-            "2: only texts and lists of texts can be the hosts of a group"
+            "2: the hosts of a group must be a string or a list of strings"
         );
         assert_eq!(
             of("a:\n  b: 'c\n").unwrap_err(),
             "2: a quote is not closed on this line"
         );
         assert_eq!(of("  b: c\n").unwrap_err(), "1: a group before the first source");
-        assert_eq!(of("a:\n\tb: c\n").unwrap_err(), "2: a tab cannot indent a line of YAML");
+        assert_eq!(
+            of("a:\n\tb: c\n").unwrap_err(),
+            "2: YAML must not be indented with tabs"
+        );
         assert!(of("- a\n").is_err());
     }
 }

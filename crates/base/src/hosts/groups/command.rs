@@ -92,14 +92,14 @@ fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> R
     });
     match outcome {
         Err(error) => Err(ListError::new(format!("{what} cannot be started: {error}"))),
-        Ok(_) if too_much => Err(ListError::new(format!("{what} prints more than 16 MiB"))),
+        Ok(_) if too_much => Err(ListError::new(format!("{what} printed more than 16 MiB"))),
         Ok(outcome) if outcome.timed_out => {
             let seconds = source.timeout.as_secs();
-            Err(ListError::new(format!("{what} takes longer than {seconds} seconds")))
+            Err(ListError::new(format!("{what} timed out after {seconds} seconds")))
         }
         Ok(outcome) if outcome.status != 0 => {
             let status = outcome.status;
-            Err(ListError::new(format!("{what} ends with status {status}")))
+            Err(ListError::new(format!("{what} exited with status {status}")))
         }
         Ok(_) => Ok(answer),
     }
@@ -135,7 +135,7 @@ fn read_cache(dir: &Path, file: &Path, most: Duration) -> Option<Vec<u8>> {
 fn write_cache(dir: &Path, file: &Path, answer: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     if !is_private(dir) {
-        return Err(io::Error::other("others can write there"));
+        return Err(io::Error::other("writable by other users"));
     }
     for entry in fs::read_dir(dir)?.flatten() {
         let old = entry.metadata().and_then(|meta| meta.modified()).ok();
@@ -179,7 +179,7 @@ pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
         Ok(outcome) if !outcome.success() => {
             let status = outcome.status;
             Err(ListError::new(format!(
-                "getent netgroup {name} ends with status {status}"
+                "getent netgroup {name} exited with status {status}"
             )))
         }
         Ok(_) => triples(name, &text),
@@ -193,7 +193,7 @@ fn triples(name: &str, text: &[u8]) -> Result<Vec<u8>, ListError> {
         let host = triple.split([',', ')']).next().unwrap_or_default().trim();
         match host {
             "" => {
-                let why = format!("the netgroup '{name}' holds every host: it names none");
+                let why = format!("the netgroup '{name}' matches every host and cannot be expanded");
                 return Err(ListError::new(why));
             }
             "-" => {}
@@ -287,7 +287,7 @@ mod tests {
         );
         assert_eq!(
             map(&source("head -c 17000000 /dev/zero | tr '\\0' x"), "g", &cache).unwrap_err(),
-            format!("{of} prints more than 16 MiB")
+            format!("{of} printed more than 16 MiB")
         );
         let mut slow = source("sleep 30");
         slow.timeout = Duration::from_secs(1);
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(hosts("g   ( n1, , ) (n2,joe,x.org)(-,joe,)\n").unwrap(), "n1\nn2\n");
         assert_eq!(
             hosts("g (,joe,)").unwrap_err().to_string(),
-            "the netgroup 'g' holds every host: it names none"
+            "the netgroup 'g' matches every host and cannot be expanded"
         );
     }
 }

@@ -123,12 +123,10 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
             finish(path, section.take(), &mut conf)?;
             check_name(name).map_err(|why| at(&why))?;
             if BUILT_IN.contains(&name) {
-                return Err(at(&format!(
-                    "the source '{name}' is there already; choose another name"
-                )));
+                return Err(at(&format!("the source '{name}' already exists; choose another name")));
             }
             if conf.sources.iter().any(|source| source.name == name) {
-                return Err(at(&format!("the source '{name}' is there already")));
+                return Err(at(&format!("the source '{name}' already exists")));
             }
             section = Some(Section {
                 name: name.to_string(),
@@ -149,13 +147,13 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
         };
         if !known.contains(&key) {
             return Err(at(&format!(
-                "there is no key '{}' here; there is {}",
+                "unknown key '{}'; expected {}",
                 crate::text::visible(key.as_bytes()),
                 known.join(", ")
             )));
         }
         if section.keys.iter().any(|(there, _)| there == key) {
-            return Err(at(&format!("'{key}' is set a second time")));
+            return Err(at(&format!("'{key}' is set twice")));
         }
         if value.is_empty() {
             return Err(at(&format!("'{key}' has no value")));
@@ -182,7 +180,7 @@ fn seconds(key: &str, value: &str) -> Result<Duration, String> {
     match value.parse::<u64>() {
         Ok(n) if n <= MAX_SECONDS && (n > 0 || key == "cache_time") => Ok(Duration::from_secs(n)),
         _ => Err(format!(
-            "'{key}' is a number of seconds up to {MAX_SECONDS}, not '{value}'"
+            "'{key}' must be a number of seconds up to {MAX_SECONDS}, not '{value}'"
         )),
     }
 }
@@ -240,20 +238,20 @@ mod tests {
     fn errors_name_the_line() {
         assert_eq!(why("map: x\n"), "g:1: a key before the first [section]");
         assert_eq!(why("[s]\nlist: x\n"), "g:1: the source 's' has no 'map:'");
-        assert_eq!(why("[s]\nmap: x\nmap: y\n"), "g:3: 'map' is set a second time");
+        assert_eq!(why("[s]\nmap: x\nmap: y\n"), "g:3: 'map' is set twice");
         assert_eq!(
             why("[files]\n"),
-            "g:1: the source 'files' is there already; choose another name"
+            "g:1: the source 'files' already exists; choose another name"
         );
         assert_eq!(why("[main]\ndefault: x\n"), "g:2: there is no source 'x'");
         assert_eq!(why("[s]\nmap x\n"), "g:2: 'map x' is not of the form 'key: value'");
         assert_eq!(
             why("[s]\nreverse: x\n"),
-            "g:2: there is no key 'reverse' here; there is map, all, list, cache_time, timeout"
+            "g:2: unknown key 'reverse'; expected map, all, list, cache_time, timeout"
         );
         assert_eq!(
             why("[s]\nmap: x\ntimeout: 0\n"),
-            "g:3: 'timeout' is a number of seconds up to 604800, not '0'"
+            "g:3: 'timeout' must be a number of seconds up to 604800, not '0'"
         );
     }
 }

@@ -125,9 +125,7 @@ impl GroupFiles {
                 }
                 // It belongs to a line that has been reported.
                 (LastLine::Bad, false) => Ok(None),
-                (LastLine::None, false) => {
-                    Err(at("the first line of a group begins with its name, not a blank".into()))
-                }
+                (LastLine::None, false) => Err(at("a group must begin with its name, not with a blank".into())),
             });
             match read {
                 Ok(Some(name)) => last = LastLine::Group(name),
@@ -154,7 +152,7 @@ impl GroupFiles {
         }
         match self.groups.entry(name.to_string()) {
             Entry::Occupied(mut there) => {
-                let why = format!("the group '{name}' is there already, at {}", there.get().place());
+                let why = format!("the group '{name}' is already defined at {}", there.get().place());
                 there.get_mut().again.get_or_insert(at(why));
             }
             Entry::Vacant(place) => {

@@ -120,7 +120,7 @@ impl Groups {
             Source::Files => self.files()?.keys().cloned().collect(),
             Source::Cfrun => vec!["all".into()],
             Source::Cluster => CLUSTER.iter().map(|name| name.to_string()).collect(),
-            Source::Net => return Err(ListError::new("netgroups cannot be listed, only asked for by name")),
+            Source::Net => return Err(ListError::new("netgroups cannot be listed, only looked up by name")),
             Source::Dictionary(source) => source.groups.into_keys().collect(),
             Source::Command(source) => {
                 let line = source.list.clone().ok_or_else(|| {
@@ -145,7 +145,7 @@ impl Groups {
                         // Such as the name of a job. It does not keep the others from being used.
                         Err(why) => self
                             .warnings
-                            .push(format!("the source '{}' lists more than groups: {why}", source.name)),
+                            .push(format!("the source '{}' lists an invalid group: {why}", source.name)),
                     }
                 }
                 names
@@ -247,7 +247,7 @@ impl Groups {
             Source::Files => Ok(None),
             Source::Dictionary(dictionary) if !dictionary.groups.contains_key("all") => Ok(None),
             Source::Cfrun | Source::Cluster | Source::Dictionary(_) => self.group(group("all")).map(Some),
-            Source::Net => Err(ListError::new("netgroups cannot be listed, only asked for by name")),
+            Source::Net => Err(ListError::new("netgroups cannot be listed, only looked up by name")),
             Source::Command(conf) => {
                 let Some(line) = conf.all.clone() else { return Ok(None) };
                 let text = self.ask(&conf, Query::All, &line)?;
@@ -266,7 +266,7 @@ impl Groups {
         }
         let known = self.sources()?.join(", ");
         Err(ListError::new(format!(
-            "there is no group source '{source}'; there is {known}"
+            "there is no group source '{source}'; available: {known}"
         )))
     }
 
@@ -344,7 +344,7 @@ fn check_name(name: &str) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "'{}' is not a name of a group: letters, digits, '-', '_', '.' and '+'",
+            "'{}' is not a valid group name: use letters, digits, '-', '_', '.' and '+'",
             crate::text::visible(name.as_bytes())
         ))
     }

@@ -96,24 +96,24 @@ fn group_errors_name_the_place() {
         (
             "x: @y\ny: @x\n",
             "@x",
-            "etc/dsau/groups.d/b.groups:1: etc/dsau/groups.d/b.groups:2: '@files:x' names itself: @files:x names @files:y \
+            "etc/dsau/groups.d/b.groups:1: etc/dsau/groups.d/b.groups:2: '@files:x' includes itself: @files:x -> @files:y \
              names @files:x",
         ),
         (
             "\nweb: x\n",
             "@web",
-            "etc/dsau/groups.d/b.groups:2: the group 'web' is there already, at etc/dsau/groups.d/a.groups:2",
+            "etc/dsau/groups.d/b.groups:2: the group 'web' is already defined at etc/dsau/groups.d/a.groups:2",
         ),
         (
             "",
             "@no:web",
-            "there is no group source 'no'; there is files, cfrun, cluster, net",
+            "there is no group source 'no'; available: files, cfrun, cluster, net",
         ),
-        ("", "@net:*", "netgroups cannot be listed, only asked for by name"),
+        ("", "@net:*", "netgroups cannot be listed, only looked up by name"),
         (
             "",
             "@a;b",
-            "'a;b' is not a name of a group: letters, digits, '-', '_', '.' and '+'",
+            "'a;b' is not a valid group name: use letters, digits, '-', '_', '.' and '+'",
         ),
         ("", "@files:", "a group needs a name after the '@'"),
     ] {
@@ -125,10 +125,7 @@ fn group_errors_name_the_place() {
 fn one_bad_line_leaves_the_other_groups() {
     for (text, wanted) in [
         ("x\n  y\n", "1: 'x' is not of the form 'name: hosts'"),
-        (
-            "  x\n",
-            "1: the first line of a group begins with its name, not a blank",
-        ),
+        ("  x\n", "1: a group must begin with its name, not with a blank"),
         ("\nup: x\n", "2: 'up' is a reserved name; choose another one"),
     ] {
         let site = Site::new(&[A, ("etc/dsau/groups.d/b.groups", text)]);

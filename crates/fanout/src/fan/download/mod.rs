@@ -270,7 +270,7 @@ impl HostProtocol for HostDownload {
             let Some(end) = bytes.find_byte(b'\n') else {
                 self.line.extend_from_slice(bytes);
                 if self.line.len() > LINE {
-                    self.fail("this host answers in a way that is not understood", reply);
+                    self.fail("unexpected reply from the host", reply);
                 }
                 return;
             };
@@ -285,7 +285,8 @@ impl HostProtocol for HostDownload {
 
     fn end(&mut self, well: bool) -> Vec<String> {
         if well && self.phase != Phase::Over {
-            self.troubles.push("this host ended before everything was sent".into());
+            self.troubles
+                .push("the connection closed before everything was sent".into());
         }
         self.stage = None;
         std::mem::take(&mut self.troubles)

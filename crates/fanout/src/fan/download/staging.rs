@@ -63,7 +63,7 @@ impl StagingDir {
 
     /// The path in the staging directory. The source is called `f` there, whatever the host calls it.
     fn path(&mut self, member: &BStr) -> io::Result<BString> {
-        let refuse = || io::Error::other(format!("it sends the name '{member}', which was not asked for"));
+        let refuse = || io::Error::other(format!("the host sent '{member}', which was not requested"));
         let mut parts = member
             .strip_prefix(b"./")
             .ok_or_else(refuse)?
@@ -154,8 +154,8 @@ fn merge(from: &Dir, own: &BStr, to: &Dir, name: &BStr, shown: &BStr, troubles: 
                 Err(error) => trouble(&error.to_string()),
             }
         }
-        (true, Some(_)) => trouble("something else is where a directory should be"),
-        (false, Some(there)) if is_dir(there) => trouble("a directory is where a file should be"),
+        (true, Some(_)) => trouble("a non-directory is in the way"),
+        (false, Some(there)) if is_dir(there) => trouble("a directory is in the way"),
         _ => {
             if let Err(error) = from.rename(own, to, name) {
                 trouble(&error.to_string());

@@ -126,7 +126,7 @@ impl TarReader {
             return Ok(());
         }
         if self.zeros > 0 {
-            return Err(bad("something follows its end"));
+            return Err(bad("trailing data"));
         }
         let sum: u64 = block
             .iter()
@@ -157,7 +157,7 @@ impl TarReader {
             b'5' => MemberKind::Dir,
             b'6' => MemberKind::Fifo,
             b'3' | b'4' => MemberKind::Device,
-            _ => return Err(bad("it holds something that was not asked for")),
+            _ => return Err(bad("it contains an entry that was not requested")),
         };
         let text = |long: Option<Vec<u8>>, field: &[u8]| {
             let bytes = long.unwrap_or_else(|| field.to_vec());
@@ -172,7 +172,7 @@ impl TarReader {
             size,
         };
         if what != MemberKind::File && size > 0 {
-            return Err(bad("something that is no file has content"));
+            return Err(bad("an entry that is not a file has content"));
         }
         self.what = Content::File;
         sink.member(&member)?;

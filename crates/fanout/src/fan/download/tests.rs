@@ -205,7 +205,7 @@ fn hostile_archive_is_contained() {
         &[(b'5', "./f", "", ""), (b'0', "./f/evil", "", "x")],
         &format!("{sum} *./f/evil\n"),
     );
-    assert_eq!(said, ["f.h: something else is where a directory should be"]);
+    assert_eq!(said, ["f.h: a non-directory is in the way"]);
     assert_eq!(whole(&[(b'0', "./f", "", "x")], &format!("{sum} *./f\n")), [""; 0]);
     assert_eq!(names(outside.path()), ["place"]);
     let meta = place.join("f.h").symlink_metadata().unwrap();

@@ -62,7 +62,7 @@ impl RelayRequest {
         let mut last: Option<OsString> = None;
         for job in jobs {
             let command = job.remote_command();
-            let command = command.ok_or_else(|| io::Error::other("a gateway cannot run a command of this machine"))?;
+            let command = command.ok_or_else(|| io::Error::other("a gateway cannot run a local command"))?;
             if last.as_ref() != Some(&command) {
                 commands.push(command.as_bytes().escape_bytes().to_string());
                 last = Some(command);
@@ -74,7 +74,7 @@ impl RelayRequest {
             Some(Input::Held) => (Reads::Held, 0),
             Some(Input::Spool(spool)) => (Reads::Spool, spool.size()?),
             Some(Input::SpoolHeld(spool)) => (Reads::Fed, spool.size()?),
-            Some(Input::Protocol(_)) => return Err(io::Error::other("a gateway cannot hold a conversation")),
+            Some(Input::Protocol(_)) => return Err(io::Error::other("a gateway cannot relay an interactive transfer")),
         };
         Ok(RelayRequest {
             version: VERSION,
@@ -97,9 +97,10 @@ impl RelayRequest {
         let mut line = Vec::new();
         input.take(ORDER_LIMIT).read_until(b'\n', &mut line)?;
         let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let order: RelayRequest = serde_json::from_slice(&line).map_err(|e| wrong(format!("not an order: {e}")))?;
+        let order: RelayRequest =
+            serde_json::from_slice(&line).map_err(|e| wrong(format!("invalid gateway request: {e}")))?;
         if order.version != VERSION || order.hosts.iter().any(|(_, at)| *at >= order.commands.len()) {
-            return Err(wrong("not an order of this version".into()));
+            return Err(wrong("unsupported gateway request version".into()));
         }
         Ok(order)
     }

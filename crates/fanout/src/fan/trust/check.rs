@@ -183,11 +183,11 @@ impl Trust<'_> {
         let through = if host.name.eq_ignore_ascii_case(name) {
             String::new()
         } else {
-            format!(" (the configuration of ssh calls {} so)", host.name)
+            format!(" (the ssh configuration maps {} to it)", host.name)
         };
         if let Some((size, line)) = &seen.junk {
             seen.why.push(format!(
-                "its login prints {size} bytes before the answer of any command: '{line}'; what prints them must do so \
+                "its login prints {size} bytes before the output of every command: '{line}'; what prints them must do so \
                  for terminals only (see .bashrc, .profile, .cshrc there)"
             ));
         }
@@ -212,13 +212,13 @@ impl Trust<'_> {
                 format!("its host key is not known here; it presents {fresh}; 'csshsetup {host}' pins it")
             }
             (Some(Cause::HostKeyChanged), _) => {
-                let pinned = seen.offending.clone().unwrap_or_else(|| "the files of known hosts".into());
+                let pinned = seen.offending.clone().unwrap_or_else(|| "the known_hosts files".into());
                 format!(
                     "its host key has changed: it presents {fresh}, another one is pinned in {pinned}; find out why \
                      before you remove that one"
                 )
             }
-            (Some(Cause::Auth), _) => if seen.keys.is_empty() { format!("there is no key here that could be offered to it: {said}; 'csshsetup {host}' makes one") } else { format!("it refuses our key ({}): {said}", seen.keys.join(", ")) },
+            (Some(Cause::Auth), _) => if seen.keys.is_empty() { format!("there is no local key to offer: {said}; 'csshsetup {host}' makes one") } else { format!("it refuses our key ({}): {said}", seen.keys.join(", ")) },
             (Some(_), _) => said,
             (None, State::Exited(255)) => "ssh failed and did not say why".into(),
             (None, State::Exited(code)) => {
@@ -251,7 +251,7 @@ impl Trust<'_> {
                 ));
             } else if self.locked(file) {
                 why.push(format!(
-                    "the key {} has a passphrase: unattended it works only through an agent that holds it",
+                    "the key {} has a passphrase: unattended use requires an ssh agent",
                     file.display()
                 ));
             }
@@ -280,7 +280,7 @@ impl Trust<'_> {
                 };
                 self.run_here(&[job])?.pop()
             }
-            None if user == "root" => return Ok(Err("there is no other way in".into())),
+            None if user == "root" => return Ok(Err("no other login method is available".into())),
             None => {
                 let mut host = offer.host.clone();
                 host.user = Some("root".into());

@@ -122,7 +122,7 @@ order() {
     if grep -qxF "$1" $d/t.allowed; then
         { echo "$1"; grep -vxF "$1" $d/t.allowed; } | tr '\n' ',' | sed 's/,$//' >$d/t.kex
     else
-        echo "note: the key exchange $1 is not allowed by the configuration of ssh here"
+        echo "note: the key exchange $1 is not allowed by the ssh configuration here"
     fi
 }
 # elsewhere: if the user has configured other known_hosts files, host keys go to the first of them.
@@ -134,7 +134,7 @@ elsewhere() {
         f=${f%% *}
         case $f in
         '' | */.ssh/known_hosts | */.ssh/dsau/known_hosts.d/*) continue ;;
-        none | /dev/null) echo "note: host keys are not kept by the configuration of ssh here" ;;
+        none | /dev/null) echo "note: host keys are not kept by the ssh configuration here" ;;
         '~/'*) f=${f#??} ;;
         esac
         awk -v n="$n" -v f="$f" '$1 != "host" || $2 != n { print; next }

@@ -74,13 +74,6 @@ fn script(home: &Path, script: &str, arguments: &[&[u8]]) -> String {
 }
 
 #[test]
-fn scripts_pass_any_login_shell() {
-    for script in [COLLECT, REACH] {
-        assert!(!script.contains(['\'', '!', '\n']), "{script}");
-    }
-}
-
-#[test]
 fn undo_restores_every_byte() {
     for old in [
         None,

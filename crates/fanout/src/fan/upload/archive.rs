@@ -152,7 +152,7 @@ impl ArchiveCache {
             while left > 0 {
                 let wanted = usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
                 let why = match file.read(&mut buffer[..wanted]) {
-                    Ok(0) => "it became shorter while it was read".to_string(),
+                    Ok(0) => "file shrank while being read".to_string(),
                     Ok(count) => {
                         sum.update(&buffer[..count]);
                         self.append(&buffer[..count])?;

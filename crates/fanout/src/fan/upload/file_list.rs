@@ -137,7 +137,7 @@ impl FileList {
             return Err("the root directory cannot be copied as a whole".into());
         };
         if self.sources.iter().any(|top| top.name == name) {
-            return Err(format!("another source is called {name} too"));
+            return Err(format!("more than one source is named {name}"));
         }
         let own = own.as_bytes().as_bstr();
         let dir = Dir::open(parent).map_err(|e| error_text(&e))?;
@@ -263,7 +263,7 @@ fn digest(file: &mut File, size: u64) -> io::Result<[u8; 32]> {
     while left > 0 {
         let wanted = usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
         match file.read(&mut buffer[..wanted]) {
-            Ok(0) => return Err(io::Error::other("it became shorter while it was read")),
+            Ok(0) => return Err(io::Error::other("file shrank while being read")),
             Ok(count) => {
                 digest.update(&buffer[..count]);
                 left -= count as u64;

@@ -167,7 +167,7 @@ impl HostUpload {
             Phase::List | Phase::Links => {
                 self.heard += line.len();
                 if self.heard > LIST {
-                    return self.fail("this host says too much", reply);
+                    return self.fail("the host sent too much data", reply);
                 }
                 let name = BString::from(line.replace(b"\0", b"\n"));
                 match self.phase {
@@ -188,7 +188,7 @@ impl HostUpload {
             (Phase::Hello, ["ready", ids, how]) => {
                 let ids = ids.split_once(':').map(|(u, g)| (u.parse(), g.parse()));
                 let Some((Ok(uid), Ok(gid))) = ids else {
-                    return self.fail("this host answers in a way that is not understood", reply);
+                    return self.fail("unexpected reply from the host", reply);
                 };
                 (self.ids, self.renamed) = ((uid, gid), *how == "as");
                 self.phase = Phase::Look;
@@ -383,14 +383,15 @@ impl HostProtocol for HostUpload {
         if self.line.len() > LINE {
             self.line.clear();
             if self.phase != Phase::Hello {
-                self.fail("this host answers in a way that is not understood", reply);
+                self.fail("unexpected reply from the host", reply);
             }
         }
     }
 
     fn end(&mut self, well: bool) -> Vec<String> {
         if well && self.phase != Phase::Done {
-            self.troubles.push("this host ended before the copy was made".into());
+            self.troubles
+                .push("the connection closed before the copy was complete".into());
         }
         std::mem::take(&mut self.troubles)
     }

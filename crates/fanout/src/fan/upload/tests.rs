@@ -313,7 +313,7 @@ fn broken_copy_leaves_the_old_file() {
         // Only the padding at the very end is missing: then it is all there.
         let complete = cut >= end - 1024;
         assert_eq!(well, complete, "{cut} of {end}: {err}");
-        assert!(complete || err.contains("the copy did not arrive whole"), "{err}");
+        assert!(complete || err.contains("the copy arrived truncated"), "{err}");
         assert_eq!(content.len(), if complete { 300_000 } else { 3 }, "{cut} of {end}");
         assert_eq!(left(to.path()), [""; 0]);
     }
@@ -367,7 +367,7 @@ fn large_file_is_resumed() {
     let target = to.path().join("f");
     let (whole, head, command) = stream(std::slice::from_ref(&file), &target);
     let (well, err) = receive(&command, &whole[..head + 12_000_000]);
-    assert!(!well && err.contains("the copy did not arrive whole"), "{err}");
+    assert!(!well && err.contains("the copy arrived truncated"), "{err}");
     assert!(!target.exists());
     let parts = left(to.path());
     assert!(
@@ -580,7 +580,7 @@ fn unreadable_source_is_named() {
             format!("{shown}/gone: No such file or directory"),
             format!("{shown}: a directory, not copied without -r"),
             format!("{shown}/dir/socket: a socket or device, not copied"),
-            format!("{shown}/good: another source is called good too"),
+            format!("{shown}/good: more than one source is named good"),
         ]
     );
     assert_eq!(
@@ -606,6 +606,6 @@ fn nonsense_from_host_ends_the_copy() {
         talk.receive(said.as_bytes(), &mut reply);
         let last = reply.queued().pop().unwrap();
         assert!(!last.starts_with(b"put"), "{}", last.as_bstr());
-        assert_eq!(talk.end(true), ["this host answers in a way that is not understood"]);
+        assert_eq!(talk.end(true), ["unexpected reply from the host"]);
     }
 }

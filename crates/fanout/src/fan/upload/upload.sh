@@ -248,7 +248,7 @@ put() {
     say go
     # The list m is last in the archive: without it the stream was cut, even if tar saw no error.
     # Large records need fewer system calls.
-    tar -b 256 -xpf - $how -C "$stage" && [ -f "$stage/m" ] || fail "the copy did not arrive whole"
+    tar -b 256 -xpf - $how -C "$stage" && [ -f "$stage/m" ] || fail "the copy arrived truncated"
     if [ -e "$stage/r" ]; then
         while read -r k n; do
             word "$n"
@@ -359,4 +359,4 @@ while read -r verb a b c; do
     done) exit 0 ;;
     esac
 done
-fail "the copy did not arrive whole"
+fail "the copy arrived truncated"

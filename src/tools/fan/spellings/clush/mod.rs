@@ -277,7 +277,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
             .filter(|list| split_list::is_file_here(OsStr::new(list.as_str())))
         {
             stderr_line(&format!(
-                "clush: '{}' of -w is the name of a file here too: if the shell has expanded a list, put it in quotes",
+                "clush: '{}' of -w is also a local file name: if the shell has expanded a list, put it in quotes",
                 list.escape_debug()
             ));
         }
@@ -369,10 +369,10 @@ fn wait_for_input(prog: &str) {
 fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit, Fail> {
     let back = command.has("--rcopy");
     if command.has("-c") && back {
-        return Err(Fail::usage("files can be copied there or back, not both"));
+        return Err(Fail::usage("--copy and --rcopy are mutually exclusive"));
     }
     let Some(first) = command.words.first() else {
-        return Err(Fail::usage("what is to be copied is not named"));
+        return Err(Fail::usage("no files to copy"));
     };
     if worker(&command)? || sudo {
         return Err(Fail::usage("files are copied by ssh, as the user who logs in").hint("-l names another user"));
@@ -382,8 +382,8 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         Some(dest) => Some(dest.into()),
         None if !back => None,
         None => {
-            let whole = std::path::absolute(first)
-                .map_err(|e| Fail::usage("the place of the copy cannot be told").because(e))?;
+            let whole =
+                std::path::absolute(first).map_err(|e| Fail::usage("cannot determine the destination").because(e))?;
             let mut dir = whole.parent().unwrap_or(Path::new("/")).as_os_str().to_os_string();
             if !dir.as_bytes().ends_with(b"/") {
                 dir.push("/");

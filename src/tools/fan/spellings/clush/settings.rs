@@ -46,7 +46,7 @@ impl Settings {
         let mut settings = Settings::default();
         for option in options.iter().rev() {
             let Some((key, value)) = option.split_once('=') else {
-                return Err(Fail::usage(format!("-O {option}: it reads KEY=VALUE")));
+                return Err(Fail::usage(format!("-O {option}: expected KEY=VALUE")));
             };
             settings.set(key.trim(), value.trim());
             if !KNOWN.contains(&key.trim()) && !WITHOUT_EFFECT.contains(&key.trim()) {
@@ -118,9 +118,8 @@ impl Settings {
                 Err(Fail::usage("passwords for ssh are not passed on")
                     .hint("csshsetup(1) asks once and installs a key"))
             }
-            (None, _) => Err(Fail::usage(format!("there is no mode '{name}'")).hint(format!(
-                "sudo is there, and what a section [{wanted}] in clush.conf.d defines"
-            ))),
+            (None, _) => Err(Fail::usage(format!("there is no mode '{name}'"))
+                .hint(format!("use sudo, or define a section [{wanted}] in clush.conf.d"))),
         }
     }
 
@@ -134,7 +133,7 @@ impl Settings {
         match value.to_ascii_lowercase().as_str() {
             "yes" | "true" | "on" | "1" => Ok(true),
             "no" | "false" | "off" | "0" => Ok(false),
-            _ => Err(Fail::usage(format!("{key} is yes or no, not '{value}'"))),
+            _ => Err(Fail::usage(format!("{key} must be yes or no, not '{value}'"))),
         }
     }
 }

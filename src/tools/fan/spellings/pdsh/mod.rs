@@ -105,7 +105,7 @@ const ABOUT: InfoOptions = InfoOptions {
 };
 
 const GENDERS: Mapping = Mapping::Unsupported(
-    "genders is not read",
+    "genders files are not supported",
     "make it a group source with nodeattr(1): hostlist(7) shows how",
 );
 
@@ -163,7 +163,7 @@ fn copy(spelling: &Spelling, items: Vec<ParsedArg>, more: &[&str]) -> Result<Exi
         return modules();
     }
     if common_options(&mut command, false)? {
-        return Err(Fail::usage("-R exec cannot copy files").hint("ssh does it, without -R"));
+        return Err(Fail::usage("-R exec cannot copy files").hint("omit -R to copy over ssh"));
     }
     if command.has("-q") {
         return settings::print(spelling.name, command, false);
@@ -207,7 +207,7 @@ fn common_options(command: &mut CommandLine, commands: bool) -> Result<bool, Fai
         Some(other) => {
             return Err(
                 Fail::usage(format!("-R {other} is not supported: hosts are reached only by ssh"))
-                    .hint("leave it out, and PDSH_RCMD_TYPE unset"),
+                    .hint("omit it, and unset PDSH_RCMD_TYPE"),
             );
         }
     };
@@ -229,8 +229,8 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
     let all = command.has("-a") || command.has("-A");
     if !groups.is_empty() && (all || !lists.is_empty()) {
         return Err(
-            Fail::usage("-g with -w or -a: whether hosts must be in both depends on the module of pdsh")
-                .hint("say it in one list: -w 'n[1-9]&@web' is what is in both, -w 'n[1-9],@web' what is in one"),
+            Fail::usage("-g with -w or -a is ambiguous: pdsh modules combine them differently")
+                .hint("use one list: -w 'n[1-9]&@web' for the intersection, -w 'n[1-9],@web' for the union"),
         );
     }
     for list in &lists {
@@ -259,8 +259,10 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
 /// Puts `before` before each group of a list.
 fn group_list(before: &str, list: &str) -> Result<String, Fail> {
     if list.contains(['=', '|', '~', '(']) || list.contains("&&") || list.contains("--") {
-        return Err(Fail::usage(format!("'{list}' asks genders, which is not read"))
-            .hint("make it a group source with nodeattr(1): hostlist(7) shows how"));
+        return Err(
+            Fail::usage(format!("'{list}' is a genders query, which is not supported"))
+                .hint("make it a group source with nodeattr(1): hostlist(7) shows how"),
+        );
     }
     let words = list.split(',').filter(|word| !word.is_empty());
     Ok(words

@@ -32,7 +32,7 @@ impl Setup<'_> {
                 .collect();
             if keys.is_empty() {
                 self.results[index] = Some(SetupOutcome::Failed(
-                    "its host key could not be fetched, neither with ssh-keyscan nor with ssh".into(),
+                    "cannot fetch its host key with ssh-keyscan or ssh".into(),
                 ));
             } else if !named.is_empty() {
                 self.print_keys(index, &named, &pinned)?;
@@ -139,7 +139,7 @@ impl Setup<'_> {
 
     fn replace_hint(&self, index: usize) -> String {
         format!(
-            "Find out why; if the host was installed anew, replace the old key with: csshsetup --new-host-key {}",
+            "Find out why; if the host was reinstalled, replace the old key with: csshsetup --new-host-key {}",
             self.hosts[index]
         )
     }

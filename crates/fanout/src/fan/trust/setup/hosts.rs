@@ -64,7 +64,7 @@ impl Setup<'_> {
                 Some(SetupOutcome::Moved) if report_success => {
                     self.say(
                         index,
-                        "already set up; its host key is in a known_hosts file of its own now",
+                        "already set up; its host key was moved to a separate known_hosts file",
                     )?;
                 }
                 Some(SetupOutcome::Done) if report_success => self.say(index, "set up")?,

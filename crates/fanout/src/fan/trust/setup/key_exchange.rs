@@ -7,7 +7,7 @@ use crate::fan::trust::files::Verb;
 
 /// ssh_config(5) does not allow the wanted key exchange for a host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the key exchange {wanted} is not allowed for {host} by the configuration of ssh")]
+#[error("the key exchange {wanted} is not allowed for {host} by the ssh configuration")]
 pub struct ExchangeNotAllowed {
     wanted: String,
     host: String,

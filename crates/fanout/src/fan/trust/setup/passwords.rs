@@ -92,8 +92,8 @@ impl Setup<'_> {
             Asker::Nobody => {
                 for (index, _) in rows {
                     self.results[index] = Some(SetupOutcome::Failed(
-                        "its password is needed and there is no terminal to ask on; SSH_ASKPASS can name a program \
-                         that knows it"
+                        "its password is needed, but there is no terminal; set SSH_ASKPASS to a program \
+                         that supplies it"
                             .into(),
                     ));
                 }
@@ -161,7 +161,7 @@ impl Setup<'_> {
                 several => {
                     let bare: Vec<_> = self.hosts_at(several).into_iter().map(bare).collect();
                     format!(
-                        "{refused}password of {user} on {} hosts, {} (Enter alone: asked for each): ",
+                        "{refused}password of {user} on {} hosts, {} (empty: ask for each host): ",
                         several.len(),
                         hosts::fold(&bare)
                     )
@@ -187,7 +187,7 @@ impl Setup<'_> {
             } else {
                 ""
             };
-            let question = format!("{refused}password of {user} on {name} (Enter alone: leave it out): ");
+            let question = format!("{refused}password of {user} on {name} (empty: skip it): ");
             let Some(answer) = self.dialog.ask_password(&question)? else {
                 return Ok(None);
             };

@@ -60,7 +60,7 @@ impl Setup<'_> {
                         self.warn(index, &told.notes.join("; "))?;
                     }
                     for name in told.changed {
-                        let why = format!("does not take the host key of {name}: another one is pinned there");
+                        let why = format!("rejects the host key of {name}: another one is pinned there");
                         self.failure(index, &why)?;
                     }
                     reached.push(index);
@@ -82,7 +82,7 @@ impl Setup<'_> {
                     bad.push(Some(failed));
                 }
                 Err(why) => {
-                    self.failure(index, &format!("cannot be tried from: {why}"))?;
+                    self.failure(index, &format!("cannot test connections from it: {why}"))?;
                     bad.push(None);
                 }
             }
@@ -130,10 +130,7 @@ impl Setup<'_> {
         {
             match told {
                 Ok(told) => gone.extend(told.went),
-                Err(why) => self.failure(
-                    index,
-                    &format!("what departed members left cannot be taken away: {why}"),
-                )?,
+                Err(why) => self.failure(index, &format!("cannot remove the keys of former members: {why}"))?,
             }
         }
         let group = self.trust.group.clone();
@@ -141,12 +138,12 @@ impl Setup<'_> {
             Ok(told) => gone.extend(told.went),
             Err(why) => {
                 self.failed = true;
-                let text = format!("what departed members left here cannot be taken away: {why}");
+                let text = format!("cannot remove the keys of former members on this machine: {why}");
                 self.dialog.warn(None, &text)?;
             }
         }
         for name in gone {
-            let text = format!("{name}: not a member any more; taken away on {} hosts", good.len());
+            let text = format!("{name}: no longer a member; removed from {} hosts", good.len());
             self.dialog.say(None, &text)?;
         }
         Ok(())

@@ -29,7 +29,7 @@ impl Setup<'_> {
                     if told.left {
                         self.warn(
                             index,
-                            "our key stays in its authorized_keys: it stood there before, or was changed since",
+                            "our key stays in its authorized_keys: it was there before, or has been changed",
                         )?;
                     }
                     if told.this || told.count > 0 {
@@ -40,13 +40,13 @@ impl Setup<'_> {
                 }
                 Err(why) if forget => {
                     local.push_str(&self.all_names(index, &pinned));
-                    self.failure(index, &format!("not undone on it, only here: {why}"))?;
+                    self.failure(index, &format!("undone on this machine only: {why}"))?;
                 }
                 Err(why) => {
                     whole = false;
                     self.failure(
                         index,
-                        &format!("not undone, neither on it nor here (--forget does it here): {why}"),
+                        &format!("not undone on the host or on this machine (--forget undoes it here): {why}"),
                     )?;
                 }
             }

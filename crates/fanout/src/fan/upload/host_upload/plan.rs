@@ -209,10 +209,7 @@ impl HostUpload {
         let plan = match upload.pack().plan(&upload.files, &self.wanted, &large) {
             Ok(plan) => plan,
             Err(error) => {
-                return self.fail(
-                    format!("what is to be sent cannot be kept here: {}", error_text(&error)),
-                    reply,
-                );
+                return self.fail(format!("cannot store the data to send: {}", error_text(&error)), reply);
             }
         };
         self.troubles.extend(plan.troubles.iter().cloned());
