@@ -1,6 +1,6 @@
 //! `cmserviced` as Pacemaker starts it, with control scripts that call `cmrunserv` and `cmhaltserv`.
 
-mod holdings;
+pub(crate) mod holdings;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -30,13 +30,13 @@ exit 0
 /// A service that writes down its process and that of a child.
 const SERVICE: &str = "#!/bin/sh\n/bin/sleep 1000 &\necho $$ $! >>@/pids\nwait\n";
 
-struct Node {
+pub(crate) struct Node {
     root: tempfile::TempDir,
     parameters: Vec<(String, String)>,
 }
 
 impl Node {
-    fn new() -> Node {
+    pub(crate) fn new() -> Node {
         let node = Node {
             root: tempfile::tempdir().unwrap(),
             parameters: Vec::new(),
@@ -58,21 +58,21 @@ impl Node {
         node
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.root.path().join(name)
     }
 
-    fn script(&self, name: &str, text: &str) {
+    pub(crate) fn script(&self, name: &str, text: &str) {
         let path = self.path(name);
         support::write_program(&path, text.replace("@/", &format!("{}/", self.root.path().display())));
     }
 
-    fn with(mut self, name: &str, value: &str) -> Node {
+    pub(crate) fn with(mut self, name: &str, value: &str) -> Node {
         self.parameters.push((format!("OCF_RESKEY_{name}"), value.to_string()));
         self
     }
 
-    fn command(&self, action: &str) -> Command {
+    pub(crate) fn command(&self, action: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_cmserviced"));
         let path = format!("{}:{}", self.path("tools").display(), std::env::var("PATH").unwrap());
         command.arg(action).env("PATH", path).env("DSAU_ROOT", self.root.path());
@@ -87,27 +87,27 @@ impl Node {
     }
 
     /// The exit status of an action, and the reason that Pacemaker shows.
-    fn run(&self, action: &str) -> (i32, String) {
+    pub(crate) fn run(&self, action: &str) -> (i32, String) {
         let Output { status, stderr, .. } = self.command(action).output().unwrap();
         let stderr = String::from_utf8_lossy(&stderr);
         let reason = stderr.trim().strip_prefix("ocf-exit-reason:").unwrap_or(&stderr);
         (status.code().unwrap(), reason.to_string())
     }
 
-    fn status(&self, action: &str) -> i32 {
+    pub(crate) fn status(&self, action: &str) -> i32 {
         self.run(action).0
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
-    fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         self.read("var/adm/cmcluster/log/csync.log")
     }
 
     /// The processes of the service, in the order of its starts.
-    fn pids(&self) -> Vec<(i32, i32)> {
+    pub(crate) fn pids(&self) -> Vec<(i32, i32)> {
         let number = |word: Option<&str>| word.unwrap().parse().unwrap();
         let line = |line: &str| {
             let mut words = line.split(' ');
@@ -116,12 +116,12 @@ impl Node {
         self.read("pids").lines().map(line).collect()
     }
 
-    fn started(&self, times: usize) -> (i32, i32) {
+    pub(crate) fn started(&self, times: usize) -> (i32, i32) {
         wait_for("the service", || self.pids().len() >= times);
         self.pids()[times - 1]
     }
 
-    fn told_of_failure(&self) -> bool {
+    pub(crate) fn told_of_failure(&self) -> bool {
         self.read("told")
             .contains("crm_resource --fail --resource csync --node n1\n")
     }
@@ -142,7 +142,7 @@ impl Drop for Node {
     }
 }
 
-fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
+pub(crate) fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + support::PATIENCE;
     while !done() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");
@@ -150,12 +150,12 @@ fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
     }
 }
 
-fn alive(pid: i32) -> bool {
+pub(crate) fn alive(pid: i32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
 }
 
-fn end(pid: i32) {
+pub(crate) fn end(pid: i32) {
     kill(Pid::from_raw(pid), Signal::SIGKILL).unwrap();
 }
 
@@ -210,10 +210,17 @@ fn run_script_status_decides_about_other_nodes() {
     }
 }
 
-/// The package file as it was applied on this node.
+/// Applies a legacy package file with these lines on this node.
 fn applied(node: &Node, lines: &str) {
+    apply(
+        node,
+        &format!("PACKAGE_NAME csync\nNODE_NAME *\nRUN_SCRIPT /x\nHALT_SCRIPT /x\n{lines}"),
+    );
+}
+
+pub(crate) fn apply(node: &Node, package: &str) {
     let cluster = "CLUSTER_NAME c\nNODE_NAME n1\nNETWORK_INTERFACE eth0\nHEARTBEAT_IP 10.0.0.1\n";
-    let package = format!("PACKAGE_NAME csync\nNODE_NAME *\nRUN_SCRIPT /x\nHALT_SCRIPT /x\n{lines}");
+    let package = package.replace("@/", &format!("{}/", node.root.path().display()));
     let applied = serde_json::json!({
         "format": 1, "generation": 1, "node_ids": {}, "cluster": cluster, "packages": { "csync": package }
     });
@@ -480,7 +487,7 @@ fn node_without_script_or_subnet_is_skipped() {
 }
 
 /// Makes Corosync and Pacemaker look installed.
-fn install_engine(root: &Path) {
+pub(crate) fn install_engine(root: &Path) {
     for (directory, name) in [
         ("usr/sbin", "corosync"),
         ("usr/sbin", "pacemakerd"),

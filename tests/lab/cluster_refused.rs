@@ -29,11 +29,7 @@ const STATE: &str = "ls -AR /etc/cmcluster /etc/corosync; sha256sum /etc/cmclust
 
 /// The file, a change in the language of sed, and what is said of it.
 const MISTAKES: [(&str, &str, &str); 26] = [
-    (
-        "C",
-        "s/^MEMBER_TIMEOUT/MEMBER_TIMOUT/",
-        "there is no keyword MEMBER_TIMOUT",
-    ),
+    ("C", "s/^MEMBER_TIMEOUT/MEMBER_TIMOUT/", "unknown keyword MEMBER_TIMOUT"),
     (
         "C",
         "s/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 14/",

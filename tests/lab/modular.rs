@@ -1,1 +1,117 @@
-//! modular
+//! share/doc/service.md, typed on three machines with systemd: nginx with cmdeploypkg, a modular package, and power cuts.
+
+use support::lab::Lab;
+
+const GUIDE: &str = include_str!("../../share/doc/service.md");
+
+/// The text of a section, with the names of the lab.
+fn section(title: &str) -> String {
+    let text = GUIDE.split("\n## ").find(|text| text.starts_with(title)).unwrap();
+    let text = text.replace("/dev/disk/by-id/scsi-www", "/dev/shared0");
+    let text = text.replace("192.0.2.0", "10.78.0.0").replace("192.0.2.", "10.78.2.");
+    text.replace("'fence_ipmilan ip=%-ipmi.example.com username=admin'", "fence_lab")
+}
+
+fn type_in(lab: &Lab, title: &str) {
+    let text = section(title);
+    let mut directory = "/root";
+    for (host, line) in text.lines().filter_map(|line| line.split_once("# ")) {
+        if !["n1", "n2"].contains(&host) {
+            continue;
+        }
+        let typed = match line.split(' ').next().unwrap() {
+            "csshsetup" => line.replace(
+                "csshsetup",
+                "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys",
+            ),
+            "cmquerycl" => {
+                format!("{line} && sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 5000000/' /etc/cmcluster/cluster.ascii")
+            }
+            "vi" => {
+                let lines = text.split("```\n").find(|block| block.starts_with("fs_name")).unwrap();
+                format!("cat >>app.conf <<'END'\n{lines}END")
+            }
+            _ => line.to_string(),
+        };
+        lab.ok(host, &format!("cd {directory} && {typed}"));
+        directory = line.strip_prefix("cd ").unwrap_or(directory);
+    }
+}
+
+fn refused(lab: &Lab, line: &str, said: &str) {
+    let ran = lab.sh("n1", line);
+    assert!(ran.code == 1 && ran.err.contains(said), "{line}: {}", ran.all());
+}
+
+fn answers(lab: &Lab, host: &str, address: &str) {
+    lab.wait(host, &format!("curl -sS -m 2 http://{address}/ | grep -x hello"));
+}
+
+/// Cuts the power of the package's node until the package answers on another one.
+fn power_cut(lab: &Lab, owner: &str, package: &str, address: &str) {
+    lab.kill(owner);
+    answers(lab, "n3", address);
+    lab.wait(
+        "n3",
+        &format!("cmviewcl -p {package} | grep -E 'up +running +enabled' | grep -v {owner}"),
+    );
+}
+
+#[test]
+fn guide_leads_to_services_that_survive_a_power_cut() {
+    let Some(lab) = Lab::rebooting(&["n1:machine", "n2:machine", "n3:machine"]) else {
+        return;
+    };
+    lab.ok("n1", "printf '#!/bin/sh\\necho lab\\n' >/root/ask; chmod 755 /root/ask");
+    type_in(&lab, "The cluster");
+
+    lab.ok("n3", "systemctl enable nginx");
+    refused(&lab, "cmdeploypkg web --unit nginx", "n3: the unit nginx is enabled");
+    refused(&lab, "cmdeploypkg web --command /no/such", "/no/such: No such file");
+    refused(&lab, "cmdeploypkg web --address 10.78.1.2", "is in use by another host");
+    let printed = lab.ok(
+        "n1",
+        "cmdeploypkg -t -n n2 --volume-group vg01 --filesystem /dev/vg01/a:/a --mount-options ro db",
+    );
+    assert!(printed.contains("\nfs_mount_opt \"-o ro\""), "{printed}");
+    let failing =
+        "cmdeploypkg web --restarts 0 --command 'sleep 1; exit 7' --address 10.78.2.100 --filesystem /dev/shared0:/mnt";
+    refused(&lab, failing, "service web exited with status 7");
+    lab.ok(
+        "n1",
+        "! { cmviewcl | grep web || ls /etc/cmcluster/web || mountpoint /mnt || ip addr | grep 10.78.2.100; }",
+    );
+
+    type_in(&lab, "A service in one command");
+    lab.ok("n2", "systemctl restart nginx");
+    lab.ok("n2", "systemctl kill --signal=KILL nginx");
+    lab.wait(
+        "n2",
+        "grep 'Service nginx exited with status 1; restart 1' /var/adm/cmcluster/log/web.log",
+    );
+    answers(&lab, "n3", "10.78.2.100");
+    power_cut(&lab, "n2", "web", "10.78.2.100");
+    lab.wait("n3", "cmviewcl -l node | grep -E 'n2 +up +running'");
+
+    type_in(&lab, "A package file");
+    answers(&lab, "n3", "10.78.2.101:8080");
+    lab.wait("n3", "cmviewcl -p app | grep -E 'up +running +enabled +n1'");
+    let processes = || lab.ok("n1", "pgrep -f '^/usr/bin/python3 -m http.server|^/bin/sleep infinity'");
+    let before = processes();
+    type_in(&lab, "Changing a running package");
+    let after = processes();
+    assert!(
+        before.lines().all(|pid| after.lines().any(|other| other == pid)),
+        "{before}{after}"
+    );
+    assert_eq!((before.lines().count(), after.lines().count()), (2, 3));
+
+    let wrong =
+        "cd /root; cmgetconf -p app bad; printf 'service_name bad\\nservice_cmd false\\n' >>bad; cmapplyconf -f -P bad";
+    refused(&lab, wrong, "cannot start the service bad");
+    lab.ok("n3", "! cmgetconf -p app | grep bad");
+    assert_eq!(processes(), after);
+
+    power_cut(&lab, "n1", "app", "10.78.2.101:8080");
+    lab.ok("n2", "grep 'external.sh: starting app' /var/adm/cmcluster/log/app.log");
+}

@@ -2,6 +2,8 @@
 //! package files (cmpkgconf(5)), typed, with defaults filled in. `files` reads and writes it, `plan` turns it into the
 //! configuration of Corosync and Pacemaker.
 
+mod modules;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use ipnetwork::IpNetwork;
 
 pub use dsau_base::text::Pos;
+pub use modules::{Comparison, FileSystem, GenericResource, IpSubnet, Modules, Part, ServiceCommand, StorageSettings};
 
 /// A value and where it was written. Two are equal when their values are.
 #[derive(Clone, Debug)]
@@ -418,6 +421,8 @@ pub struct PackageConfig {
     pub weights: Vec<Weight>,
     /// USER_NAME, USER_HOST, USER_ROLE
     pub access: Vec<AccessRule>,
+    /// The parameters of a modular package; none for a legacy one.
+    pub modules: Option<Modules>,
     /// Keywords without effect.
     pub inert: Vec<Inert>,
 }
@@ -447,13 +452,9 @@ impl PackageConfig {
             dependencies: Vec::new(),
             weights: Vec::new(),
             access: Vec::new(),
+            modules: None,
             inert: Vec::new(),
         }
-    }
-
-    /// Whether it is described by modules instead of control scripts.
-    pub fn is_modular(&self) -> bool {
-        false
     }
 
     /// Where the output of its scripts goes.
@@ -525,6 +526,23 @@ pub struct Service {
     pub fail_fast: bool,
     /// SERVICE_HALT_TIMEOUT: from SIGTERM to SIGKILL.
     pub halt_timeout: Duration,
+    /// What it runs; none in a legacy package, whose control script says it.
+    pub command: Option<ServiceCommand>,
+    /// SERVICE_RESTART of a modular package; none: unlimited.
+    pub restarts: Option<u32>,
+}
+
+impl Service {
+    /// A service of this name, everything else at its default.
+    pub fn new(name: impl Into<Spanned<String>>) -> Self {
+        Service {
+            name: name.into(),
+            fail_fast: false,
+            halt_timeout: Duration::ZERO,
+            command: None,
+            restarts: Some(0),
+        }
+    }
 }
 
 /// What must hold of another package for this one to run.

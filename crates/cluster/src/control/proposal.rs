@@ -1,6 +1,8 @@
 //! A change of the configuration, from the request to the point where it is in force: files read, nodes asked, everything
 //! checked, and applied to what the nodes have then.
 
+mod modular;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -10,7 +12,7 @@ use super::{ClusterNodes, ControlError, Progress, distribute};
 use crate::applied::{Applied, AppliedError};
 use crate::configuration::{Configuration, FileNames};
 use crate::files::{self, Checked, Problem};
-use crate::model::{ClusterConfig, Pos};
+use crate::model::{ClusterConfig, PackageConfig, Pos};
 use crate::node::protocol::{ConfigKind, NodeInfo};
 use crate::node::{MemberError, connect, root_ssh, this_node};
 use dsau_base::sys::Paths;
@@ -65,8 +67,34 @@ pub enum ProposalError {
     /// Another command has changed the same thing since the files were checked.
     #[error("{0} was changed by another command meanwhile; nothing was changed by this one")]
     ChangedMeanwhile(String),
+    /// A node has a version that cannot read the configuration.
+    #[error("node {node} has an older version of dsau, which does not support {what}")]
+    OldVersion {
+        /// `the modular package web`
+        what: String,
+        /// The node.
+        node: String,
+    },
+    /// A node that is down may have such a version.
+    #[error("node {node} is unreachable, and may have a version of dsau that does not support {what}")]
+    UnknownVersion {
+        /// `the modular package web`
+        what: String,
+        /// The node.
+        node: String,
+    },
+    /// A running package could not be changed.
+    #[error("cannot change package {package}: {error}; its previous file is in force again")]
+    Online {
+        /// The package.
+        package: String,
+        /// Its log.
+        log: PathBuf,
+        /// The node's words.
+        error: MemberError,
+    },
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers")]
+    #[error("cannot get random numbers from the system")]
     Random,
     /// The cluster refuses it.
     #[error(transparent)]
@@ -82,6 +110,11 @@ impl ProposalError {
             ProposalError::ChangedMeanwhile(_) => {
                 Some("see what it is now with 'cmgetconf', and try again".to_string())
             }
+            ProposalError::OldVersion { .. } => Some("upgrade all nodes first".to_string()),
+            ProposalError::UnknownVersion { node, .. } => Some(format!(
+                "switch {node} on, or remove it from the cluster file; only the first such change needs all nodes"
+            )),
+            ProposalError::Online { log, error, .. } => Some(format!("see {} on {}", log.display(), error.node())),
             ProposalError::Control(error) => error.hint(),
             _ => None,
         }
@@ -95,11 +128,14 @@ impl From<MemberError> for ProposalError {
 }
 
 /// The files of a request as they were when the command began: what is applied is what was checked.
+#[derive(Default)]
 struct Texts {
     cluster: Option<(String, String)>,
     /// File and text, by package.
     packages: BTreeMap<String, (String, String)>,
     deleted: Vec<String>,
+    /// They were in force until a change failed, so the nodes need not validate them.
+    is_undo: bool,
 }
 
 /// The text of a file that was read without errors. It is applied in UTF-8, whatever it was saved in.
@@ -119,6 +155,7 @@ impl Texts {
             cluster: None,
             packages: BTreeMap::new(),
             deleted: request.deleted.clone(),
+            is_undo: false,
         };
         if let Some(path) = &request.cluster {
             let name = path.to_string_lossy().into_owned();
@@ -201,6 +238,8 @@ pub struct Proposal {
     pub change: Change,
     /// Members that are down. They get the configuration when they start.
     pub absent: Vec<String>,
+    /// Devices and programs of modular packages that nodes lack, a sentence for each.
+    pub lacking: Vec<String>,
     texts: Texts,
     paths: Paths,
 }
@@ -209,6 +248,20 @@ impl Proposal {
     /// Reads the files, connects with the nodes and checks everything. Nothing is changed yet.
     pub fn make(request: &ChangeRequest, paths: &Paths, warn: Progress<'_>) -> Result<Proposal, ProposalError> {
         Proposal::of(Texts::read(request, warn)?, paths, warn)
+    }
+
+    /// As [`Proposal::make`], for a package file that does not exist yet.
+    pub(crate) fn of_package(
+        name: &str,
+        text: &str,
+        paths: &Paths,
+        warn: Progress<'_>,
+    ) -> Result<Proposal, ProposalError> {
+        let texts = Texts {
+            packages: BTreeMap::from([(name.to_string(), (name.to_string(), text.to_string()))]),
+            ..Texts::default()
+        };
+        Proposal::of(texts, paths, warn)
     }
 
     fn of(texts: Texts, paths: &Paths, warn: Progress<'_>) -> Result<Proposal, ProposalError> {
@@ -258,6 +311,7 @@ impl Proposal {
         if let Some(error) = check_reach(&nodes, &change.after.1.cluster).into_iter().next() {
             return Err(error.into());
         }
+        modular::check_versions(&nodes, &change, &absent)?;
         let mut wrong = Vec::new();
         // A quorum server that is down for a while keeps nobody from changing a package.
         if texts.cluster.is_some() || texts.is_empty() {
@@ -273,11 +327,25 @@ impl Proposal {
             return Err(ProposalError::Node { pos: Some(pos), error });
         }
         change.check_running(&nodes)?;
+        let is_concerned = |package: &PackageConfig, node: &str| {
+            texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
+        };
+        let mut lacking = Vec::new();
+        if !texts.is_undo {
+            lacking = modular::validate(&nodes, &change, is_concerned)?;
+            lacking.iter().for_each(|sentence| warn(sentence));
+            if change.after.1.packages.iter().any(PackageConfig::is_modular)
+                && let Some((_, state)) = nodes.running()
+            {
+                modular::check_online(&change, &state, warn)?;
+            }
+        }
         nodes.name = change.after.1.cluster.name.to_string();
         Ok(Proposal {
             nodes,
             change,
             absent,
+            lacking,
             texts,
             paths: paths.clone(),
         })
@@ -309,7 +377,7 @@ impl Proposal {
             let now = newest(&infos?, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
                 apply::apply(&self.nodes, &self.change, say)?;
-                return Ok(self.absent);
+                return self.finish(say);
             }
             if let Some(what) = self.texts.conflict(before, now.as_ref()) {
                 return Err(ProposalError::ChangedMeanwhile(what));
@@ -323,6 +391,32 @@ impl Proposal {
             self = Proposal::of(texts, &paths, &|_| {})?;
         }
         Err(ProposalError::ChangedMeanwhile("the configuration".to_string()))
+    }
+
+    /// Waits for the changes of running packages. One that fails gets its previous file back: it could not start elsewhere either.
+    fn finish(self, say: Progress<'_>) -> Result<Vec<String>, ProposalError> {
+        let failed = modular::await_online(&self.nodes, &self.change, say);
+        let Some((applied, before)) = self.change.before.filter(|_| !self.texts.is_undo) else {
+            return Ok(self.absent);
+        };
+        let previous =
+            |(name, _): &(String, _)| Some((name.clone(), (name.clone(), applied.packages.get(name)?.clone())));
+        let texts = Texts {
+            cluster: None,
+            packages: failed.iter().filter_map(previous).collect(),
+            deleted: Vec::new(),
+            is_undo: true,
+        };
+        let Some((package, error)) = failed.into_iter().next() else {
+            return Ok(self.absent);
+        };
+        // Its connections hold the locks.
+        drop(self.nodes);
+        let undone = Proposal::of(texts, &self.paths, &|_| {}).and_then(|undo| undo.apply(say));
+        undone.inspect_err(|_| log::warn!("cannot change package {package}: {error}; its new file stays in force"))?;
+        let config = before.packages.iter().find(|config| *config.name == package);
+        let log = config.map(PackageConfig::log_file).unwrap_or_default();
+        Err(ProposalError::Online { package, log, error })
     }
 }
 
@@ -430,6 +524,7 @@ mod tests {
             cluster: cluster.then(|| ("c".to_string(), "new".to_string())),
             packages: packages.iter().map(|p| (p.to_string(), Default::default())).collect(),
             deleted: vec!["old".to_string()],
+            is_undo: false,
         };
         let before = applied("c1", &[("old", "1"), ("web", "1")]);
         let now = applied("c1", &[("old", "1"), ("web", "2"), ("db", "1")]);

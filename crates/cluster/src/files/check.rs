@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::line::problem;
 use super::networks::heartbeat_links;
-use super::{Notes, Problem};
+use super::{Notes, Problem, modular};
 use crate::model::{
     AccessHost, AccessRole, AccessRule, ClusterConfig, DependencyLocation, FailbackPolicy, FailoverPolicy, Node,
     PACKAGE_LIMIT, PackageConfig, PackageNodes, Pos, Spanned,
@@ -272,6 +272,9 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
             notes.errors.push(problem(start, format!("there is no {keyword}")));
         }
     }
+    if let Some(modules) = &config.modules {
+        modular::check(config, modules, notes);
+    }
     if let Some(timeout) = config.halt_timeout {
         let services: Duration = config.services.iter().map(|service| service.halt_timeout).sum();
         if timeout < services {
@@ -346,6 +349,7 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
             }
         }
     }
+    modular::check_together(cluster, packages, &mut errors);
     errors
 }
 

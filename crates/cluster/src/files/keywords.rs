@@ -9,21 +9,31 @@ pub(super) struct Keyword {
     pub about: &'static str,
     /// It is read, kept and written back, but changes nothing.
     pub inert: bool,
+    /// Values of such a keyword that ask for nothing, so that no warning is needed; `*` stands for all.
+    pub harmless: &'static [&'static str],
 }
 
-const fn used(name: &'static str, about: &'static str) -> Keyword {
+impl Keyword {
+    pub const fn unless(self, harmless: &'static [&'static str]) -> Keyword {
+        Keyword { harmless, ..self }
+    }
+}
+
+pub(super) const fn used(name: &'static str, about: &'static str) -> Keyword {
     Keyword {
         name,
         about,
         inert: false,
+        harmless: &[],
     }
 }
 
-const fn inert(name: &'static str, about: &'static str) -> Keyword {
+pub(super) const fn inert(name: &'static str, about: &'static str) -> Keyword {
     Keyword {
         name,
         about,
         inert: true,
+        harmless: &[],
     }
 }
 
@@ -48,7 +58,8 @@ pub(super) static CLUSTER: &[Keyword] = &[
     inert(
         "QS_POLLING_INTERVAL",
         "the connection to the quorum server stays open, so its loss is seen at once",
-    ),
+    )
+    .unless(&["300000000"]),
     used(
         "QS_TIMEOUT_EXTENSION",
         "Microseconds that the quorum server may take beyond the usual, 0 to 300000000.",
@@ -134,12 +145,14 @@ pub(super) static CLUSTER: &[Keyword] = &[
     inert(
         "NETWORK_FAILURE_DETECTION",
         "an interface is judged by its link and by what it receives",
-    ),
-    inert("NETWORK_AUTO_FAILBACK", STANDBY),
+    )
+    .unless(&["INOUT"]),
+    inert("NETWORK_AUTO_FAILBACK", STANDBY).unless(&["YES"]),
     inert(
         "FAILOVER_OPTIMIZATION",
         "MEMBER_TIMEOUT alone says how fast a failover is",
-    ),
+    )
+    .unless(&["NONE"]),
     inert(
         "VOLUME_GROUP",
         "any volume group can be activated by one member at a time",
@@ -148,7 +161,20 @@ pub(super) static CLUSTER: &[Keyword] = &[
         "OPS_VOLUME_GROUP",
         "volume groups that several members write to at once are not supported",
     ),
+    inert(
+        "CONFIGURED_IO_TIMEOUT_EXTENSION",
+        "packages move only after their node has been fenced",
+    )
+    .unless(&["0"]),
+    inert("GENERIC_RESOURCE_NAME", CLUSTER_RESOURCE),
+    inert("GENERIC_RESOURCE_TYPE", CLUSTER_RESOURCE),
+    inert("GENERIC_RESOURCE_CMD", CLUSTER_RESOURCE),
+    inert("GENERIC_RESOURCE_SCOPE", CLUSTER_RESOURCE),
+    inert("GENERIC_RESOURCE_RESTART", CLUSTER_RESOURCE),
+    inert("GENERIC_RESOURCE_HALT_TIMEOUT", CLUSTER_RESOURCE),
 ];
+
+const CLUSTER_RESOURCE: &str = "run the monitor as a service of a system_multi_node package";
 
 const EMS: &str = "the Event Monitoring Service needs HP-UX";
 
@@ -204,7 +230,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     ),
     used(
         "SERVICE_NAME",
-        "A process that the run script starts with cmrunserv, and that is watched.",
+        "A process that is monitored; if it fails, the package moves.",
     ),
     used(
         "SERVICE_FAIL_FAST_ENABLED",
@@ -238,17 +264,18 @@ pub(super) static PACKAGE: &[Keyword] = &[
     inert(
         "SUCCESSOR_HALT_TIMEOUT",
         "a package is halted only after those that depend on it, however long they take",
-    ),
-    inert("LOCAL_LAN_FAILOVER_ALLOWED", STANDBY),
+    )
+    .unless(&["NO_TIMEOUT"]),
+    inert("LOCAL_LAN_FAILOVER_ALLOWED", STANDBY).unless(&["YES"]),
     inert("RESOURCE_NAME", EMS),
     inert("RESOURCE_POLLING_INTERVAL", EMS),
     inert("RESOURCE_START", EMS),
     inert("RESOURCE_UP_VALUE", EMS),
     inert("STORAGE_GROUP", "disk groups of CVM need HP-UX"),
-    inert("MODULE_NAME", "the file itself shows which parameters it has"),
-    inert("MODULE_VERSION", "the file itself shows which parameters it has"),
+    inert("MODULE_NAME", "the file itself shows which parameters it has").unless(&["*"]),
+    inert("MODULE_VERSION", "the file itself shows which parameters it has").unless(&["*"]),
     inert("OPERATION_SEQUENCE", "RUN_SCRIPT decides about the order"),
-    inert("LOG_LEVEL", "the log has all messages"),
+    inert("LOG_LEVEL", "the log has all messages").unless(&["*"]),
 ];
 
 /// Names that older and modular files have for keywords of the table.
@@ -257,39 +284,3 @@ pub(super) const OTHER_NAMES: &[(&str, &str)] = &[
     ("NET_SWITCHING_ENABLED", "LOCAL_LAN_FAILOVER_ALLOWED"),
     ("MONITORED_SUBNET", "SUBNET"),
 ];
-
-/// Parameters of modular packages that do what a control script does otherwise; beginnings of names end with `_`.
-const MODULAR: &[&str] = &[
-    "ACCESS_",
-    "CLUSTER_INTERCONNECT_SUBNET",
-    "CONCURRENT_",
-    "CVM_",
-    "DEACTIVATION_RETRY_COUNT",
-    "ENABLE_THREADED_VGCHANGE",
-    "EXTERNAL_",
-    "FS_",
-    "GENERIC_RESOURCE_",
-    "IP_ADDRESS",
-    "IP_SUBNET",
-    "IP_SUBNET_NODE",
-    "KILL_PROCESSES_ACCESSING_RAW_DEVICES",
-    "MONITORED_SUBNET_ACCESS",
-    "PEV_",
-    "SERVICE_CMD",
-    "SERVICE_RESTART",
-    "VG",
-    "VGCHANGE_CMD",
-    "VXVM_",
-    "VXVOL_CMD",
-];
-
-/// Whether a keyword is a parameter that only modular packages have.
-pub(super) fn is_modular(keyword: &str) -> bool {
-    MODULAR.iter().any(|name| {
-        if name.ends_with('_') {
-            keyword.starts_with(name)
-        } else {
-            keyword == *name
-        }
-    })
-}

@@ -14,6 +14,8 @@ use dsau_base::text::{self, Kind, LookAlike};
 pub(super) struct Entry {
     /// The keyword in upper case.
     pub keyword: String,
+    /// The keyword as written.
+    pub word: String,
     /// Where the keyword stands.
     pub pos: Pos,
     /// The value without the blanks around it; empty when there is none.
@@ -91,6 +93,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         } else {
             entries.push(Entry {
                 keyword: word.to_uppercase(),
+                word: word.to_string(),
                 pos: pos(index, start),
                 value: Spanned::new(value.to_string(), pos(index, value_at)),
                 glued_comment: end < text.len() && content.len() == end,

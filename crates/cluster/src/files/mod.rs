@@ -7,6 +7,8 @@
 //! | `keywords` | the keywords, what each is for, and which have no effect |
 //! | `value` | typed values and what is said of wrong ones |
 //! | `cluster`, `package`, `access` | read one file into the model |
+//! | `modules`, `modular` | the modules and parameters of modular packages; reads and checks them |
+//! | `environment`, `generate` | a modular package as shell variables, and as a control script |
 //! | `check` | what must hold within a cluster, and between it and its packages |
 //! | `networks` | which addresses are in the same network |
 //! | `write` | the model as a file, with comments |
@@ -15,8 +17,12 @@
 mod access;
 mod check;
 mod cluster;
+mod environment;
+mod generate;
 mod keywords;
 mod line;
+mod modular;
+mod modules;
 mod networks;
 mod package;
 mod template;
@@ -27,9 +33,14 @@ mod write;
 
 pub use check::{check_packages, unfenced_nodes};
 pub use cluster::read_cluster;
+pub use environment::{module_environment, package_environment, shell_quote};
+pub use generate::modular_script;
+pub use modules::{BASE_MODULES, MODULES, Module, expand};
 pub use networks::{check_networks, heartbeat_links};
 pub use package::read_package;
-pub use template::{control_script, package_template};
+pub use template::{
+    Detail, TemplateError, control_script, modular_template, new_modular, package_template, toolkit_parameters,
+};
 pub use write::{write_cluster, write_package};
 
 /// An error or a warning about a file, with its place and often a hint; [`dsau_base::text::format_error`] renders it.
@@ -39,7 +50,7 @@ use std::collections::BTreeMap;
 
 use bstr::ByteSlice;
 
-use super::model::{Inert, Pos};
+use super::model::{ClusterConfig, Inert, PackageConfig, Pos};
 use dsau_base::text::did_you_mean;
 use keywords::{CLUSTER, Keyword, OTHER_NAMES, PACKAGE};
 use line::{Entry, problem};
@@ -75,9 +86,33 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("CAPACITY_NAME", &["CAPACITY_VALUE"]),
     ("SUBNET", &["IP_MONITOR"]),
     ("WEIGHT_NAME", &["WEIGHT_VALUE", "WEIGHT_DEFAULT"]),
-    ("SERVICE_NAME", &["SERVICE_FAIL_FAST_ENABLED", "SERVICE_HALT_TIMEOUT"]),
+    ("SERVICE_NAME", SERVICE_GROUP),
+    ("SYSTEMD_UNIT", SERVICE_GROUP),
+    ("MODULE_NAME", &["MODULE_VERSION"]),
+    (
+        "FS_NAME",
+        &[
+            "FS_SERVER",
+            "FS_DIRECTORY",
+            "FS_TYPE",
+            "FS_MOUNT_OPT",
+            "FS_UMOUNT_OPT",
+            "FS_FSCK_OPT",
+        ],
+    ),
+    (
+        "GENERIC_RESOURCE_NAME",
+        &["GENERIC_RESOURCE_EVALUATION_TYPE", "GENERIC_RESOURCE_UP_CRITERIA"],
+    ),
     ("DEPENDENCY_NAME", &["DEPENDENCY_CONDITION", "DEPENDENCY_LOCATION"]),
     ("USER_NAME", &["USER_HOST", "USER_ROLE"]),
+];
+
+const SERVICE_GROUP: &[&str] = &[
+    "SERVICE_CMD",
+    "SERVICE_RESTART",
+    "SERVICE_FAIL_FAST_ENABLED",
+    "SERVICE_HALT_TIMEOUT",
 ];
 
 /// What is noted while a file is read.
@@ -90,6 +125,8 @@ struct Notes {
     once: BTreeMap<String, Pos>,
     /// The error for the last weight or capacity, until its value comes.
     no_value: Option<Problem>,
+    /// Keywords without effect whose values ask for something, each at its first place.
+    ignored: Vec<(&'static Keyword, Pos)>,
 }
 
 impl Notes {
@@ -126,16 +163,13 @@ impl Notes {
         self.mistakes.extend(self.no_value.take());
     }
 
-    /// A keyword without effect: a warning, and what is kept of it.
+    /// Notes a keyword without effect, and returns what is kept of it.
     fn inert(&mut self, entry: &Entry, keyword: &'static Keyword) -> Inert {
-        // Several keywords can have one reason, which is reported once.
-        if !self
-            .warnings
-            .iter()
-            .any(|warning| warning.message.ends_with(keyword.about))
-        {
-            let warning = format!("{} has no effect here: {}", keyword.name, keyword.about);
-            self.warnings.push(problem(&entry.pos, warning));
+        let value = entry.string();
+        let harmless = |harmless: &&str| *harmless == "*" || harmless.eq_ignore_ascii_case(&value);
+        let noted = self.ignored.iter().any(|(other, _)| other.name == keyword.name);
+        if !noted && !value.is_empty() && !keyword.harmless.iter().any(harmless) {
+            self.ignored.push((keyword, entry.pos.clone()));
         }
         Inert {
             keyword: keyword.name,
@@ -146,6 +180,12 @@ impl Notes {
     /// The outcome: a configuration without errors, or all errors in the order of the lines, each with its line.
     fn finish<T>(mut self, config: T, bytes: &[u8]) -> Result<Checked<T>, Vec<Problem>> {
         self.sort(bytes);
+        if let Some(warning) = self.ignored_warning() {
+            let before = self
+                .warnings
+                .partition_point(|other| other.pos.line <= warning.pos.line);
+            self.warnings.insert(before, warning);
+        }
         if self.errors.is_empty() {
             Ok(Checked {
                 config,
@@ -155,6 +195,22 @@ impl Notes {
         } else {
             Err(self.errors)
         }
+    }
+
+    /// One line for all keywords without effect.
+    fn ignored_warning(&self) -> Option<Problem> {
+        let (first, at) = self.ignored.first()?;
+        if self.ignored.iter().all(|(other, _)| other.about == first.about) {
+            return Some(problem(
+                at,
+                format!("{} has no effect here: {}", first.name, first.about),
+            ));
+        }
+        let names: Vec<&str> = self.ignored.iter().map(|(keyword, _)| keyword.name).collect();
+        Some(problem(
+            at,
+            format!("these keywords have no effect here: {}", names.join(", ")),
+        ))
     }
 
     fn sort(&mut self, bytes: &[u8]) {
@@ -203,16 +259,28 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
             Some(format!("write '{name} VALUE'")),
         );
     }
-    let names = table.iter().map(|keyword| keyword.name);
-    wrong(
-        format!("there is no keyword {word}"),
-        did_you_mean(name.as_bytes(), names),
-    )
+    let modular = if std::ptr::eq(table, PACKAGE) {
+        modules::PARAMETERS
+    } else {
+        &[]
+    };
+    let names = table.iter().chain(modular).map(|keyword| keyword.name);
+    wrong(format!("unknown keyword {word}"), did_you_mean(name.as_bytes(), names))
 }
 
 /// The value of a group's later line, such as CAPACITY_VALUE, that needs an earlier one.
 fn needs<T>(found: Option<T>, entry: &Entry, before: &str) -> Result<T, Problem> {
     found.ok_or_else(|| problem(&entry.pos, format!("{} needs a {before} before it", entry.keyword)))
+}
+
+/// The first thing in a configuration that versions without modular packages cannot read, and its place.
+pub fn newer_syntax<'a>(cluster: &'a ClusterConfig, packages: &'a [PackageConfig]) -> Option<(String, &'a Pos)> {
+    let modular = packages.iter().find(|package| package.is_modular());
+    let modular = modular.map(|package| (format!("the modular package {}", package.name), &package.name.pos));
+    let is_new =
+        |inert: &&Inert| inert.keyword.starts_with("GENERIC_RESOURCE_") || inert.keyword.starts_with("CONFIGURED_IO_");
+    let keyword = cluster.inert.iter().find(is_new);
+    modular.or(keyword.map(|inert| (inert.keyword.to_string(), &inert.value.pos)))
 }
 
 /// The first place of a file, for what is missing in it.

@@ -1,15 +1,14 @@
-//! Reads a package file: a legacy one, or a modular one as far as it says what a legacy one can.
+//! Reads a package file: a legacy one, which names control scripts, or a modular one.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use super::access::AccessReader;
-use super::keywords::{Keyword, PACKAGE, is_modular};
+use super::keywords::{Keyword, PACKAGE};
 use super::line::{Entry, entries, problem};
-use super::{Checked, Notes, Problem, check, is_blank, look_up, needs, start};
+use super::{Checked, Notes, Problem, check, is_blank, look_up, modular, modules, needs, start};
 use crate::model::{
-    Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, PackageConfig, PackageNodes, PackageType, Service,
-    Spanned, Thousandths, Weight,
+    Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, Modules, PackageConfig, PackageNodes, PackageType,
+    Service, Spanned, Thousandths, Weight,
 };
 
 /// Reads a package file and checks what can be checked without the cluster. `file` is its name for messages.
@@ -17,7 +16,7 @@ use crate::model::{
 /// # Errors
 /// All that is wrong with it, in the order of its lines.
 pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, Vec<Problem>> {
-    let (entries, errors) = entries(file, bytes);
+    let (mut entries, errors) = entries(file, bytes);
     let start = start(file);
     let mut config = PackageConfig::new(Spanned::new(String::new(), start.clone()), PathBuf::new());
     config.nodes = PackageNodes::Named(Vec::new());
@@ -25,16 +24,26 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         config,
         access: AccessReader::default(),
         dependencies: Vec::new(),
+        modules: is_modular(&entries).then(Modules::default),
         notes: Notes {
             errors,
             ..Notes::default()
         },
     };
-    let (modular, entries): (Vec<Entry>, Vec<Entry>) =
-        entries.into_iter().partition(|entry| is_modular(&entry.keyword));
-    reader.notes.errors.extend(refuse_modular(&modular));
+    let value_of = |keyword: &'static str| {
+        entries
+            .iter()
+            .filter(move |entry| entry.keyword == keyword)
+            .map(Entry::string)
+    };
+    let name = value_of("PACKAGE_NAME").next().unwrap_or_default();
+    let has_toolkit = value_of("MODULE_NAME").any(|module| !module.starts_with("sg/") && !module.starts_with("dsau/"));
+    if reader.modules.is_none() {
+        let modular: Vec<Entry> = entries.extract_if(.., |entry| is_modular_only(entry)).collect();
+        reader.notes.errors.extend(refuse_modular(&modular));
+    }
     for mut entry in entries {
-        let taken = look_up(&mut entry, PACKAGE).and_then(|keyword| reader.take(&entry, keyword));
+        let taken = reader.line(&mut entry, &name, has_toolkit);
         reader.notes.errors.extend(taken.err());
     }
     reader.finish_dependencies();
@@ -43,9 +52,13 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         mut config,
         access,
         mut notes,
+        modules,
         ..
     } = reader;
     config.access = access.finish(&mut notes);
+    if let Some(modules) = modules {
+        config.make_modular(modules);
+    }
     if config.kind == PackageType::SystemMultiNode {
         if let PackageNodes::Named(nodes) = &config.nodes
             && let Some(node) = nodes.first()
@@ -65,23 +78,50 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     notes.finish(config, bytes)
 }
 
-/// One error for all parameters that only modular packages have.
-fn refuse_modular(entries: &[Entry]) -> Option<Problem> {
-    let (first, others) = entries.split_first()?;
-    let what = match others.len() {
-        0 => "is a parameter of a modular package, which is not supported".to_string(),
-        1 => "and one other line are parameters of a modular package, which are not supported".to_string(),
-        more => format!("and {more} other lines are parameters of a modular package, which are not supported"),
+fn is_modular_only(entry: &Entry) -> bool {
+    let shared = PACKAGE.iter().any(|keyword| keyword.name == entry.keyword);
+    modular::is_variable(entry) || (modular::parameter(entry).is_some() && !shared)
+}
+
+/// A modular file names no script. Without a parameter that only such files have, the lower case of their keywords tells them from a
+/// legacy file that lacks its scripts.
+fn is_modular(entries: &[Entry]) -> bool {
+    let script = |entry: &Entry| ["RUN_SCRIPT", "HALT_SCRIPT"].contains(&entry.keyword.as_str());
+    let modular = |entry: &Entry| {
+        modular::is_variable(entry) || modular::parameter(entry).is_some() || entry.word == "package_name"
     };
-    let hint = "do this in the script that RUN_SCRIPT names".to_string();
-    let wrong = format!("{} {what}", first.keyword.to_lowercase());
+    !entries.iter().any(script) && entries.iter().any(modular)
+}
+
+/// One error for all parameters of modular packages in a legacy file.
+fn refuse_modular(entries: &[Entry]) -> Option<Problem> {
+    let first = entries.first()?;
+    let wrong = format!(
+        "{} is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT",
+        first.word
+    );
+    let hint = "remove those two lines, or do this in the script".to_string();
     Some(problem(&first.pos, wrong).with_hint(Some(hint)))
+}
+
+/// Begins the service that a line names.
+pub(super) fn add_service<'a>(services: &'a mut Vec<Service>, entry: &Entry) -> Result<&'a mut Service, Problem> {
+    let name = entry.spanned(entry.word()?.to_string());
+    if let Some(first) = services.iter().find(|service| service.name == name) {
+        let line = first.name.pos.line;
+        return Err(entry.wrong(format!("the service '{name}' is given twice, first in line {line}")));
+    }
+    let at = services.len();
+    services.push(Service::new(name));
+    Ok(&mut services[at])
 }
 
 struct Reader {
     config: PackageConfig,
     access: AccessReader,
     dependencies: Vec<UnfinishedDependency>,
+    /// Set if the file is a modular one.
+    modules: Option<Modules>,
     notes: Notes,
 }
 
@@ -92,6 +132,38 @@ struct UnfinishedDependency {
 }
 
 impl Reader {
+    /// `has_toolkit`: the file names a module that is not ours, so it may have any parameter.
+    fn line(&mut self, entry: &mut Entry, package: &str, has_toolkit: bool) -> Result<(), Problem> {
+        let Some(modules) = &mut self.modules else {
+            return look_up(entry, PACKAGE).and_then(|keyword| self.take(entry, keyword));
+        };
+        if modular::is_variable(entry) {
+            return modular::take_variable(modules, entry, &mut self.notes);
+        }
+        if [
+            "SCRIPT_LOG_FILE",
+            "OPERATION_SEQUENCE",
+            "EXTERNAL_SCRIPT",
+            "EXTERNAL_PRE_SCRIPT",
+        ]
+        .contains(&entry.keyword.as_str())
+        {
+            entry.value.value = modules::expand(&entry.value, package);
+        }
+        match modular::parameter(entry) {
+            Some(keyword) if keyword.inert => self.take(entry, keyword),
+            Some(keyword) => modular::take(modules, &mut self.config.services, entry, keyword, &mut self.notes),
+            None => match look_up(entry, PACKAGE) {
+                Ok(keyword) => self.take(entry, keyword),
+                // With a hint, it is a misspelling of a known keyword.
+                Err(unknown) if has_toolkit && unknown.hint.is_none() => {
+                    modular::take_variable(modules, entry, &mut self.notes)
+                }
+                Err(unknown) => Err(unknown),
+            },
+        }
+    }
+
     fn take(&mut self, entry: &Entry, keyword: &'static Keyword) -> Result<(), Problem> {
         if keyword.inert {
             let inert = self.notes.inert(entry, keyword);
@@ -139,18 +211,7 @@ impl Reader {
                     _ => Some(entry.spanned(entry.number(1, 3000)? as u16)),
                 };
             }
-            "SERVICE_NAME" => {
-                let name = entry.spanned(entry.word()?.to_string());
-                if let Some(first) = config.services.iter().find(|service| service.name == name) {
-                    let line = first.name.pos.line;
-                    return Err(entry.wrong(format!("the service '{name}' is given twice, first in line {line}")));
-                }
-                config.services.push(Service {
-                    name,
-                    fail_fast: false,
-                    halt_timeout: Duration::ZERO,
-                });
-            }
+            "SERVICE_NAME" => _ = add_service(&mut config.services, entry)?,
             "SERVICE_FAIL_FAST_ENABLED" => {
                 let fail_fast = entry.yes_no()?;
                 needs(config.services.last_mut(), entry, "SERVICE_NAME")?.fail_fast = fail_fast;

@@ -1,9 +1,12 @@
 //! Files to begin a package with: its package file and its control script.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use super::modules::{BASE_MODULES, MODULES};
+use super::write::{self, Writer};
 use super::write_package;
-use crate::model::{Dependency, DependencyLocation, PackageConfig, Service, Subnet};
+use crate::model::{Dependency, DependencyLocation, Modules, PackageConfig, PackageType, Service, Subnet};
 
 /// The settings of a control script, all empty.
 const HEAD: &str = include_str!("control_script.head");
@@ -11,6 +14,12 @@ const HEAD: &str = include_str!("control_script.head");
 const CSYNC: &str = include_str!("../../../../share/templates/serviceguard/csync.script.template");
 /// Where that part begins.
 const BODY: &str = "# --- Your own commands";
+
+/// The order of the start in that part.
+pub(super) const STEPS: &str = "steps=(volume_groups file_systems addresses own_commands services)";
+
+/// The time limit of new packages for their start and their halt.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Lines of it that are only right for csync, whose address comes after the service, and what any package has.
 const REPLACED: [(&str, &str); 3] = [
@@ -24,7 +33,7 @@ const REPLACED: [(&str, &str); 3] = [
     ),
     (
         "steps=(volume_groups file_systems services addresses own_commands)",
-        "steps=(volume_groups file_systems addresses own_commands services)",
+        STEPS,
     ),
 ];
 
@@ -37,9 +46,8 @@ pub fn package_template(name: &str) -> String {
     let mut example = PackageConfig::new(name.to_string(), script);
     example.description = Some("what it is for".to_string());
     example.services.push(Service {
-        name: format!("{name}_mon").into(),
-        fail_fast: false,
-        halt_timeout: std::time::Duration::from_secs(30),
+        halt_timeout: Duration::from_secs(30),
+        ..Service::new(format!("{name}_mon"))
     });
     let subnet = Subnet {
         address: std::net::IpAddr::from([192, 0, 2, 0]),
@@ -63,11 +71,127 @@ pub fn package_template(name: &str) -> String {
 
 /// A control script without anything that belongs to one package.
 pub fn control_script() -> String {
+    format!("{HEAD}{}", script_body())
+}
+
+/// The part of a control script that follows its settings.
+pub(super) fn script_body() -> String {
     let body = CSYNC.find(BODY).map_or("", |at| &CSYNC[at..]);
-    let body = REPLACED
+    REPLACED
         .iter()
-        .fold(body.to_string(), |body, (csync, any)| body.replace(csync, any));
-    format!("{HEAD}{body}")
+        .fold(body.to_string(), |body, (csync, any)| body.replace(csync, any))
+}
+
+/// A modular package without parameters that runs on any node.
+pub fn new_modular(name: &str) -> PackageConfig {
+    let mut config = PackageConfig::new(name.to_string(), "");
+    config.run_timeout = Some(TIMEOUT);
+    config.make_modular(Modules::default());
+    config
+}
+
+/// How much a template explains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// Only parameters and examples.
+    Bare,
+    /// A heading for each module.
+    Headings,
+    /// Also a comment for each parameter.
+    Full,
+}
+
+/// Why there is no template.
+#[derive(Debug, thiserror::Error)]
+pub enum TemplateError {
+    /// The name of the module.
+    #[error("unknown module '{0}'")]
+    UnknownModule(String),
+    /// Two modules select the package type.
+    #[error("the modules {0} and {1} cannot be combined")]
+    Conflict(String, String),
+    /// A line of the configuration file of a toolkit.
+    #[error("line {0}: expected NAME=VALUE")]
+    ToolkitLine(usize),
+}
+
+/// The parameters of the toolkit `module` from its configuration file, which has lines `NAME=VALUE`.
+pub fn toolkit_parameters(module: &str, text: &str) -> Result<Vec<(String, String)>, TemplateError> {
+    let lines = text.lines().map(str::trim).enumerate();
+    let parameter = |(index, line): (usize, &str)| {
+        let (name, value) = line.split_once('=').ok_or(TemplateError::ToolkitLine(index + 1))?;
+        let name = name.trim_start_matches("export ").split('[').next().unwrap_or_default();
+        let value = match value.chars().next() {
+            Some(quote @ ('"' | '\'')) => value[1..].split(quote).next(),
+            _ => value.split_whitespace().next(),
+        };
+        Ok((
+            format!("{module}/{}", name.trim()),
+            value.unwrap_or_default().to_string(),
+        ))
+    };
+    let settings = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    settings.map(parameter).collect()
+}
+
+/// The file of a modular package, with examples for the parameters of these modules.
+pub fn modular_template(mut config: PackageConfig, names: &[String], detail: Detail) -> Result<String, TemplateError> {
+    let mut typed: Option<(&String, PackageType)> = None;
+    let mut wanted = Vec::new();
+    for name in names {
+        let kind = match name.as_str() {
+            "sg/failover" | "sg/all" | "sg/default" => Some(PackageType::Failover),
+            "sg/multi_node" | "sg/multi_node_all" => Some(PackageType::MultiNode),
+            "sg/system_multi_node" => Some(PackageType::SystemMultiNode),
+            _ => None,
+        };
+        match (typed, kind) {
+            (Some((first, one)), Some(other)) if one != other => {
+                return Err(TemplateError::Conflict(first.clone(), name.clone()));
+            }
+            (_, Some(kind)) => typed = Some((name, kind)),
+            _ => {}
+        }
+        if !BASE_MODULES.iter().chain(MODULES).any(|module| module.name == name) {
+            return Err(TemplateError::UnknownModule(name.clone()));
+        }
+        wanted.extend(
+            MODULES
+                .iter()
+                .filter(|module| match name.as_str() {
+                    "sg/all" | "sg/default" => true,
+                    "sg/multi_node_all" => module.name != "sg/package_ip",
+                    name => module.name == name,
+                })
+                .map(|module| module.name),
+        );
+    }
+    config.kind = typed.map_or(config.kind, |(_, kind)| kind);
+    let listed = &mut config.modules.get_or_insert_default().names;
+    let named = names.iter().map(String::as_str).chain(wanted.iter().copied());
+    for name in ["sg/basic"].into_iter().chain(named) {
+        if !listed.iter().any(|(other, _)| other == name) {
+            listed.push((name.to_string(), Some("1".to_string())));
+        }
+    }
+    let mut out = Writer::modular(detail == Detail::Full);
+    if detail != Detail::Bare {
+        out.text.push_str(
+            "# A modular package; see cmpkgmodules(5). Lines that begin with '#' and a keyword are examples.\n",
+        );
+    }
+    write::package(&mut out, &config);
+    for module in MODULES.iter().filter(|module| wanted.contains(&module.name)) {
+        if detail != Detail::Bare {
+            out.text
+                .push_str(&format!("\n# --- {}: {}\n", module.name, module.about));
+        }
+        for line in module.example.lines() {
+            out.explain(1, &line.split(' ').next().unwrap_or_default().to_uppercase());
+            out.text.push_str(&format!("#{line}\n"));
+        }
+    }
+    Ok(out.text)
 }
 
 #[cfg(test)]

@@ -33,6 +33,22 @@ impl Entry {
         }
     }
 
+    /// The value as free text, which may be empty. Between quotation marks around the whole of it, `\"` is a quotation mark.
+    pub fn string(&self) -> String {
+        let value = self.value.as_str();
+        let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        match inner.filter(|inner| !inner.replace("\\\"", "").contains('"')) {
+            Some(inner) => inner.replace("\\\"", "\""),
+            None => value.to_string(),
+        }
+    }
+
+    /// As [`Entry::string`], but not empty.
+    pub fn required_string(&self) -> Result<String, Problem> {
+        let value = Some(self.string()).filter(|value| !value.trim().is_empty());
+        value.ok_or_else(|| self.wrong(format!("{} has no value", self.keyword)))
+    }
+
     /// One of several words; their case does not count.
     pub fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, Problem> {
         let word = self.word()?;
@@ -240,6 +256,16 @@ impl Entry {
             let fits = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
             let wrong = || format!("the name of a capacity has letters, digits, '.', '-' and '_'; '{name}' has others");
             fits.then_some(()).ok_or_else(wrong)
+        })
+    }
+
+    /// The name of a generic resource. It becomes part of an id, and the name of a file.
+    pub fn resource_name(&self) -> Result<String, Problem> {
+        self.name(|name| {
+            let valid = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
+            let fits = name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(valid);
+            fits.then_some(())
+                .ok_or_else(|| format!("invalid resource name '{name}'"))
         })
     }
 

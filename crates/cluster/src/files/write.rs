@@ -1,20 +1,26 @@
 //! Writes the files: what cmgetconf prints, and the templates that cmquerycl makes of what it finds.
 
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::keywords::{CLUSTER, Keyword, PACKAGE};
+use super::line::entries;
+use super::modules::PARAMETERS;
 use crate::model::{
     AccessHost, AccessRole, AccessRule, AddressFamily, ClusterConfig, Dependency, DependencyLocation, FailbackPolicy,
-    FailoverPolicy, Inert, Node, PackageConfig, PackageNodes, PackageType, Weight,
+    FailoverPolicy, Inert, Modules, Node, PackageConfig, PackageNodes, PackageType, ServiceCommand, Spanned,
+    StorageSettings, Weight,
 };
 
 /// A column that comments do not pass.
 const WIDTH: usize = 100;
 
 /// A file while it is written. The first time a keyword is used, a comment says what it is for.
-struct Writer {
-    text: String,
+pub(super) struct Writer {
+    pub text: String,
+    /// Keywords and their fixed values are in lower case.
+    modular: bool,
     table: &'static [Keyword],
     comments: bool,
     explained: Vec<&'static str>,
@@ -24,25 +30,52 @@ impl Writer {
     fn new(table: &'static [Keyword], comments: bool) -> Self {
         Writer {
             text: String::new(),
+            modular: false,
             table,
             comments,
             explained: Vec::new(),
         }
     }
 
-    fn line(&mut self, depth: usize, name: &'static str, value: impl Display) {
-        let indent = "  ".repeat(depth);
-        if self.comments && !self.explained.contains(&name) {
-            self.explained.push(name);
-            if let Some(keyword) = self.table.iter().find(|keyword| keyword.name == name && !keyword.inert) {
-                if depth == 0 && !self.text.is_empty() {
-                    self.text.push('\n');
-                }
-                comment(&mut self.text, &indent, keyword.about);
-            }
+    pub fn modular(comments: bool) -> Self {
+        Writer {
+            modular: true,
+            ..Writer::new(PACKAGE, comments)
         }
-        self.text.push_str(format!("{indent}{name} {value}").trim_end());
+    }
+
+    /// Writes the comment for a keyword, unless it has been written.
+    pub fn explain(&mut self, depth: usize, name: &str) {
+        let modular = if self.modular { PARAMETERS } else { &[] };
+        let found = modular.iter().chain(self.table).find(|keyword| keyword.name == name);
+        let Some(keyword) = found.filter(|keyword| self.comments && !keyword.inert && !keyword.about.is_empty()) else {
+            return;
+        };
+        if !self.explained.contains(&keyword.name) {
+            self.explained.push(keyword.name);
+            if depth == 0 && !self.text.is_empty() {
+                self.text.push('\n');
+            }
+            let indent = "  ".repeat(if self.modular { 0 } else { depth });
+            comment(&mut self.text, &indent, keyword.about);
+        }
+    }
+
+    fn line(&mut self, depth: usize, name: &'static str, value: impl Display) {
+        self.explain(depth, name);
+        let line = match name {
+            "SUBNET" if self.modular => format!("monitored_subnet {value}"),
+            _ if self.modular => format!("{} {value}", name.to_lowercase()),
+            _ => format!("{}{name} {value}", "  ".repeat(depth)),
+        };
+        self.text.push_str(line.trim_end());
         self.text.push('\n');
+    }
+
+    /// A line whose value is one of a few fixed words, or a number.
+    fn choice(&mut self, depth: usize, name: &'static str, value: impl Display) {
+        let value = value.to_string();
+        self.line(depth, name, if self.modular { value.to_lowercase() } else { value });
     }
 
     fn inert(&mut self, depth: usize, inert: &[Inert]) {
@@ -68,7 +101,7 @@ impl Writer {
                     AccessHost::Named(name) => name,
                 },
             );
-            self.line(
+            self.choice(
                 1,
                 "USER_ROLE",
                 match rule.role {
@@ -193,14 +226,28 @@ fn write_node(out: &mut Writer, node: &Node) {
 
 /// The package file; `comments` explains its keywords.
 pub fn write_package(config: &PackageConfig, comments: bool) -> String {
-    let mut out = Writer::new(PACKAGE, comments);
+    let mut out = match config.modules {
+        Some(_) => Writer::modular(comments),
+        None => Writer::new(PACKAGE, comments),
+    };
+    package(&mut out, config);
+    out.text
+}
+
+pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
     let yes = |yes: bool| if yes { "YES" } else { "NO" };
     let seconds = |time: Option<Duration>| time.map_or("NO_TIMEOUT".to_string(), |time| time.as_secs().to_string());
     out.line(0, "PACKAGE_NAME", &config.name);
     if let Some(description) = &config.description {
         out.line(0, "PACKAGE_DESCRIPTION", format!("\"{description}\""));
     }
-    out.line(
+    for (name, version) in config.modules.iter().flat_map(|modules| &modules.names) {
+        out.line(0, "MODULE_NAME", name);
+        version
+            .iter()
+            .for_each(|version| out.line(1, "MODULE_VERSION", version));
+    }
+    out.choice(
         0,
         "PACKAGE_TYPE",
         match config.kind {
@@ -209,7 +256,7 @@ pub fn write_package(config: &PackageConfig, comments: bool) -> String {
             PackageType::SystemMultiNode => "SYSTEM_MULTI_NODE",
         },
     );
-    out.line(
+    out.choice(
         0,
         "FAILOVER_POLICY",
         match config.failover_policy {
@@ -219,7 +266,7 @@ pub fn write_package(config: &PackageConfig, comments: bool) -> String {
             FailoverPolicy::SitePreferredManual => "SITE_PREFERRED_MANUAL",
         },
     );
-    out.line(
+    out.choice(
         0,
         "FAILBACK_POLICY",
         match config.failback_policy {
@@ -231,12 +278,16 @@ pub fn write_package(config: &PackageConfig, comments: bool) -> String {
         PackageNodes::Any => out.line(0, "NODE_NAME", "*"),
         PackageNodes::Named(nodes) => nodes.iter().for_each(|node| out.line(0, "NODE_NAME", node)),
     }
-    out.line(0, "AUTO_RUN", yes(config.auto_run));
-    out.line(0, "NODE_FAIL_FAST_ENABLED", yes(config.node_fail_fast));
-    out.line(0, "RUN_SCRIPT", config.run_script.display());
-    out.line(0, "RUN_SCRIPT_TIMEOUT", seconds(config.run_timeout));
-    out.line(0, "HALT_SCRIPT", config.halt_script.display());
-    out.line(0, "HALT_SCRIPT_TIMEOUT", seconds(config.halt_timeout));
+    out.choice(0, "AUTO_RUN", yes(config.auto_run));
+    out.choice(0, "NODE_FAIL_FAST_ENABLED", yes(config.node_fail_fast));
+    if !config.is_modular() {
+        out.line(0, "RUN_SCRIPT", config.run_script.display());
+    }
+    out.choice(0, "RUN_SCRIPT_TIMEOUT", seconds(config.run_timeout));
+    if !config.is_modular() {
+        out.line(0, "HALT_SCRIPT", config.halt_script.display());
+    }
+    out.choice(0, "HALT_SCRIPT_TIMEOUT", seconds(config.halt_timeout));
     if config.failure_timeout.is_some() {
         out.line(0, "FAILURE_TIMEOUT", seconds(config.failure_timeout));
     }
@@ -244,28 +295,126 @@ pub fn write_package(config: &PackageConfig, comments: bool) -> String {
         out.line(0, "SCRIPT_LOG_FILE", log.display());
     }
     let priority = config.priority.as_ref().map(|priority| priority.to_string());
-    out.line(0, "PRIORITY", priority.as_deref().unwrap_or("NO_PRIORITY"));
+    out.choice(0, "PRIORITY", priority.as_deref().unwrap_or("NO_PRIORITY"));
     for service in &config.services {
-        out.line(0, "SERVICE_NAME", &service.name);
-        out.line(1, "SERVICE_FAIL_FAST_ENABLED", yes(service.fail_fast));
+        if service.command == Some(ServiceCommand::Unit) {
+            out.line(0, "SYSTEMD_UNIT", &service.name);
+        } else {
+            out.line(0, "SERVICE_NAME", &service.name);
+        }
+        if let Some(ServiceCommand::Line(line)) = &service.command {
+            out.line(1, "SERVICE_CMD", quoted(line));
+        }
+        if service.command.is_some() {
+            out.line(1, "SERVICE_RESTART", restart_word(service.restarts));
+        }
+        out.choice(1, "SERVICE_FAIL_FAST_ENABLED", yes(service.fail_fast));
         out.line(1, "SERVICE_HALT_TIMEOUT", service.halt_timeout.as_secs());
     }
     config.subnets.iter().for_each(|subnet| out.line(0, "SUBNET", subnet));
     config
         .dependencies
         .iter()
-        .for_each(|dependency| write_dependency(&mut out, dependency));
+        .for_each(|dependency| write_dependency(out, dependency));
     out.weights(0, &config.weights, "WEIGHT_NAME", "WEIGHT_VALUE");
+    config.modules.iter().for_each(|modules| write_modules(out, modules));
     out.access(&config.access);
     out.inert(0, &config.inert);
-    out.text
+}
+
+/// The value of service_restart.
+pub(super) fn restart_word(restarts: Option<u32>) -> String {
+    match restarts {
+        None => "unlimited".to_string(),
+        Some(0) => "none".to_string(),
+        Some(count) => count.to_string(),
+    }
+}
+
+/// Free text as a value: between quotation marks, unless it is read back only without them.
+fn quoted(text: &str) -> String {
+    let quoted = format!("\"{}\"", text.replace('"', "\\\""));
+    let read = entries("", format!("x {quoted}").as_bytes()).0;
+    match read.first() {
+        Some(entry) if entry.string() == text => quoted,
+        _ => text.to_string(),
+    }
+}
+
+fn write_modules(out: &mut Writer, modules: &Modules) {
+    let paths = |out: &mut Writer, name, paths: &[Spanned<PathBuf>]| {
+        paths.iter().for_each(|path| out.line(0, name, path.display()))
+    };
+    paths(out, "OPERATION_SEQUENCE", &modules.sequence);
+    for subnet in &modules.ip_subnets {
+        out.line(0, "IP_SUBNET", &subnet.subnet);
+        subnet.nodes.iter().for_each(|node| out.line(1, "IP_SUBNET_NODE", node));
+        subnet.addresses.iter().for_each(|ip| out.line(1, "IP_ADDRESS", ip));
+    }
+    for resource in &modules.resources {
+        out.line(0, "GENERIC_RESOURCE_NAME", &resource.name);
+        let when = if resource.before_start { "before" } else { "during" };
+        out.line(1, "GENERIC_RESOURCE_EVALUATION_TYPE", format!("{when}_package_start"));
+        if resource.criteria.is_some() {
+            out.line(1, "GENERIC_RESOURCE_UP_CRITERIA", resource.criteria_text());
+        }
+    }
+    let (storage, default) = (&modules.storage, StorageSettings::default());
+    if storage.vgchange != default.vgchange {
+        out.line(0, "VGCHANGE_CMD", quoted(&storage.vgchange));
+    }
+    for (name, count, default) in [
+        (
+            "DEACTIVATION_RETRY_COUNT",
+            storage.deactivation_retries,
+            default.deactivation_retries,
+        ),
+        ("FS_MOUNT_RETRY_COUNT", storage.mount_retries, default.mount_retries),
+        ("FS_UMOUNT_RETRY_COUNT", storage.umount_retries, default.umount_retries),
+    ] {
+        if count != default {
+            out.line(0, name, count);
+        }
+    }
+    modules.volume_groups.iter().for_each(|name| out.line(0, "VG", name));
+    let word = |text: &str| {
+        if text.contains(|c: char| c.is_whitespace() || "#\"".contains(c)) {
+            quoted(text)
+        } else {
+            text.to_string()
+        }
+    };
+    for fs in &modules.file_systems {
+        out.line(0, "FS_NAME", word(&fs.name));
+        for (name, value) in [
+            ("FS_SERVER", &fs.server),
+            ("FS_DIRECTORY", &fs.directory),
+            ("FS_TYPE", &fs.kind),
+            ("FS_MOUNT_OPT", &fs.mount_options),
+            ("FS_UMOUNT_OPT", &fs.umount_options),
+            ("FS_FSCK_OPT", &fs.fsck_options),
+        ] {
+            if !value.is_empty() {
+                out.line(1, name, word(value));
+            }
+        }
+    }
+    paths(out, "EXTERNAL_PRE_SCRIPT", &modules.pre_scripts);
+    paths(out, "EXTERNAL_SCRIPT", &modules.scripts);
+    let variables = modules
+        .variables
+        .iter()
+        .map(|(name, value)| (name.replacen("PEV_", "pev_", 1), value));
+    for (name, value) in variables.chain(modules.toolkit.iter().map(|(name, value)| (name.clone(), value))) {
+        out.text.push_str(&format!("{name} {}\n", quoted(value)));
+    }
 }
 
 fn write_dependency(out: &mut Writer, dependency: &Dependency) {
     let state = if dependency.up { "UP" } else { "DOWN" };
     out.line(0, "DEPENDENCY_NAME", &dependency.name);
     out.line(1, "DEPENDENCY_CONDITION", format!("{} = {state}", dependency.package));
-    out.line(
+    out.choice(
         1,
         "DEPENDENCY_LOCATION",
         match dependency.location {

@@ -11,8 +11,8 @@ use ipnetwork::IpNetwork;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
-use super::settings;
 use super::tool::{self, ToolError};
+use crate::configuration::Configuration;
 use dsau_base::sys::neighbour::{self, Ethernet};
 use dsau_base::sys::{Paths, replace};
 
@@ -233,7 +233,7 @@ fn in_corosync_conf(paths: &Paths, ip: IpAddr) -> bool {
 fn is_stationary(paths: &Paths, ip: IpAddr, interface: &Interface) -> io::Result<bool> {
     let first = interface.network.ip() == ip && ip.is_ipv4();
     let other = |have: &Configured| have.ip != ip && interface.network.contains(have.ip);
-    let Some(configuration) = settings::applied(paths) else {
+    let Some(configuration) = Configuration::load(paths) else {
         return Ok(true);
     };
     let listed = configuration.cluster.nodes.iter().any(|node| node.ips().contains(&ip));

@@ -177,8 +177,12 @@ impl StartRecord {
 
     /// Observes the node before a script runs.
     pub fn observe(&mut self, script: &Path, log: &Path) {
+        let table = mounts::table();
+        if let Some(others) = &mut self.disks.others {
+            others.retain(|disk| table.iter().any(|mount| mount.device == disk.number));
+        }
         self.baseline = Some(Baseline {
-            mounts: mounts::table(),
+            mounts: table,
             addresses: address::all(),
             named: evidence::named_by(script),
             log: log.to_path_buf(),

@@ -5,22 +5,27 @@
 
 pub mod address;
 mod agent;
+pub mod deploy;
 mod evidence;
 mod holdings;
 mod limits;
 mod log;
+pub mod migrate;
 mod mounts;
 mod parameters;
 mod protocol;
 mod release;
 mod report;
 mod request;
+pub mod resources;
+mod running;
 mod script;
 mod services;
 mod settings;
 mod state;
 pub mod supervisor;
 mod tool;
+mod validate;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

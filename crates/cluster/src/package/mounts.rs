@@ -9,6 +9,8 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 
+use dsau_base::sys::mount_table;
+
 /// A line of mountinfo, see proc(5).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Mount {
@@ -56,24 +58,8 @@ fn parse(mountinfo: &str) -> Vec<Mount> {
     mountinfo.lines().filter_map(mount).collect()
 }
 
-/// Resolves octal escapes such as `\040`.
-fn unescape(text: &str) -> String {
-    let mut out = Vec::new();
-    let mut rest = text.as_bytes();
-    while let Some((first, more)) = rest.split_first() {
-        let code = rest.get(1..4).and_then(|code| std::str::from_utf8(code).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(byte) if *first == b'\\' => {
-                out.push(byte);
-                rest = &rest[4..];
-            }
-            _ => {
-                out.push(*first);
-                rest = more;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+fn unescape(field: &str) -> String {
+    mount_table::unescape(field.as_bytes()).to_string()
 }
 
 /// The mounts of this process, in the order of mounting.

@@ -8,6 +8,7 @@ use quick_xml::escape::escape;
 
 use super::log;
 use super::state::StateDir;
+use crate::model::{PackageConfig, PackageType};
 use dsau_base::sys::Paths;
 
 /// The parameters that the cluster gives the agent for a package.
@@ -29,6 +30,8 @@ pub struct Parameters {
     pub subnets: Vec<String>,
     /// SERVICE_HALT_TIMEOUT by SERVICE_NAME. A service that is not named has 0 seconds.
     pub services: BTreeMap<String, Duration>,
+    /// It has no scripts of its own: they are generated from its applied file.
+    pub modular: bool,
     /// The name of this node in the cluster.
     pub node: String,
     /// The name of the resource in the cluster's configuration.
@@ -76,7 +79,7 @@ const fn described(name: &'static str, kind: &'static str, short: &'static str, 
     }
 }
 
-const DESCRIBED: [Described; 8] = [
+const DESCRIBED: [Described; 9] = [
     Described {
         required: true,
         reloadable: false,
@@ -140,9 +143,38 @@ const DESCRIBED: [Described; 8] = [
         "NAME=SECONDS for each SERVICE_NAME with its SERVICE_HALT_TIMEOUT, separated by blanks. A service that is not named \
          is killed at once.",
     ),
+    described(
+        "modules",
+        "string",
+        "Digest of the modules",
+        "Set for a modular package, whose parameters are read from the applied configuration. A change has them reloaded.",
+    ),
 ];
 
 impl Parameters {
+    /// Those that the cluster gives the agent of this package on a node.
+    pub(super) fn of(config: &PackageConfig, node: &str) -> Parameters {
+        let services = config.services.iter();
+        Parameters {
+            package: config.name.to_string(),
+            run_script: config.run_script.value.clone(),
+            halt_script: config.halt_script.value.clone(),
+            run_timeout: config.run_timeout,
+            halt_timeout: config.halt_timeout,
+            log: config.log_file(),
+            subnets: config.subnets.iter().map(|subnet| subnet.address.to_string()).collect(),
+            services: services
+                .map(|service| (service.name.to_string(), service.halt_timeout))
+                .collect(),
+            modular: config.is_modular(),
+            node: node.to_string(),
+            resource: match config.kind {
+                PackageType::Failover => config.name.to_string(),
+                _ => format!("sg-{}-agent", config.name),
+            },
+        }
+    }
+
     /// Takes another log file when the package's own one cannot be written, and says why.
     pub fn with_usable_log(mut self, paths: &Paths) -> (Parameters, Option<String>) {
         let wanted = self.log.clone();
@@ -186,6 +218,7 @@ impl Parameters {
             log: script("log")?.unwrap_or_else(default_log),
             subnets: words(given("subnets")),
             services: services(given("services"))?,
+            modular: given("modules").is_some(),
             node,
             resource: variable("OCF_RESOURCE_INSTANCE").unwrap_or_else(|| package.clone()),
             package,

@@ -46,10 +46,25 @@ pub enum Request {
     Started,
     /// The halt script begins: a service that ends is no failure any more.
     Halting,
-    /// Change the halt timeouts.
+    /// Change halt timeouts and restart limits.
     Configure {
         /// Seconds by name.
         halt_timeouts: BTreeMap<String, u64>,
+        /// New restart limits by name; none: unlimited.
+        #[serde(default)]
+        restarts: BTreeMap<String, Option<u32>>,
+    },
+    /// Services are added and removed: until [`Request::Started`], one that fails is not reported.
+    Changing,
+    /// Remove a service that is not running from the list.
+    Forget {
+        /// SERVICE_NAME
+        name: String,
+    },
+    /// Report the package as failed if it is up.
+    Fail {
+        /// The reason.
+        why: String,
     },
     /// Kill what is left and end.
     End,

@@ -7,6 +7,7 @@ use super::parameters::Parameters;
 use super::settings::Settings;
 use super::state::{FAILURE, StateDir};
 use super::tool;
+use crate::engine::attributes;
 use crate::plan;
 use dsau_base::sys::Paths;
 
@@ -20,17 +21,22 @@ const RESET: Duration = Duration::from_secs(150);
 /// Sets or deletes the node attribute `sg-own-PACKAGE`. The constraints of a package whose switching is disabled spare the
 /// node that has it.
 pub(super) fn owns(parameters: &Parameters, owns: bool) {
-    let name = format!("sg-own-{}", parameters.package);
+    let name = attributes::owner(&parameters.package);
     set_attribute(parameters, &name, owns.then_some("1"));
 }
 
 /// Sets or deletes the node attribute `sg-why-PACKAGE`. Pacemaker's own reason for a reported failure is "Simulated failure".
 pub(super) fn failure_reason(parameters: &Parameters, why: Option<&str>) {
-    set_attribute(parameters, &format!("sg-why-{}", parameters.package), why);
+    set_attribute(parameters, &attributes::failure_reason(&parameters.package), why);
+}
+
+/// Sets or deletes the node attribute `sg-modfail-PACKAGE`: why the last change of the running package failed.
+pub(super) fn change_failure(parameters: &Parameters, why: Option<&str>) {
+    set_attribute(parameters, &attributes::failed_modification(&parameters.package), why);
 }
 
 /// Sets a node attribute, or deletes it.
-pub(super) fn set_attribute(parameters: &Parameters, name: &str, value: Option<&str>) {
+fn set_attribute(parameters: &Parameters, name: &str, value: Option<&str>) {
     match value {
         Some(value) => run(parameters, &["attrd_updater", "--name", name, "--update", value]),
         None => run(parameters, &["attrd_updater", "--name", name, "--delete"]),
@@ -39,8 +45,8 @@ pub(super) fn set_attribute(parameters: &Parameters, name: &str, value: Option<&
 
 /// Keeps the package away from this node until it is enabled there again.
 fn disable_here(parameters: &Parameters) {
-    let name = format!("sg-off-{}", parameters.package);
-    run(parameters, &["attrd_updater", "--name", &name, "--update", "1"]);
+    let name = attributes::disabled(&parameters.package);
+    set_attribute(parameters, &name, Some("1"));
 }
 
 /// Keeps the package from starting anywhere until it is enabled again.
@@ -76,7 +82,7 @@ pub(super) fn lost_any(attributes: &[String]) -> bool {
 }
 
 /// Whether an attribute of this node has a value.
-pub(super) fn has_value(name: &str, value: &str) -> bool {
+fn has_value(name: &str, value: &str) -> bool {
     let output = tool::run(&["attrd_updater", "--query", "--name", name]);
     output.is_ok_and(|output| output.contains(&format!("value=\"{value}\"")))
 }
@@ -85,13 +91,16 @@ pub(super) fn has_value(name: &str, value: &str) -> bool {
 pub(super) fn failed(parameters: &Parameters, paths: &Paths, why: &str) {
     let state = StateDir::new(paths, &parameters.package);
     let _ = state.save(FAILURE, &why);
+    if let Ok(log) = PackageLog::open(&parameters.log, &parameters.node) {
+        log.line(&format!("Package {} has failed: {why}", parameters.package));
+    }
+    if crate::action::is_unmanaged(&parameters.package) {
+        return;
+    }
     failure_reason(parameters, Some(why));
     let _ = state.save(REPORTED, &true);
     if Settings::of(paths, &parameters.package).stays_disabled {
         disable_here(parameters);
-    }
-    if let Ok(log) = PackageLog::open(&parameters.log, &parameters.node) {
-        log.line(&format!("Package {} has failed: {why}", parameters.package));
     }
     let resource = &parameters.resource;
     run(

@@ -1,10 +1,23 @@
 //! What cm commands ask a node to do with a package.
 
+use std::time::{Duration, Instant};
+
 use serde::{Deserialize, Serialize};
 
+use super::agent::{Agent, ChangeError};
+use super::parameters::Parameters;
 use super::protocol::Request;
-use super::{ServiceError, send};
+use super::running::{Running, Selection};
+use super::state::{SELECTION, StateDir};
+use super::validate::{self, ValidationError};
+use super::{ServiceError, send, settings};
+use crate::files;
+use crate::model::PackageConfig;
+use crate::node::this_node;
 use dsau_base::sys::Paths;
+
+/// Less than the time limit of the request.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A request to the node agent. One of a version without modular packages understands none of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +32,39 @@ pub enum NodeRequest {
         /// SERVICE_NAME
         service: String,
     },
+    /// Check that a modular package can run here, and call its scripts with `validate`.
+    Validate {
+        /// The text of its file.
+        file: String,
+        /// The name of this node in the cluster.
+        node: String,
+    },
+    /// Check that its devices and the programs of its services exist.
+    Inspect {
+        /// The text of its file.
+        file: String,
+        /// The name of this node in the cluster.
+        node: String,
+    },
+    /// Wait until a modular package that runs here has been changed as its applied file says, or that has failed.
+    AwaitChange {
+        /// PACKAGE_NAME
+        package: String,
+    },
+    /// Fail if that change has failed.
+    ChangeResult {
+        /// PACKAGE_NAME
+        package: String,
+    },
+    /// Limit a modular package to some modules: at once if it is up here, else for a start within the next minutes.
+    Partial {
+        /// PACKAGE_NAME
+        package: String,
+        /// The last module to start; none: all.
+        up_to: Option<String>,
+        /// Modules to skip.
+        exclude: Vec<String>,
+    },
 }
 
 /// Why a request failed.
@@ -27,18 +73,72 @@ pub enum RequestError {
     /// The supervisor of the services refused it.
     #[error(transparent)]
     Service(#[from] ServiceError),
-    /// The state directory cannot be written.
-    #[error("cannot write the state of the package: {0}")]
-    State(#[from] std::io::Error),
+    /// The package cannot run here.
+    #[error(transparent)]
+    Invalid(#[from] ValidationError),
+    /// The package could not be changed just now.
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    /// The recorded reason why it could not be changed.
+    #[error("{0}")]
+    ChangeFailed(String),
+    /// Pacemaker has not had it changed in time.
+    #[error("the change of package {0} is still pending")]
+    Pending(String),
+    /// The file has errors here.
+    #[error("cannot read the package file; are the versions of dsau the same?")]
+    Unreadable,
+    /// It is not applied here.
+    #[error("{0} is not a configured package name")]
+    Unknown(String),
 }
 
 /// Carries out a request on this node.
 pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> {
+    let applied = |name: &String| settings::package(paths, name).ok_or_else(|| RequestError::Unknown(name.clone()));
+    let running = |config: &PackageConfig| Running::load(&StateDir::new(paths, &config.name));
+    let read = |file: &String| files::read_package("", file.as_bytes()).map_err(|_| RequestError::Unreadable);
     match request {
-        NodeRequest::Version => Ok(()),
+        NodeRequest::Version => {}
         NodeRequest::ResetRestarts { package, service } => {
             let request = Request::ResetRestarts { name: service.clone() };
-            Ok(send(paths, package, &request, Some(super::START_TIMEOUT))?)
+            send(paths, package, &request, Some(super::START_TIMEOUT))?;
+        }
+        NodeRequest::Validate { file, node } => validate::validate(paths, &read(file)?.config, node)?,
+        NodeRequest::Inspect { file, node } => validate::inspect(&read(file)?.config, node)?,
+        NodeRequest::AwaitChange { package } => {
+            let config = applied(package)?;
+            let (wanted, end) = (files::module_environment(&config), Instant::now() + CHANGE_TIMEOUT);
+            while running(&config).is_some_and(|running| running.attempted != wanted) {
+                if Instant::now() >= end {
+                    return Err(RequestError::Pending(package.clone()));
+                }
+                std::thread::sleep(Duration::from_millis(100));
+            }
+        }
+        NodeRequest::ChangeResult { package } => {
+            if let Some(why) = running(&applied(package)?).and_then(|running| running.failure) {
+                return Err(RequestError::ChangeFailed(why));
+            }
+        }
+        NodeRequest::Partial {
+            package,
+            up_to,
+            exclude,
+        } => {
+            let config = applied(package)?;
+            let selection = Selection {
+                up_to: up_to.clone(),
+                exclude: exclude.clone(),
+            };
+            if running(&config).is_some() {
+                Agent::new(Parameters::of(&config, &this_node()), paths).change(Some(selection))?;
+            } else {
+                let state = StateDir::new(paths, package);
+                let saved = state.create().and_then(|()| state.save(SELECTION, &selection));
+                saved.map_err(ChangeError::State)?;
+            }
         }
     }
+    Ok(())
 }

@@ -17,6 +17,7 @@ use signal_hook::consts::SIGTERM;
 
 use super::log::PackageLog;
 use super::parameters::Parameters;
+use super::running::ENVIRONMENT;
 use dsau_base::sys::session::{self, ProcessId};
 use dsau_base::sys::{Paths, environment};
 
@@ -92,7 +93,7 @@ pub(super) fn run(
         command
             .arg(if verb == Verb::Start { "start" } else { "stop" })
             .env_clear()
-            .envs(environment(parameters))
+            .envs(environment(parameters, script))
             .current_dir("/")
             .process_group(0);
         if let Verb::Stop(reason) = verb {
@@ -106,7 +107,14 @@ pub(super) fn run(
         command.stdin(Stdio::null()).stdout(log.output()?).stderr(log.output()?);
         command.spawn()
     };
-    let mut child = match start(Command::new(script)) {
+    let mut command = Command::new(if parameters.modular {
+        Path::new(SHELLS[0])
+    } else {
+        script
+    });
+    // A generated script lies in /run, which may be mounted noexec.
+    command.args(parameters.modular.then_some(script));
+    let mut child = match start(command) {
         // Without a first line '#!' it is one for the shell, as any shell takes it; Serviceguard's scripts are for bash.
         Err(error) if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => {
             let shell = SHELLS
@@ -162,7 +170,7 @@ fn kill(child: &mut Child) -> io::Result<()> {
 
 /// What Serviceguard sets for a control script. The script itself sources `${SGCONFFILE:=/etc/cmcluster.conf}` and sets
 /// its PATH from there.
-fn environment(parameters: &Parameters) -> Vec<(OsString, OsString)> {
+fn environment(parameters: &Parameters, script: &Path) -> Vec<(OsString, OsString)> {
     let sbin = Paths::from_env().at("/opt/dsau/sbin");
     let mut path = sbin.into_os_string();
     path.push(":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
@@ -175,6 +183,12 @@ fn environment(parameters: &Parameters) -> Vec<(OsString, OsString)> {
         variables.push((name.into(), parameters.node.clone().into()));
     }
     variables.push(("SG_SCRIPT_LOG_FILE".into(), parameters.log.clone().into()));
+    if parameters.modular {
+        let libexec = Paths::from_env().at("/opt/dsau/libexec");
+        variables.push(("SG_ENV_FILE".into(), script.with_file_name(ENVIRONMENT).into()));
+        variables.push(("SG_UTILS".into(), libexec.join("package_utils.sh").into()));
+        variables.push(("SG_UNIT_MONITOR".into(), libexec.join("package_unit").into()));
+    }
     let inherited = |name: &&str| std::env::var_os(name).map(|value| ((*name).into(), value));
     variables.extend(INHERITED.iter().filter_map(inherited));
     variables

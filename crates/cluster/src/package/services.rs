@@ -46,6 +46,8 @@ pub(super) struct Services {
 
 struct Table {
     stage: Stage,
+    /// [`Services::fail`] was called.
+    failed: bool,
     services: BTreeMap<String, Service>,
     halt_timeouts: BTreeMap<String, Duration>,
 }
@@ -75,6 +77,7 @@ impl Services {
     ) -> Services {
         let table = Table {
             stage: Stage::Starting,
+            failed: false,
             services: BTreeMap::new(),
             halt_timeouts,
         };
@@ -325,8 +328,31 @@ impl Services {
         self.lock().stage = Stage::Halting;
     }
 
-    pub(super) fn set_halt_timeouts(&self, timeouts: BTreeMap<String, Duration>) {
-        self.lock().halt_timeouts = timeouts;
+    pub(super) fn package_changes(&self) {
+        self.lock().stage = Stage::Starting;
+    }
+
+    pub(super) fn configure(&self, timeouts: BTreeMap<String, Duration>, restarts: &BTreeMap<String, Option<u32>>) {
+        let mut table = self.lock();
+        // A service that is no longer configured may still have to be halted.
+        table.halt_timeouts.extend(timeouts);
+        for (name, service) in &mut table.services {
+            service.max_restarts = restarts.get(name).copied().unwrap_or(service.max_restarts);
+        }
+    }
+
+    pub(super) fn forget(&self, name: &str) {
+        let gone = |other: &String, service: &Service| other == name && service.status != ServiceStatus::Up;
+        self.lock().services.retain(|other, service| !gone(other, service));
+    }
+
+    /// Reports a failure that is not one of a service, once.
+    pub(super) fn fail(&self, why: &str) {
+        let mut table = self.lock();
+        if table.stage == Stage::Up && !std::mem::replace(&mut table.failed, true) {
+            drop(table);
+            (self.on_failure)(why);
+        }
     }
 
     pub(super) fn states(&self) -> Vec<ServiceState> {

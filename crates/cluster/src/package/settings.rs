@@ -1,10 +1,8 @@
 //! What the applied files say about the failures of a package. It is read when something fails, so that the parameters of the
 //! resource need no change for it, which would restart packages.
 
-use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::model::PackageConfig;
-use crate::node::protocol::ConfigKind;
 use crate::plan::subnet_attributes;
 use dsau_base::sys::Paths;
 
@@ -19,15 +17,9 @@ pub(super) struct Settings {
     pub subnets: Vec<String>,
 }
 
-/// The configuration in force on this node.
-pub(super) fn applied(paths: &Paths) -> Option<Configuration> {
-    let applied = Applied::read(&ConfigKind::Applied.path(paths)).ok()??;
-    Configuration::read(&applied).ok()
-}
-
-/// The package of this name in that configuration.
+/// The package of this name in the configuration of this node.
 pub(super) fn package(paths: &Paths, name: &str) -> Option<PackageConfig> {
-    applied(paths)?
+    Configuration::load(paths)?
         .packages
         .into_iter()
         .find(|package| *package.name == name)
@@ -35,7 +27,7 @@ pub(super) fn package(paths: &Paths, name: &str) -> Option<PackageConfig> {
 
 impl Settings {
     pub fn of(paths: &Paths, package: &str) -> Settings {
-        let configuration = applied(paths);
+        let configuration = Configuration::load(paths);
         let found = configuration.as_ref().and_then(|configuration| {
             let package = configuration.packages.iter().find(|found| *found.name == *package)?;
             Some((configuration, package))

@@ -8,11 +8,15 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::running::{ENVIRONMENT, RUNNING};
 use dsau_base::sys::session::ProcessId;
 use dsau_base::sys::{Paths, replace};
 
 /// The file that says why the package has failed.
 pub(super) const FAILURE: &str = "failure";
+
+/// The file that limits the next start to some modules.
+pub(super) const SELECTION: &str = "selection";
 
 /// How far a package is on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +54,13 @@ impl StateDir {
     pub fn new(paths: &Paths, package: &str) -> StateDir {
         StateDir {
             dir: StateDir::parent(paths).join(package),
+        }
+    }
+
+    /// A directory for this process alone, which belongs to no package.
+    pub(super) fn scratch(paths: &Paths) -> StateDir {
+        StateDir {
+            dir: paths.at("/run/dsau").join(format!("validate.{}", std::process::id())),
         }
     }
 
@@ -135,7 +146,16 @@ impl StateDir {
 
     /// The package is down. The lock file stays: somebody may be waiting for it.
     pub fn clear(&self) -> io::Result<()> {
-        let names = ["socket", "devices", "holdings", FAILURE, "state"];
+        let names = [
+            "socket",
+            "devices",
+            "holdings",
+            RUNNING,
+            ENVIRONMENT,
+            "control",
+            FAILURE,
+            "state",
+        ];
         names.into_iter().try_for_each(|name| self.remove(name))
     }
 }

@@ -162,8 +162,23 @@ fn serve(services: &Arc<Services>, mut stream: UnixStream, end: &Sender<End>) {
             services.package_halts();
             Reply::Done
         }
-        Ok(Request::Configure { halt_timeouts }) => {
-            services.set_halt_timeouts(seconds(halt_timeouts));
+        Ok(Request::Configure {
+            halt_timeouts,
+            restarts,
+        }) => {
+            services.configure(seconds(halt_timeouts), &restarts);
+            Reply::Done
+        }
+        Ok(Request::Changing) => {
+            services.package_changes();
+            Reply::Done
+        }
+        Ok(Request::Forget { name }) => {
+            services.forget(&name);
+            Reply::Done
+        }
+        Ok(Request::Fail { why }) => {
+            services.fail(&why);
             Reply::Done
         }
         Ok(Request::End) => {

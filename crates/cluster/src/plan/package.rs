@@ -5,16 +5,17 @@ use std::time::Duration;
 use super::cib::PACKAGES;
 use super::network::SubnetMonitors;
 use super::xml::Element;
+use crate::files;
 use crate::model::{
-    ClusterConfig, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, PACKAGE_LIMIT, PackageConfig,
-    PackageType, Weight,
+    ClusterConfig, Comparison, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, GenericResource,
+    PACKAGE_LIMIT, PackageConfig, PackageType, Weight,
 };
 
 /// How much longer than the script Pacemaker waits for the agent, which ends the script itself.
 const MARGIN: Duration = Duration::from_secs(30);
 /// What NO_TIMEOUT is for Pacemaker, which knows no operation without an end.
 const NO_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// When a node that could not run a package may be tried again: its fault may be mended by then. A package whose service has
+/// When a node that could not run a package may be tried again: its fault may be fixed by then. A package whose service has
 /// failed there stays away; its agent sees to that.
 const RETRY: Duration = Duration::from_secs(60);
 /// More than any node can have, and less than what keeps a package where it runs: a node with this score is not chosen, and a
@@ -52,6 +53,9 @@ pub(super) fn resource(cluster: &ClusterConfig, package: &PackageConfig, fenced:
         let services = services.map(|service| format!("{}={}", service.name.as_str(), service.halt_timeout.as_secs()));
         parameters.push(("services", services.collect::<Vec<_>>().join(" ")));
     }
+    if package.is_modular() {
+        parameters.push(("modules", modules_digest(package)));
+    }
     let operation = |operation: &str, interval: &str, timeout: Duration, on_fail: &str| {
         Element::with_id("op", format!("sg-{name}-{operation}"))
             .set("name", operation)
@@ -78,6 +82,13 @@ pub(super) fn resource(cluster: &ClusterConfig, package: &PackageConfig, fenced:
         // The agent reports a dead service at once; this is for what it did not see.
         operation("monitor", "10s", Duration::from_secs(30), after_failure),
     ]);
+    if package.is_modular() {
+        // A change halts some parts and starts others.
+        let both = timeout(package.halt_timeout) + timeout(package.run_timeout);
+        operations
+            .children
+            .push(operation("reload-agent", "0", both, "restart"));
+    }
     if fail_fast {
         // The agent reports a dead service with `crm_resource --fail`, which Pacemaker handles as a failure of this operation.
         let reported = operation("asyncmon", "0", Duration::from_secs(30), after_failure);
@@ -106,6 +117,13 @@ pub(super) fn resource(cluster: &ClusterConfig, package: &PackageConfig, fenced:
             .with(meta)
             .with([agent(&format!("sg-{name}-agent"))]),
     }
+}
+
+/// Changes with the parameters of the modules, so that Pacemaker has the agent reload them. They stay out of its configuration, which
+/// more users can read.
+fn modules_digest(package: &PackageConfig) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, files::module_environment(package).as_bytes());
+    digest.as_ref()[..12].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn meta(package: &PackageConfig) -> Vec<(&'static str, String)> {
@@ -222,6 +240,8 @@ pub(super) fn constraints(
             constraints.push(location);
         }
     }
+    let needed = package.resources().filter(|resource| resource.before_start);
+    constraints.extend(needed.flat_map(|resource| resource_bans(name, resource)));
     constraints.extend(
         package
             .dependencies
@@ -233,6 +253,38 @@ pub(super) fn constraints(
     let after = |(index, other): (usize, &str)| order(format!("sg-{name}-after-{}", index + 1), other, name);
     constraints.extend(indirect.into_iter().enumerate().map(after));
     constraints
+}
+
+/// Keeps a package off the nodes where a generic resource is down, and from starting where it has no value yet.
+fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
+    let attribute = GenericResource::attribute(&resource.name);
+    let id = format!("res-{}", resource.name);
+    let expression =
+        |part: &str| Element::with_id("expression", format!("sg-{name}-{id}-{part}")).set("attribute", &attribute);
+    let is_down = match resource.criteria {
+        None => expression("down").set("operation", "ne").set("value", "up"),
+        Some((comparison, limit)) => {
+            let opposite = match comparison {
+                Comparison::Equal => "ne",
+                Comparison::NotEqual => "eq",
+                Comparison::AtMost => "gt",
+                Comparison::AtLeast => "lt",
+                Comparison::Less => "gte",
+                Comparison::Greater => "lte",
+            };
+            expression("down")
+                .set("operation", opposite)
+                .set("value", limit)
+                .set("type", "number")
+        }
+    };
+    let mut down = ban(name, &id, "-INFINITY", []);
+    down.children[0].children = vec![expression("set").set("operation", "defined"), is_down];
+    let unset = [
+        ("value", attribute.clone(), None),
+        ("own", format!("sg-own-{name}"), None),
+    ];
+    [down, ban(name, &format!("{id}-unset"), NOT_CHOSEN, unset)]
 }
 
 /// The indirect dependencies of a package. Without an order constraint for these, too, Pacemaker plans to monitor a package that it

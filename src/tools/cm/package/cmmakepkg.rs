@@ -1,13 +1,17 @@
-//! `cmmakepkg`: makes a package file and its control script.
+//! `cmmakepkg`: writes a package file, or the control script of a legacy package.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::tools::cm;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
-use dsau_cluster::files::{control_script, package_template, read_package};
+use dsau_base::text::{self, read_file};
+use dsau_cluster::control::ProposalError;
+use dsau_cluster::files::{self, BASE_MODULES, Detail, MODULES, TemplateError};
+use dsau_cluster::model::PackageConfig;
 
 /// See cmmakepkg(8).
 pub static TOOL: Tool = Tool {
@@ -20,8 +24,30 @@ pub static TOOL: Tool = Tool {
 
 #[derive(clap::Args)]
 struct Options {
-    #[command(flatten)]
-    kind: FileKind,
+    /// Add this module to a modular package; may be repeated. The default is sg/all
+    #[arg(short, value_name = "MODULE", conflicts_with_all = ["package", "script"])]
+    modules: Vec<String>,
+    /// The configuration file of the toolkit that -m names; its settings become parameters
+    #[arg(short, value_name = "FILE", requires = "modules", conflicts_with = "list")]
+    toolkit: Option<PathBuf>,
+    /// Begin with the parameters of this modular package file
+    #[arg(short, value_name = "FILE", group = "kind")]
+    input: Option<PathBuf>,
+    /// Rewrite this modular package file for the current modules
+    #[arg(short, value_name = "FILE", group = "kind")]
+    upgrade: Option<PathBuf>,
+    /// List the modules
+    #[arg(short, group = "kind", conflicts_with_all = ["name", "file"])]
+    list: bool,
+    /// A legacy package file, with a comment for each keyword
+    #[arg(short, group = "kind")]
+    package: bool,
+    /// A legacy control script for file systems, addresses and services
+    #[arg(short, group = "kind")]
+    script: bool,
+    /// The comments of a modular file: 0 none, 1 headings, 2 all
+    #[arg(short, value_name = "LEVEL", value_parser = clap::value_parser!(u8).range(0..=2), conflicts_with_all = ["package", "script"])]
+    verbosity: Option<u8>,
     /// The name of the package; without it, that of FILE up to the first dot
     #[arg(short, value_name = "NAME")]
     name: Option<String>,
@@ -29,48 +55,129 @@ struct Options {
     file: Option<PathBuf>,
 }
 
-#[derive(clap::Args)]
-#[group(required = true, multiple = false)]
-struct FileKind {
-    /// A package file, with a comment for each keyword
-    #[arg(short = 'p')]
-    _package: bool,
-    /// A control script for file systems, addresses and services
-    #[arg(short)]
-    script: bool,
-}
-
 fn command() -> clap::Command {
     Options::augment_args(crate::tools::base(
         "cmmakepkg",
-        "Make a package file, or its control script, to be filled in",
+        "Write a package file or a control script to fill in",
     ))
 }
 
-fn main(args: &crate::tools::cm::Args) -> Result<Exit, Fail> {
+fn main(args: &cm::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let file = options.file.as_deref();
-    let (text, mode) = if options.kind.script {
-        (control_script(), 0o755)
+    let (text, mode) = if options.list {
+        (list(&options)?, 0)
+    } else if options.script {
+        (files::control_script(), 0o755)
     } else {
         let stem = file.and_then(|file| file.file_name()?.to_str()?.split('.').next());
         let stem = stem.filter(|stem| !stem.is_empty()).unwrap_or("package1");
         let name = options.name.as_deref().unwrap_or(stem);
-        let text = package_template(name);
-        if let Err(problems) = read_package("", text.as_bytes()) {
-            let why = problems
-                .first()
-                .map(|problem| problem.message.clone())
-                .unwrap_or_default();
-            return Err(Fail::new(Exit::Failed, why).hint("name the package with -n"));
+        let text = if options.package {
+            files::package_template(name)
+        } else {
+            modular(&options, name)?
+        };
+        if let Some(problem) = files::read_package("", text.as_bytes())
+            .err()
+            .into_iter()
+            .flatten()
+            .next()
+        {
+            let fail = Fail::new(Exit::Failed, problem.message);
+            let is_name = text
+                .lines()
+                .nth(problem.pos.line.saturating_sub(1) as usize)
+                .is_some_and(|line| line.ends_with(name));
+            return Err(if is_name {
+                fail.hint("name the package with -n")
+            } else {
+                fail
+            });
         }
-        (text, 0o644)
+        // What comes from another file may include passwords.
+        let is_copied = options.input.is_some() || options.upgrade.is_some() || options.toolkit.is_some();
+        (text, if is_copied { 0o600 } else { 0o644 })
     };
     match file {
-        Some(path) => crate::tools::cm::write_new(path, &text, mode)?,
+        Some(path) => cm::write_new(path, &text, mode)?,
         None => {
             let _ = Out::stdout().write_all(text.as_bytes());
         }
     }
     Ok(Exit::Done)
+}
+
+fn refused(error: TemplateError) -> Fail {
+    match error {
+        TemplateError::UnknownModule(_) => Fail::new(Exit::Failed, error)
+            .hint("'cmmakepkg -l' lists the modules; a toolkit needs -t with its configuration file"),
+        error => Fail::new(Exit::Failed, error),
+    }
+}
+
+fn is_built_in(name: &str) -> bool {
+    BASE_MODULES.iter().chain(MODULES).any(|module| module.name == name)
+}
+
+fn list(options: &Options) -> Result<String, Fail> {
+    if let Some(name) = options.modules.iter().find(|name| !is_built_in(name)) {
+        return Err(refused(TemplateError::UnknownModule(name.clone())));
+    }
+    let all = BASE_MODULES.iter().chain(MODULES);
+    let listed =
+        all.filter(|module| options.modules.is_empty() || options.modules.iter().any(|name| name == module.name));
+    let lines = listed.map(|module| match options.verbosity {
+        Some(0) => format!("{}\n", module.name),
+        _ => format!("{:<22}{}\n", module.name, module.about),
+    });
+    Ok(lines.collect())
+}
+
+fn read_modular(path: &Path) -> Result<PackageConfig, Fail> {
+    let bytes = read_file(path).map_err(|error| Fail::new(Exit::Failed, error))?;
+    let read = files::read_package(&path.to_string_lossy(), &bytes).and_then(files::Checked::without_mistakes);
+    let config = read
+        .map_err(|problems| cm::refused(&TOOL, ProposalError::Files(problems)))?
+        .config;
+    if !config.is_modular() {
+        let fail = Fail::new(Exit::Failed, format!("{} is a legacy package file", path.display()));
+        return Err(fail.hint("cmmigratepkg(8) converts a legacy package"));
+    }
+    Ok(config)
+}
+
+fn modular(options: &Options, name: &str) -> Result<String, Fail> {
+    let earlier = options.input.as_deref().or(options.upgrade.as_deref());
+    let mut config = earlier.map_or_else(|| Ok(files::new_modular(name)), read_modular)?;
+    if let Some(name) = &options.name {
+        config.name = name.clone().into();
+    }
+    let mut names = options.modules.clone();
+    if let Some(path) = &options.toolkit {
+        let toolkits: Vec<String> = names.extract_if(.., |name| !is_built_in(name)).collect();
+        let [toolkit] = toolkits.as_slice() else {
+            return Err(Fail::usage("-t needs exactly one -m that names a toolkit"));
+        };
+        let failed = || Fail::new(Exit::Failed, format!("cannot read {}", path.display()));
+        let bytes = read_file(path).map_err(|error| Fail::new(Exit::Failed, error))?;
+        let bytes = text::read(&bytes).map_err(|error| failed().because(error))?;
+        let parameters = files::toolkit_parameters(toolkit, &String::from_utf8_lossy(&bytes));
+        let modules = config.modules.get_or_insert_default();
+        modules
+            .toolkit
+            .extend(parameters.map_err(|error| failed().because(error))?);
+        modules.names.push((toolkit.clone(), Some("1".to_string())));
+        cm::warner(&TOOL)(&format!(
+            "add the script of {toolkit} as an external_script: nothing runs it otherwise"
+        ));
+    } else if names.is_empty() && earlier.is_none() {
+        names.push("sg/all".to_string());
+    }
+    let detail = match options.verbosity {
+        Some(0) => Detail::Bare,
+        Some(1) => Detail::Headings,
+        _ => Detail::Full,
+    };
+    files::modular_template(config, &names, detail).map_err(refused)
 }

@@ -105,14 +105,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map_err(fail);
     }
     let probe = std::env::var("OCF_RESKEY_CRM_meta_interval").is_ok_and(|interval| interval == "0");
-    let agent = Agent::new(parameters, &paths);
-    let result = match action {
+    let agent = Agent::new(parameters.clone(), &paths);
+    let result = dsau_cluster::action::run(action, &parameters, &paths, || match action {
         "start" => agent.start(),
         "stop" => agent.stop(),
         "monitor" => agent.monitor(probe),
         "reload-agent" => agent.reload(),
         _ => agent.validate(),
-    };
+    });
     Ok(match result {
         Ok(()) => Exit::Done,
         Err(Refusal { status, why }) => refused(status, &why),

@@ -33,6 +33,11 @@ fn lines(table: &'static [Keyword]) -> impl Strategy<Value = String> {
             "package_limit",
             "NO_TIMEOUT",
             "\"a b\"",
+            "\"a \\\"b\\\" #c\"",
+            "a \"#b\" \\",
+            "\"\"",
+            ">=3",
+            "$SGCONF/x",
         ])
         .prop_map(String::from),
         "\\PC{0,12}",
@@ -42,6 +47,22 @@ fn lines(table: &'static [Keyword]) -> impl Strategy<Value = String> {
 }
 
 proptest! {
+    #[test]
+    fn accepted_modular_file_is_written_and_planned(rest in lines(modules::PARAMETERS), value in "[a \"#\\\\']{0,8}") {
+        let groups = "fs_name /dev/a\nfs_directory /a\nip_subnet 10.0.0.0\ngeneric_resource_name r\nservice_name s\nservice_cmd x";
+        for rest in rest.lines().chain([rest.as_str(), &format!("pev_A {value}"), &format!("a/b {value}")]) {
+            let text = format!("package_name p\nnode_name *\n{groups}\n{rest}");
+            if let Ok(Checked { config, .. }) = read_package("p", text.as_bytes()) {
+                let written = write_package(&config, true);
+                let again = read_package("p", written.as_bytes());
+                prop_assert_eq!(again.map(|again| again.config), Ok(config.clone()), "{}", written);
+                let (cluster, packages) = (cluster(CLUSTER_FILE).config, [config]);
+                let cib = plan::cib(&cluster, &packages, &Applied::default());
+                prop_assert!(plan::difference(&cib, &cluster, &packages, &Applied::default()).is_ok());
+            }
+        }
+    }
+
     #[test]
     fn accepted_cluster_file_is_written_and_planned(rest in lines(CLUSTER)) {
         let text = format!("CLUSTER_NAME c\nNODE_NAME n\nNETWORK_INTERFACE e\nHEARTBEAT_IP 10.0.0.9\n{rest}");

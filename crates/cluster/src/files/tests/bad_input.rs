@@ -35,7 +35,7 @@ fn unknown_keyword() {
     bad_cluster(
         "MEMBER_TIMEOUT",
         "MEMBER_TIMOUT",
-        "c:18:1: there is no keyword MEMBER_TIMOUT (did you mean 'MEMBER_TIMEOUT'?)",
+        "c:18:1: unknown keyword MEMBER_TIMOUT (did you mean 'MEMBER_TIMEOUT'?)",
     );
 }
 
@@ -300,7 +300,7 @@ fn parameter_of_a_modular_package() {
     bad_package(
         "SUBNET 10.0.0.0",
         "ip_address 10.0.0.9\nip_subnet 10.0.0.0",
-        "p:9:1: ip_address and one other line are parameters of a modular package, which are not supported (do this in the script that RUN_SCRIPT names)",
+        "p:9:1: ip_address is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT (remove those two lines, or do this in the script)",
     );
 }
 
@@ -348,7 +348,7 @@ fn all_errors_of_a_file_are_told_at_once() {
         said(&errors),
         [
             "c:1:14: a cluster name cannot have the character '/'",
-            "c:2:1: there is no keyword NODE_NAM (did you mean 'NODE_NAME'?)",
+            "c:2:1: unknown keyword NODE_NAM (did you mean 'NODE_NAME'?)",
             "c:3:1: QS_HOST has no value",
             "c:4:16: MEMBER_TIMEOUT takes one value; '2' is a second one"
         ]

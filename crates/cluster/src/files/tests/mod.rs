@@ -1,5 +1,6 @@
 mod any_input;
 mod bad_input;
+mod modular;
 
 use std::time::Duration;
 
@@ -146,14 +147,12 @@ fn files_of_the_manuals_are_read() {
     );
     let said: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
-        said[0],
-        "c:3:1: QS_POLLING_INTERVAL has no effect here: the connection to the quorum server stays open, so its loss is seen at once"
+        said,
+        [
+            "c:6:15: there is only one heartbeat network: if it fails, the nodes lose contact",
+            "c:21:1: VOLUME_GROUP has no effect here: any volume group can be activated by one member at a time"
+        ]
     );
-    assert_eq!(
-        said[1],
-        "c:6:15: there is only one heartbeat network: if it fails, the nodes lose contact"
-    );
-    assert_eq!(said.len(), 4);
     assert_eq!(cluster(&write_cluster(&config, true)).config, config);
 }
 
@@ -166,7 +165,7 @@ fn package_file_with_old_names_and_resources_is_read() {
     );
     let Checked { config, warnings, .. } = package(&text);
     assert!(!config.auto_run);
-    assert_eq!(warnings.len(), 2);
+    assert_eq!(warnings.len(), 1);
     assert_eq!(config.inert[2].value.value, "= RUNNING");
     assert_eq!(package(&write_package(&config, true)).config, config);
 }

@@ -1,5 +1,7 @@
 //! The actions of the OCF agent `ocf:dsau:package`.
 
+mod online;
+
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -10,13 +12,19 @@ use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, ServiceStatus, ask};
 use super::release::Release;
+use super::running::{Running, Selection};
 use super::script::{self, HaltReason, ScriptEnd, Verb};
 use super::settings::Settings;
-use super::state::{FAILURE, Phase, Record, StateDir};
-use super::{address, report, supervisor, tool};
+use super::state::{FAILURE, Phase, Record, SELECTION, StateDir};
+use super::{address, report, resources, settings, supervisor, tool};
+use crate::model::Part;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
 
+pub use online::ChangeError;
+
+/// How long a request for a partial start is valid. A later failover must start the whole package.
+const SELECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// How long the supervisor may take to answer what needs no waiting.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -72,8 +80,12 @@ pub struct Agent {
 
 impl Agent {
     /// With these parameters.
-    pub fn new(parameters: Parameters, paths: &Paths) -> Agent {
+    pub fn new(mut parameters: Parameters, paths: &Paths) -> Agent {
         let state = StateDir::new(paths, &parameters.package);
+        if parameters.modular {
+            parameters.run_script = Running::script(&state);
+            parameters.halt_script = Running::script(&state);
+        }
         Agent {
             parameters,
             state,
@@ -95,12 +107,37 @@ impl Agent {
     /// Whether the package can run here at all.
     pub fn validate(&self) -> Result<(), Refusal> {
         for script in [&self.parameters.run_script, &self.parameters.halt_script] {
-            script::check(script).or_else(|why| refuse(Status::Installed, why))?;
+            self.check_script(script, Status::Installed)?;
         }
         for subnet in &self.parameters.subnets {
             address::interface_of(subnet).or_else(|error| refuse(Status::Installed, error.to_string()))?;
         }
         Ok(())
+    }
+
+    fn check_script(&self, script: &Path, status: Status) -> Result<(), Refusal> {
+        if self.parameters.modular {
+            return Ok(());
+        }
+        script::check(script).or_else(|why| refuse(status, why))
+    }
+
+    /// Generates the control script of a modular package from its applied file.
+    fn prepare_modules(&self) -> Result<(), Refusal> {
+        let Parameters { package, node, .. } = &self.parameters;
+        let Some(config) = settings::package(&self.paths, package).filter(|config| config.is_modular()) else {
+            return refuse(
+                Status::Installed,
+                "the package is missing from the configuration of this node",
+            );
+        };
+        let asked = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
+        let is_recent = asked.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
+        let selection: Option<Selection> = self.state.load(SELECTION).filter(|_| is_recent);
+        self.state.remove(SELECTION)?;
+        let running = Running::of(&config, node, selection.unwrap_or_default());
+        resources::reset(&self.paths, &running)?;
+        Ok(running.save(&self.state, package)?)
     }
 
     /// Runs the run script, unless the package is up already.
@@ -113,6 +150,9 @@ impl Agent {
         }
         self.validate()?;
         let log = self.log()?;
+        if self.parameters.modular {
+            self.prepare_modules()?;
+        }
         let mut record = Record {
             phase: Phase::Starting,
             script: None,
@@ -262,7 +302,10 @@ impl Agent {
         };
         self.state.write(&record)?;
         let _ = self.supervisor_does(&Request::Halting);
-        script::check(&self.parameters.halt_script).or_else(|why| refuse(Status::Generic, why))?;
+        if Running::load(&self.state).is_some_and(|running| running.failure.is_some()) {
+            report::change_failure(&self.parameters, None);
+        }
+        self.check_script(&self.parameters.halt_script, Status::Generic)?;
         let log = self.log()?;
         let limit = self.parameters.halt_timeout;
         let holdings = self.start_record();
@@ -296,6 +339,9 @@ impl Agent {
 
     /// Whether the package is up, with all its services. After an incomplete start or halt, it is not.
     pub fn monitor(&self, probe: bool) -> Result<(), Refusal> {
+        if probe && self.parameters.modular {
+            resources::publish_all(&self.paths);
+        }
         match self.state.read()?.map(|record| record.phase) {
             None => return refuse(Status::NotRunning, ""),
             Some(Phase::Up) => {}
@@ -306,7 +352,10 @@ impl Agent {
         if !StartRecord::is_recorded(&self.state) {
             self.start_record().save(&self.state)?;
         }
-        let checked = self.check_services().or_else(|why| refuse(Status::Generic, why));
+        let down = Running::load(&self.state).and_then(|running| resources::failure(&self.paths, &running));
+        let checked = down
+            .map_or_else(|| self.check_services(), Err)
+            .or_else(|why| refuse(Status::Generic, why));
         if let Err(refusal) = checked.and_then(|()| self.restore_addresses()) {
             let _ = self.state.save(FAILURE, &refusal.why);
             return Err(refusal);
@@ -337,12 +386,26 @@ impl Agent {
         }
     }
 
-    /// Takes changed timeouts over without touching the package.
+    /// Takes changed timeouts over, and the changed parts of a modular package.
     pub fn reload(&self) -> Result<(), Refusal> {
+        if self.parameters.modular {
+            // After a failed reload, Pacemaker would restart the package. The failure is in the log and in the record.
+            let _ = self.change(None);
+            return Ok(());
+        }
+        self.configure_services(&[]).or_else(|why| refuse(Status::Generic, why))
+    }
+
+    fn configure_services(&self, parts: &[Part]) -> Result<(), String> {
         let seconds = |(name, time): (&String, &Duration)| (name.clone(), time.as_secs());
-        let halt_timeouts = self.parameters.services.iter().map(seconds).collect();
-        self.supervisor_does(&Request::Configure { halt_timeouts })
-            .or_else(|why| refuse(Status::Generic, why))
+        let limit = |part: &Part| match part {
+            Part::Service { name, restarts, .. } => Some((name.clone(), *restarts)),
+            _ => None,
+        };
+        self.supervisor_does(&Request::Configure {
+            halt_timeouts: self.parameters.services.iter().map(seconds).collect(),
+            restarts: parts.iter().filter_map(limit).collect(),
+        })
     }
 
     fn check_services(&self) -> Result<(), String> {

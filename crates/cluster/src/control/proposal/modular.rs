@@ -1,0 +1,204 @@
+//! What a change of the configuration has to check and wait for if it concerns modular packages.
+
+use super::ProposalError;
+use crate::control::apply::Change;
+use crate::control::{ClusterNodes, ControlError, Progress, running_on};
+use crate::engine::EngineState;
+use crate::files;
+use crate::model::{PackageConfig, Part};
+use crate::node::protocol::Request;
+use crate::node::{Member, MemberError};
+use crate::package::NodeRequest;
+
+fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
+    member.ask(&Request::Package { action }).map(drop)
+}
+
+/// Refuses a configuration that a node could not read: it would be unable to start the cluster. A member that is down has passed
+/// this check if the applied configuration needs the current version already.
+pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[String]) -> Result<(), ProposalError> {
+    let after = &change.after.1;
+    let Some((what, _)) = files::newer_syntax(&after.cluster, &after.packages) else {
+        return Ok(());
+    };
+    let mut before = change.before.iter().map(|(_, before)| before);
+    let was_checked = before.any(|before| files::newer_syntax(&before.cluster, &before.packages).is_some());
+    if let Some(node) = absent.first().filter(|_| !was_checked) {
+        let node = node.clone();
+        return Err(ProposalError::UnknownVersion { what, node });
+    }
+    for member in &nodes.members {
+        match ask(member, NodeRequest::Version) {
+            _ if after.cluster.node(&member.name).is_none() => {}
+            Err(error) if error.is_unknown_request() => {
+                let node = member.name.clone();
+                return Err(ProposalError::OldVersion { what, node });
+            }
+            answer => answer?,
+        }
+    }
+    Ok(())
+}
+
+/// Has each node validate those of the modular packages that it may run. Returns what they lack, but may get before a start.
+pub(super) fn validate(
+    nodes: &ClusterNodes,
+    change: &Change,
+    is_concerned: impl Fn(&PackageConfig, &str) -> bool + Sync,
+) -> Result<Vec<String>, ProposalError> {
+    let (applied, after) = &change.after;
+    let check = |member: &Member| {
+        let mut lacking = Vec::new();
+        for package in after.packages.iter().filter(|package| package.is_modular()) {
+            let node = member.name.clone();
+            if !package.nodes_in(&after.cluster).contains(&&*node) || !is_concerned(package, &node) {
+                continue;
+            }
+            let file = applied.packages.get(&*package.name).cloned().unwrap_or_default();
+            let request = NodeRequest::Validate {
+                file: file.clone(),
+                node: node.clone(),
+            };
+            if let Err(error) = ask(member, request) {
+                let pos = Some(package.name.pos.clone());
+                return Ok(Err(ProposalError::Node { pos, error }));
+            }
+            let inspected = ask(member, NodeRequest::Inspect { file, node });
+            lacking.extend(
+                inspected
+                    .err()
+                    .map(|error| format!("package {}: {error}", package.name)),
+            );
+        }
+        Ok(Ok(lacking))
+    };
+    let mut lacking = Vec::new();
+    for checked in nodes.for_each(check) {
+        lacking.extend(checked??);
+    }
+    Ok(lacking)
+}
+
+/// The running packages whose modules change, before and after.
+fn changed<'a>(change: &'a Change, state: &EngineState) -> Vec<(&'a PackageConfig, &'a PackageConfig)> {
+    let before = change.before.iter().flat_map(|(_, before)| &before.packages);
+    let pair = |old: &'a PackageConfig| Some((old, change.after.1.packages.iter().find(|new| new.name == old.name)?));
+    let pairs = before
+        .filter_map(pair)
+        .filter(|(old, new)| old.is_modular() && new.is_modular());
+    let pairs = pairs.filter(|(old, new)| files::module_environment(old) != files::module_environment(new));
+    pairs
+        .filter(|(old, _)| !running_on(state, &old.name).is_empty())
+        .collect()
+}
+
+/// What cannot be changed while a package runs.
+fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
+    let (before, after) = (old.modules.as_ref()?, new.modules.as_ref()?);
+    if before.storage.vgchange != after.storage.vgchange && !before.volume_groups.is_empty() {
+        return Some("vgchange_cmd".to_string());
+    }
+    let (before, after) = (old.parts(None), new.parts(None));
+    let only_in = |one: &[Part], other: &[Part]| -> Vec<Part> {
+        let missing = |part: &&Part| !other.iter().any(|other| other.continues_as(part));
+        one.iter().filter(missing).cloned().collect()
+    };
+    // A file system cannot come or go at or above the mount point of one that is needed before and after.
+    let directories = |parts: &[Part]| -> Vec<String> {
+        let directory = |part: &Part| match part {
+            Part::FileSystem(fs) => Some(fs.directory.clone()),
+            _ => None,
+        };
+        parts.iter().filter_map(directory).collect()
+    };
+    let mut needed = directories(&before);
+    needed.retain(|directory| directories(&after).contains(directory));
+    let changing = directories(&[only_in(&before, &after), only_in(&after, &before)].concat());
+    let covers = |directory: &String| {
+        needed
+            .iter()
+            .any(|below| std::path::Path::new(below).starts_with(directory))
+    };
+    changing
+        .into_iter()
+        .find(covers)
+        .map(|directory| format!("the file system {directory}"))
+}
+
+/// Refuses the changes that need a halted package, and warns of what the others take away.
+pub(super) fn check_online(change: &Change, state: &EngineState, warn: Progress<'_>) -> Result<(), ControlError> {
+    for (old, new) in changed(change, state) {
+        // Pacemaker 2.0 cannot reload an agent.
+        let reason =
+            needs_halt(old, new).or_else(|| state.version.starts_with("2.0.").then(|| "the modules".to_string()));
+        if let Some(what) = reason {
+            return Err(ControlError::MustBeHalted {
+                what: format!("{what} of package {}", old.name),
+                halt: format!("cmhaltpkg {}", old.name),
+            });
+        }
+        let kept = new.parts(None);
+        for part in old.parts(None) {
+            if !kept.iter().any(|other| part.continues_as(other)) {
+                warn(&format!("package {} is running: its {part} will be halted", old.name));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Waits for the changes of running packages. Returns the packages whose change has failed, each with the reason.
+pub(super) fn await_online(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Vec<(String, MemberError)> {
+    let any_modular = change
+        .before
+        .iter()
+        .flat_map(|(_, before)| &before.packages)
+        .any(PackageConfig::is_modular);
+    let Some((_, state)) = any_modular.then(|| nodes.running()).flatten() else {
+        return Vec::new();
+    };
+    let mut failed = Vec::new();
+    for (config, _) in changed(change, &state) {
+        let name = || config.name.to_string();
+        if state.instances(&config.name).any(|resource| !resource.managed) {
+            log::warn!(
+                "package {} is not managed now; it is changed when it is managed again",
+                name()
+            );
+            continue;
+        }
+        let owners = running_on(&state, &config.name);
+        for member in nodes.members.iter().filter(|member| owners.contains(&member.name)) {
+            say(&format!("Changing package {} on node {}.", name(), member.name));
+            if let Err(error) = ask(member, NodeRequest::AwaitChange { package: name() }) {
+                log::warn!("{error}");
+            } else if let Err(error) = ask(member, NodeRequest::ChangeResult { package: name() }) {
+                failed.push((name(), error));
+            }
+        }
+    }
+    failed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_system_in_use_is_not_replaced_online() {
+        let package = |lines: &str| {
+            let text = format!("package_name p\nnode_name *\n{lines}");
+            files::read_package("p", text.as_bytes()).unwrap().config
+        };
+        let fs = |device: &str, directory: &str| format!("fs_name /dev/{device}\nfs_directory {directory}\n");
+        let old = fs("a", "/srv/a");
+        let refused = |new: String| needs_halt(&package(&old), &package(&new));
+        assert_eq!(refused(format!("{old}fs_fsck_opt -f\n{}", fs("b", "/srv/a/b"))), None);
+        assert_eq!(refused(fs("b", "/srv/b")), None);
+        assert_eq!(refused(fs("b", "/srv/a")).unwrap(), "the file system /srv/a");
+        assert_eq!(
+            refused(format!("{old}{}", fs("b", "/srv"))).unwrap(),
+            "the file system /srv"
+        );
+    }
+}

@@ -1,0 +1,95 @@
+//! The control script of a modular package: its parameters, and the same steps that legacy packages and csync run.
+
+use std::fmt::Write;
+
+use super::environment::shell_quote;
+use super::modules::expand;
+use super::template::{STEPS, script_body};
+use crate::model::{Part, ServiceCommand, StorageSettings};
+
+const MODULE_STEPS: &str = include_str!("control_script.modules");
+
+/// A script that starts these parts in their order, and halts them in reverse order. `whole`: they are the whole package, and not
+/// a change of one that is running.
+pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, whole: bool) -> String {
+    let mut head = format!("#!/bin/bash\n# Generated from the file of the package {package}.\n");
+    let mut functions = MODULE_STEPS.to_string();
+    let mut steps: Vec<String> = Vec::new();
+    let mut set = |name: &str, value: &str| {
+        let _ = writeln!(head, "{name}={}", shell_quote(value));
+    };
+    set("VGCHANGE", &storage.vgchange);
+    set("DEACTIVATION_RETRY_COUNT", &storage.deactivation_retries.to_string());
+    set("FS_MOUNT_RETRY_COUNT", &storage.mount_retries.to_string());
+    // The processes that use a file system may be services that are to keep running.
+    set(
+        "FS_UMOUNT_COUNT",
+        &if whole { storage.umount_retries } else { 0 }.to_string(),
+    );
+    for (index, part) in parts.iter().enumerate() {
+        let mut row = |row: &[(&str, &str)]| {
+            row.iter()
+                .for_each(|(name, value)| set(&format!("{name}[{index}]"), value))
+        };
+        let mut own_step = |kind: &str, start: String, stop: String| {
+            let _ = writeln!(
+                functions,
+                "start_{kind}_{index}() {{ {start}; }}\nstop_{kind}_{index}() {{ {stop}; }}"
+            );
+            format!("{kind}_{index}")
+        };
+        let step = match part {
+            Part::Script { path, .. } => {
+                let run = format!("run_script {}", shell_quote(&path.to_string_lossy()));
+                own_step("script", format!("{run} start"), format!("{run} stop"))
+            }
+            Part::VolumeGroup(name) => {
+                row(&[("VG", name)]);
+                "volume_groups".to_string()
+            }
+            Part::FileSystem(fs) => {
+                row(&[
+                    ("LV", &fs.source()),
+                    ("FS", &fs.directory),
+                    ("FS_TYPE", &fs.kind),
+                    ("FS_MOUNT_OPT", &fs.mount_options),
+                    ("FS_UMOUNT_OPT", &fs.umount_options),
+                    ("FS_FSCK_OPT", &fs.fsck_options),
+                ]);
+                "file_systems".to_string()
+            }
+            Part::Address { ip, subnet } => {
+                row(&[("IP", &ip.to_string()), ("SUBNET", subnet)]);
+                "addresses".to_string()
+            }
+            Part::Service {
+                name,
+                command,
+                restarts,
+            } => {
+                let restarts = restarts.map_or("-R".to_string(), |count| format!("-r {count}"));
+                let (name, restarts) = (shell_quote(name), shell_quote(&restarts));
+                match command {
+                    ServiceCommand::Unit => own_step(
+                        "unit",
+                        format!("start_unit {name} {restarts}"),
+                        format!("stop_unit {name}"),
+                    ),
+                    ServiceCommand::Line(line) => {
+                        let line = shell_quote(&expand(line, package));
+                        let start = format!("start_service {name} {line} {restarts}");
+                        own_step("service", start, format!("stop_service {name}"))
+                    }
+                }
+            }
+        };
+        if !steps.contains(&step) {
+            steps.push(step);
+        }
+    }
+    if !whole {
+        functions.push_str("headline() { :; }\n");
+    }
+    let steps = format!("{functions}\nsteps=({})", steps.join(" "));
+    head + &script_body().replace(STEPS, &steps)
+}

@@ -1,0 +1,314 @@
+//! Reads and checks the parameters that only modular packages have.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use super::keywords::Keyword;
+use super::line::{Entry, problem};
+use super::modules::PARAMETERS;
+use super::{Notes, Problem, needs};
+use crate::model::{
+    ClusterConfig, Comparison, FileSystem, GenericResource, IpSubnet, Modules, PackageConfig, PackageType, Pos,
+    Service, ServiceCommand, Spanned,
+};
+
+/// Parameters that may be given many times, beside those that begin a group.
+const REPEATED: &[&str] = &[
+    "OPERATION_SEQUENCE",
+    "EXTERNAL_PRE_SCRIPT",
+    "EXTERNAL_SCRIPT",
+    "VG",
+    "IP_SUBNET",
+    "IP_SUBNET_NODE",
+    "IP_ADDRESS",
+];
+
+pub(super) fn parameter(entry: &Entry) -> Option<&'static Keyword> {
+    PARAMETERS.iter().find(|keyword| keyword.name == entry.keyword)
+}
+
+/// Whether a line is `pev_NAME`, or `PATH/NAME` of a toolkit.
+pub(super) fn is_variable(entry: &Entry) -> bool {
+    entry.keyword.starts_with("PEV_") || entry.keyword.contains('/')
+}
+
+/// The name under which scripts see a parameter of a toolkit.
+pub(super) fn variable_name(parameter: &str) -> String {
+    parameter.rsplit('/').next().unwrap_or_default().to_uppercase()
+}
+
+pub(super) fn take_variable(modules: &mut Modules, entry: &Entry, notes: &mut Notes) -> Result<(), Problem> {
+    let name = variable_name(&entry.word);
+    let valid = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || !name.chars().all(valid) || name == "PEV_" {
+        let hint = "a name consists of letters, digits and '_'".to_string();
+        return Err(problem(&entry.pos, format!("invalid parameter name '{}'", entry.word)).with_hint(Some(hint)));
+    }
+    if name.starts_with("PEV_") && !entry.word.contains('/') {
+        notes.once(entry)?;
+        modules.variables.push((name, entry.string()));
+    } else {
+        modules.toolkit.push((entry.word.clone(), entry.string()));
+    }
+    Ok(())
+}
+
+/// Reads a line with one of [`PARAMETERS`].
+pub(super) fn take(
+    modules: &mut Modules,
+    services: &mut Vec<Service>,
+    entry: &Entry,
+    keyword: &Keyword,
+    notes: &mut Notes,
+) -> Result<(), Problem> {
+    if !REPEATED.contains(&keyword.name) {
+        notes.once(entry)?;
+    }
+    let count = || entry.number(0, 1000).map(|count| count as u32);
+    match keyword.name {
+        "MODULE_NAME" => modules.names.push((entry.word()?.to_string(), None)),
+        "MODULE_VERSION" => needs(modules.names.last_mut(), entry, "MODULE_NAME")?.1 = Some(entry.word()?.to_string()),
+        "OPERATION_SEQUENCE" => add(&mut modules.sequence, entry, entry.path()?)?,
+        "EXTERNAL_PRE_SCRIPT" => add(&mut modules.pre_scripts, entry, entry.path()?)?,
+        "EXTERNAL_SCRIPT" => add(&mut modules.scripts, entry, entry.path()?)?,
+        "VGCHANGE_CMD" => modules.storage.vgchange = entry.required_string()?,
+        "DEACTIVATION_RETRY_COUNT" => modules.storage.deactivation_retries = count()?,
+        "FS_MOUNT_RETRY_COUNT" => modules.storage.mount_retries = count()?,
+        "FS_UMOUNT_RETRY_COUNT" => modules.storage.umount_retries = count()?,
+        "VG" => {
+            let name = entry.word()?.trim_start_matches("/dev/");
+            let plain = name.strip_prefix("drbd:").unwrap_or(name);
+            let valid = |c: char| c.is_ascii_alphanumeric() || "+_.-".contains(c);
+            if plain.is_empty() || plain.starts_with('-') || !plain.chars().all(valid) {
+                return Err(entry.wrong(format!("invalid volume group name '{name}'")));
+            }
+            add(&mut modules.volume_groups, entry, name.to_string())?;
+        }
+        "FS_NAME" => {
+            let name = entry.required_string()?;
+            if name.starts_with('-') {
+                return Err(entry.wrong(format!("invalid device '{name}'")));
+            }
+            let fs = FileSystem {
+                name,
+                ..FileSystem::default()
+            };
+            modules.file_systems.push(entry.spanned(fs));
+        }
+        name if name.starts_with("FS_") => {
+            file_system(
+                &mut needs(modules.file_systems.last_mut(), entry, "FS_NAME")?.value,
+                entry,
+            )?;
+        }
+        "IP_SUBNET" => modules.ip_subnets.push(IpSubnet {
+            subnet: entry.spanned(entry.subnet()?),
+            nodes: Vec::new(),
+            addresses: Vec::new(),
+        }),
+        "IP_SUBNET_NODE" => {
+            let subnet = needs(modules.ip_subnets.last_mut(), entry, "IP_SUBNET")?;
+            add(&mut subnet.nodes, entry, entry.node_name()?)?;
+        }
+        "IP_ADDRESS" => {
+            let ip = entry.ip()?;
+            let IpSubnet { subnet, addresses, .. } = needs(modules.ip_subnets.last_mut(), entry, "IP_SUBNET")?;
+            if !subnet.may_contain(ip) || ip == subnet.address {
+                return Err(entry.wrong(format!("{ip} is not a host address in the subnet {subnet}")));
+            }
+            addresses.push(entry.spanned(ip));
+        }
+        "SYSTEMD_UNIT" => {
+            let unit = entry.word()?;
+            let valid = |c: char| c.is_ascii_alphanumeric() || ":_.@-".contains(c);
+            if unit.starts_with('-') || !unit.chars().all(valid) {
+                return Err(entry.wrong(format!("invalid unit name '{unit}'")));
+            }
+            super::package::add_service(services, entry)?.command = Some(ServiceCommand::Unit);
+        }
+        "SERVICE_CMD" => {
+            let service = needs(services.last_mut(), entry, "SERVICE_NAME")?;
+            if service.command == Some(ServiceCommand::Unit) {
+                return Err(problem(&entry.pos, "a SYSTEMD_UNIT cannot have a SERVICE_CMD"));
+            }
+            service.command = Some(ServiceCommand::Line(entry.required_string()?));
+        }
+        "SERVICE_RESTART" => needs(services.last_mut(), entry, "SERVICE_NAME")?.restarts = restarts(entry)?,
+        "GENERIC_RESOURCE_NAME" => modules.resources.push(entry.spanned(GenericResource {
+            name: entry.resource_name()?,
+            before_start: false,
+            criteria: None,
+        })),
+        "GENERIC_RESOURCE_EVALUATION_TYPE" => {
+            let before = entry.choice(&[("before_package_start", true), ("during_package_start", false)])?;
+            needs(modules.resources.last_mut(), entry, "GENERIC_RESOURCE_NAME")?
+                .value
+                .before_start = before;
+        }
+        "GENERIC_RESOURCE_UP_CRITERIA" => {
+            let criteria = Some(criteria(entry)?);
+            needs(modules.resources.last_mut(), entry, "GENERIC_RESOURCE_NAME")?
+                .value
+                .criteria = criteria;
+        }
+        _ => return Err(problem(&entry.pos, format!("{}: {}", keyword.name, keyword.about))),
+    }
+    Ok(())
+}
+
+fn add<T: PartialEq>(list: &mut Vec<Spanned<T>>, entry: &Entry, value: T) -> Result<(), Problem> {
+    if let Some(first) = list.iter().find(|first| first.value == value) {
+        return Err(entry.wrong(format!(
+            "{} is given twice, first in line {}",
+            entry.value, first.pos.line
+        )));
+    }
+    list.push(entry.spanned(value));
+    Ok(())
+}
+
+fn file_system(fs: &mut FileSystem, entry: &Entry) -> Result<(), Problem> {
+    let value = entry.string();
+    match entry.keyword.as_str() {
+        "FS_DIRECTORY" => {
+            let path: PathBuf = Path::new(&value).components().collect();
+            if !path.is_absolute()
+                || path.parent().is_none()
+                || path.components().any(|part| part == Component::ParentDir)
+            {
+                return Err(entry.wrong(format!("FS_DIRECTORY must be an absolute path below /, not '{value}'")));
+            }
+            fs.directory = path.to_string_lossy().into_owned();
+        }
+        "FS_SERVER" => fs.server = value,
+        "FS_TYPE" => fs.kind = value,
+        "FS_MOUNT_OPT" if !value.is_empty() && !value.starts_with('-') => {
+            let wrong = entry.wrong(format!(
+                "FS_MOUNT_OPT must begin with an option of mount, not '{value}'"
+            ));
+            return Err(wrong.with_hint(Some(format!("write \"-o {value}\""))));
+        }
+        "FS_MOUNT_OPT" => fs.mount_options = value,
+        "FS_UMOUNT_OPT" => fs.umount_options = value,
+        _ => fs.fsck_options = value,
+    }
+    Ok(())
+}
+
+/// Also as control scripts write it: nothing, `-r 2`, `-R`.
+fn restarts(entry: &Entry) -> Result<Option<u32>, Problem> {
+    let value = entry.string();
+    match value.trim() {
+        "" => Ok(Some(0)),
+        word if word.eq_ignore_ascii_case("none") => Ok(Some(0)),
+        word if word.eq_ignore_ascii_case("unlimited") || word == "-R" => Ok(None),
+        word => match word.trim_start_matches("-r").trim().parse() {
+            Ok(count) => Ok(Some(count)),
+            Err(_) => Err(entry.wrong(format!(
+                "SERVICE_RESTART must be none, unlimited or a number, not '{word}'"
+            ))),
+        },
+    }
+}
+
+fn criteria(entry: &Entry) -> Result<(Comparison, i64), Problem> {
+    let text = entry.text()?;
+    let read = |comparison: Comparison| {
+        let limit: i32 = text.strip_prefix(comparison.symbol())?.trim().parse().ok()?;
+        Some((comparison, limit.into()))
+    };
+    Comparison::ALL.into_iter().find_map(read).ok_or_else(|| {
+        let hint = "write ==, !=, <, <=, > or >= and an integer".to_string();
+        entry.wrong(format!("invalid criteria '{text}'")).with_hint(Some(hint))
+    })
+}
+
+/// Checks a modular package whose lines are right.
+pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes) {
+    let mut error = |at: &Pos, message: String| notes.errors.push(problem(at, message));
+    for service in config.services.iter().filter(|service| service.command.is_none()) {
+        error(
+            &service.name.pos,
+            format!("the service '{}' has no SERVICE_CMD", service.name),
+        );
+    }
+    for fs in modules.file_systems.iter().filter(|fs| fs.directory.is_empty()) {
+        error(&fs.pos, format!("the file system {} has no FS_DIRECTORY", fs.name));
+    }
+    let addresses = || modules.ip_subnets.iter().flat_map(|subnet| &subnet.addresses);
+    if let Some(ip) = addresses().next().filter(|_| config.kind != PackageType::Failover) {
+        error(
+            &ip.pos,
+            "a package that runs on several nodes cannot have an IP_ADDRESS".to_string(),
+        );
+    }
+    let mut seen = BTreeMap::new();
+    let directories = modules.file_systems.iter().filter(|fs| !fs.directory.is_empty());
+    let unique = directories.map(|fs| (format!("the mount point {}", fs.directory), &fs.pos));
+    let unique = unique.chain(addresses().map(|ip| (format!("the address {ip}"), &ip.pos)));
+    let resources = modules.resources.iter();
+    for (what, at) in unique.chain(resources.map(|it| (format!("the generic resource '{}'", it.name), &it.pos))) {
+        if let Some(first) = seen.insert(what.clone(), at.line) {
+            error(at, format!("{what} is given twice, first in line {first}"));
+        }
+    }
+}
+
+/// What only one package of a cluster can have.
+fn exclusive(package: &PackageConfig) -> Vec<(String, &Pos)> {
+    let Some(modules) = &package.modules else {
+        return Vec::new();
+    };
+    let addresses = modules.ip_subnets.iter().flat_map(|subnet| &subnet.addresses);
+    let mut all: Vec<(String, &Pos)> = addresses.map(|ip| (format!("the address {ip}"), &ip.pos)).collect();
+    let groups = modules.volume_groups.iter();
+    all.extend(groups.map(|name| (format!("the volume group {name}"), &name.pos)));
+    let disks = modules.file_systems.iter().filter(|fs| fs.is_disk());
+    all.extend(disks.map(|fs| (format!("the device {}", fs.name), &fs.pos)));
+    for service in &package.services {
+        if service.command == Some(ServiceCommand::Unit) {
+            let unit = service.name.trim_end_matches(".service");
+            all.push((format!("the unit {unit}"), &service.name.pos));
+        }
+    }
+    all
+}
+
+/// Checks the modular packages of a cluster against it and against each other.
+pub(super) fn check_together(cluster: &ClusterConfig, packages: &[&PackageConfig], errors: &mut Vec<Problem>) {
+    let mut owners: BTreeMap<String, &PackageConfig> = BTreeMap::new();
+    let mut resources: BTreeMap<&str, (&GenericResource, &str)> = BTreeMap::new();
+    for package in packages {
+        for (what, at) in exclusive(package) {
+            let other = owners.entry(what.clone()).or_insert(package);
+            if other.name != package.name {
+                let (one, two) = (&other.name, &package.name);
+                errors.push(problem(
+                    at,
+                    format!("{what} is used by two packages, '{one}' and '{two}'"),
+                ));
+            }
+        }
+        for resource in package.resources() {
+            let (first, other) = *resources.entry(&resource.name).or_insert((resource, &package.name));
+            if (first.before_start, first.criteria.is_some()) != (resource.before_start, resource.criteria.is_some()) {
+                let wrong = format!(
+                    "the generic resource '{}' is of a different type in the package '{other}'",
+                    resource.name
+                );
+                errors.push(problem(&resource.pos, wrong));
+            }
+        }
+        for subnet in package.modules.iter().flat_map(|modules| &modules.ip_subnets) {
+            let nodes = package.nodes_in(cluster);
+            for node in subnet.nodes.iter().filter(|node| !nodes.contains(&node.as_str())) {
+                errors.push(problem(&node.pos, format!("'{node}' is not a node of the package")));
+            }
+            for ip in &subnet.addresses {
+                if let Some(node) = cluster.nodes.iter().find(|node| node.ips().contains(ip)) {
+                    errors.push(problem(&ip.pos, format!("{ip} is the address of node '{}'", node.name)));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Changes a modular package while it runs: halts the parts that went, starts those that came, and leaves the others alone.
+
+use std::io;
+use std::time::Duration;
+
+use super::Agent;
+use crate::files;
+use crate::model::Part;
+use crate::package::log::PackageLog;
+use crate::package::protocol::{Reply, Request, ServiceStatus};
+use crate::package::running::{Running, Selection};
+use crate::package::script::{HaltReason, ScriptEnd, Verb};
+use crate::package::state::{Phase, Record};
+use crate::package::{report, settings};
+use dsau_base::sys::replace;
+
+/// A service that ends within this time counts as a wrong change, not as a failure of the package.
+const PROBATION: Duration = Duration::from_millis(1500);
+
+/// Why a change failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// What could not be started.
+    #[error("cannot start the {0}")]
+    Start(Box<Part>),
+    /// What could not be halted.
+    #[error("cannot halt the {0}")]
+    Halt(Box<Part>),
+    /// The state directory cannot be used.
+    #[error("cannot access the state of the package: {0}")]
+    State(#[from] io::Error),
+}
+
+/// One change of a package.
+struct Change<'a> {
+    agent: &'a Agent,
+    log: PackageLog,
+    record: Record,
+    running: Running,
+}
+
+impl Agent {
+    /// Makes a modular package that is up match its file. A change that fails is undone. `selection`: other modules than so far.
+    pub(in crate::package) fn change(&self, selection: Option<Selection>) -> Result<(), ChangeError> {
+        let package = &self.parameters.package;
+        let _lock = self.state.lock()?;
+        let record = self.state.read()?.filter(|record| record.phase == Phase::Up);
+        let config = settings::package(&self.paths, package);
+        let (Some(record), Some(before), Some(config)) = (record, Running::load(&self.state), config) else {
+            return Ok(());
+        };
+        let selection = selection.unwrap_or_else(|| before.selection.clone());
+        let wanted = Running::of(&config, &self.parameters.node, selection);
+        let (parameters, _) = self.parameters.clone().with_usable_log(&self.paths);
+        let agent = Agent::new(parameters, &self.paths);
+        let mut change = Change {
+            log: PackageLog::open(&agent.parameters.log, &agent.parameters.node)?,
+            agent: &agent,
+            record,
+            running: before.clone(),
+        };
+        change.log.line("Changing the package while it runs");
+        let _ = self.supervisor_does(&Request::Changing);
+        let result = change.reach(&wanted);
+        let mut is_whole = true;
+        if let Err(error) = &result {
+            change
+                .log
+                .line(&format!("Change failed: {error}; restoring the earlier state"));
+            is_whole = change.reach(&before).is_ok();
+        }
+        let failure = result.as_ref().err().map(ToString::to_string);
+        if failure.is_some() || before.failure.is_some() {
+            report::change_failure(&self.parameters, failure.as_deref());
+        }
+        let resumed = self.supervisor_does(&Request::Started);
+        let Change {
+            mut running, record, ..
+        } = change;
+        (running.attempted, running.failure) = (wanted.attempted, failure);
+        running.save(&self.state, package)?;
+        self.state.write(&Record { script: None, ..record })?;
+        if !is_whole {
+            report::failed(&self.parameters, &self.paths, "a failed change could not be undone");
+        } else if resumed.is_err()
+            && let Err(why) = self.check_services()
+        {
+            report::failed(&self.parameters, &self.paths, &why);
+        }
+        result
+    }
+}
+
+impl Change<'_> {
+    fn reach(&mut self, wanted: &Running) -> Result<(), ChangeError> {
+        let is_wanted = |part: &Part| wanted.parts.iter().any(|other| part.continues_as(other));
+        let gone: Vec<Part> = self
+            .running
+            .parts
+            .iter()
+            .filter(|part| !is_wanted(part))
+            .cloned()
+            .collect();
+        for part in gone.into_iter().rev() {
+            if self.run(&part, Verb::Stop(HaltReason::User))? != ScriptEnd::Exited(0) {
+                return Err(ChangeError::Halt(Box::new(part)));
+            }
+            self.forget(&part)?;
+        }
+        let is_up = |part: &Part| self.running.parts.iter().any(|other| other.continues_as(part));
+        let (kept, new): (Vec<Part>, Vec<Part>) = wanted.parts.iter().cloned().partition(is_up);
+        self.running = Running {
+            parts: kept,
+            attempted: self.running.attempted.clone(),
+            ..wanted.clone()
+        };
+        self.save()?;
+        let _ = self.agent.configure_services(&self.running.parts);
+        for part in new {
+            // It is recorded first: if this process is killed, the halt covers it.
+            self.running.parts.push(part.clone());
+            let place = |part: &Part| wanted.parts.iter().position(|other| other == part);
+            self.running.parts.sort_by_key(place);
+            self.save()?;
+            match self.run(&part, Verb::Start)? {
+                ScriptEnd::Exited(0) if self.survives(&part) => continue,
+                // The script has undone the start.
+                ScriptEnd::Exited(1 | 2) => self.forget(&part)?,
+                _ => {}
+            }
+            return Err(ChangeError::Start(Box::new(part)));
+        }
+        Ok(())
+    }
+
+    fn save(&self) -> io::Result<()> {
+        self.running.save(&self.agent.state, &self.agent.parameters.package)
+    }
+
+    fn forget(&mut self, part: &Part) -> io::Result<()> {
+        self.running.parts.retain(|other| other != part);
+        match part {
+            Part::Service { name, .. } => drop(self.agent.supervisor_does(&Request::Forget { name: name.clone() })),
+            Part::VolumeGroup(name) => {
+                let mut holdings = self.agent.start_record();
+                holdings.volume_groups.retain(|other| other != name);
+                holdings.save(&self.agent.state)?;
+            }
+            _ => {}
+        }
+        self.save()
+    }
+
+    /// Runs the steps of the control script for one part.
+    fn run(&mut self, part: &Part, verb: Verb) -> io::Result<ScriptEnd> {
+        let Agent {
+            parameters,
+            state,
+            paths,
+        } = self.agent;
+        let script = state.file("change");
+        let text = files::modular_script(
+            &parameters.package,
+            std::slice::from_ref(part),
+            &self.running.storage,
+            false,
+        );
+        replace(&script, text.as_bytes(), 0o600)?;
+        let mut holdings = self.agent.start_record();
+        holdings.observe(&script, &parameters.log);
+        holdings.save(state)?;
+        let end = self.agent.run(&script, verb, &self.log, &mut self.record);
+        holdings.settled(paths).save(state)?;
+        state.remove("change")?;
+        end
+    }
+
+    fn survives(&self, part: &Part) -> bool {
+        let Part::Service { name, .. } = part else {
+            return true;
+        };
+        std::thread::sleep(PROBATION);
+        let Ok(Reply::Services { services }) = self.agent.supervisor_answer(&Request::Status) else {
+            return false;
+        };
+        let service = services.iter().find(|service| service.name == *name);
+        service.is_some_and(|service| service.status == ServiceStatus::Up && service.restarts == 0)
+    }
+}

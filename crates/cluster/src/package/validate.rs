@@ -1,0 +1,193 @@
+//! Checks on this node what a modular package needs, before its file is applied.
+
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::address::{self, AddressError};
+use super::log::PackageLog;
+use super::parameters::Parameters;
+use super::running::{ENVIRONMENT, Running};
+use super::script::{self, ScriptEnd, Verb};
+use super::state::StateDir;
+use super::tool;
+use crate::files;
+use crate::model::{PackageConfig, Part, ServiceCommand};
+use dsau_base::sys::{Paths, replace};
+
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What keeps a package from running on this node.
+#[derive(Debug, thiserror::Error)]
+pub enum ValidationError {
+    /// A program is missing or not executable.
+    #[error("{0}")]
+    Program(String),
+    /// A script has refused the package; with the last line of its output.
+    #[error("'{} validate' failed: {why}", .script.display())]
+    Script {
+        /// The script.
+        script: PathBuf,
+        /// Its words.
+        why: String,
+    },
+    /// The node is not in the subnet.
+    #[error(transparent)]
+    Subnet(#[from] AddressError),
+    /// The address is outside of the subnet as the node has it.
+    #[error("{0} is not in the subnet {1}")]
+    Address(IpAddr, String),
+    /// systemd does not know the unit.
+    #[error("the unit {0} is not installed, or is masked")]
+    UnitMissing(String),
+    /// The unit would run beside the package.
+    #[error("the unit {0} is {1} outside of the package; run 'systemctl disable --now {0}' on every node")]
+    UnitInUse(String, &'static str),
+    /// There is no such device.
+    #[error("the device {0} does not exist")]
+    Device(String),
+    /// The state directory cannot be used.
+    #[error("cannot run the scripts of the package: {0}")]
+    State(#[from] io::Error),
+}
+
+/// Whether a path is on a file system of the package, and so visible only where it runs.
+fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
+    let mut file_systems = config.modules.iter().flat_map(|modules| &modules.file_systems);
+    file_systems.any(|fs| path.starts_with(&fs.directory))
+}
+
+/// What must be right: subnets, units, and the verdict of the external scripts.
+pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
+    let state = StateDir::new(paths, &config.name);
+    let running = Running::load(&state).map(|running| running.parts).unwrap_or_default();
+    for part in config.parts(Some(node)) {
+        match &part {
+            Part::Script { path, .. } if path.exists() || !is_on_own_storage(config, path) => {
+                script::check(path).map_err(ValidationError::Program)?;
+                run_script(paths, config, node, path)?;
+            }
+            Part::Address { ip, subnet } if !address::interface_of(subnet)?.network.contains(*ip) => {
+                return Err(ValidationError::Address(*ip, subnet.clone()));
+            }
+            Part::Service {
+                name,
+                command: ServiceCommand::Unit,
+                ..
+            } => {
+                check_unit(name, running.iter().any(|other| other.continues_as(&part)))?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// What may still be provided before the start: devices, and the programs of services.
+pub(super) fn inspect(config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
+    let parts = config.parts(Some(node));
+    let activated = parts
+        .iter()
+        .any(|part| matches!(part, Part::VolumeGroup(_)) || part.module() == "sg/external_pre");
+    for part in &parts {
+        match part {
+            Part::FileSystem(fs) if fs.is_disk() && !activated && !device_exists(&fs.name) => {
+                return Err(ValidationError::Device(fs.name.clone()));
+            }
+            Part::Service {
+                command: ServiceCommand::Line(line),
+                ..
+            } => {
+                let line = files::expand(line, &config.name);
+                let program = line.split_whitespace().next().unwrap_or_default();
+                let is_plain = program.starts_with('/') && !program.contains(|c| "$\"'\\;&|<>*?".contains(c));
+                if is_plain && !is_on_own_storage(config, program.as_ref()) {
+                    script::check(program.as_ref()).map_err(ValidationError::Program)?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn device_exists(name: &str) -> bool {
+    if name.starts_with('/') {
+        Path::new(name).exists()
+    } else {
+        tool::run(&["findfs", name]).is_ok()
+    }
+}
+
+fn check_unit(unit: &str, is_ours: bool) -> Result<(), ValidationError> {
+    let shown = tool::run(&[
+        "systemctl",
+        "show",
+        "--property=LoadState,UnitFileState,ActiveState",
+        "--",
+        unit,
+    ]);
+    let shown = shown.map_err(|why| ValidationError::Program(format!("systemctl: {why}")))?;
+    let has = |property: &str| shown.lines().any(|line| line == property);
+    if !has("LoadState=loaded") {
+        Err(ValidationError::UnitMissing(unit.to_string()))
+    } else if has("UnitFileState=enabled") {
+        Err(ValidationError::UnitInUse(unit.to_string(), "enabled"))
+    } else if has("ActiveState=active") && !is_ours {
+        Err(ValidationError::UnitInUse(unit.to_string(), "running"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Calls a script with `validate` and the proposed parameters, which must not reach a package that is running.
+fn run_script(paths: &Paths, config: &PackageConfig, node: &str, path: &Path) -> Result<(), ValidationError> {
+    let scratch = StateDir::scratch(paths);
+    scratch.create()?;
+    let run = || {
+        replace(
+            &scratch.file(ENVIRONMENT),
+            files::package_environment(config).as_bytes(),
+            0o600,
+        )?;
+        let mut parameters = Parameters::of(config, node);
+        parameters.log = scratch.log();
+        fs::File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&parameters.log)?;
+        let caller = scratch.file("control");
+        let text = format!(
+            "set -a\n. \"$SG_ENV_FILE\"\nexec {} validate\n",
+            files::shell_quote(&path.to_string_lossy())
+        );
+        replace(&caller, text.as_bytes(), 0o600)?;
+        let log = PackageLog::open(&parameters.log, node)?;
+        let end = script::run(
+            &caller,
+            Verb::Start,
+            Some(SCRIPT_TIMEOUT),
+            &parameters,
+            &log,
+            &mut |_| Ok(()),
+        )?;
+        io::Result::Ok((end, fs::read(&parameters.log)?))
+    };
+    let ran = run();
+    let _ = fs::remove_dir_all(scratch.file(""));
+    let (end, output) = ran?;
+    let output = String::from_utf8_lossy(&output);
+    let why = match (end, output.lines().map(str::trim).rfind(|line| !line.is_empty())) {
+        (ScriptEnd::Exited(0), _) => return Ok(()),
+        (ScriptEnd::Exited(_), Some(line)) => line.chars().filter(|c| !c.is_control()).take(300).collect(),
+        (ScriptEnd::Exited(code), None) => format!("exit status {code}"),
+        (ScriptEnd::TimedOut, _) => "timed out".to_string(),
+        _ => "it was killed".to_string(),
+    };
+    let script = path.to_path_buf();
+    Err(ValidationError::Script { script, why })
+}

@@ -1,0 +1,36 @@
+//! `cmgetpkgenv`: prints the parameters of a package as shell variables.
+
+use clap::Args;
+
+use crate::tools::cm::{self, Site};
+use crate::tools::{InstallDir, Tool};
+use dsau_base::diag::{Exit, Fail};
+use dsau_cluster::files::package_environment;
+
+/// See cmgetpkgenv(8).
+pub static TOOL: Tool = Tool {
+    name: "cmgetpkgenv",
+    section: 8,
+    place: InstallDir::Sbin,
+    command,
+    main,
+};
+
+fn command() -> clap::Command {
+    Options::augment_args(crate::tools::base(
+        "cmgetpkgenv",
+        "Print the parameters of a package as shell variables",
+    ))
+}
+
+#[derive(clap::Args)]
+struct Options {
+    /// The name of the package
+    package: String,
+}
+
+fn main(args: &cm::Args) -> Result<Exit, Fail> {
+    let Options { package } = crate::tools::options(&TOOL, args)?;
+    cm::print(package_environment(Site::open(None)?.package(&package)?).trim_end());
+    Ok(Exit::Done)
+}
