@@ -197,7 +197,7 @@ fn run_script_status_decides_about_other_nodes() {
         let (status, why) = node.run("start");
         assert_eq!(status, ocf, "{why}");
         assert!(
-            why.starts_with(&format!("the run script ended with status {code}; see ")),
+            why.starts_with(&format!("the run script exited with status {code}; see ")),
             "{why}"
         );
         assert!(
@@ -316,7 +316,7 @@ fn late_run_script_is_killed_and_halted() {
     let (status, why) = node.run("start");
     assert_eq!(
         (status, why.as_str()),
-        (1, "the run script did not end within 1 seconds and was killed")
+        (1, "the run script did not finish within 1 seconds and was killed")
     );
     assert!(!alive(node.read("child").trim().parse().unwrap()));
     assert_eq!(node.status("monitor"), 1, "something may be left");
@@ -357,7 +357,7 @@ fn failed_halt_blocks_until_it_succeeds() {
     fs::write(node.path("halt_fails"), "").unwrap();
     let (status, why) = node.run("stop");
     assert!(
-        status == 1 && why.starts_with("the halt script ended with status 1; see "),
+        status == 1 && why.starts_with("the halt script exited with status 1; see "),
         "{status} {why}"
     );
     assert!(
@@ -648,7 +648,7 @@ fn csync_undoes_a_failed_start() {
     fs::write(node.path("vgchange_fails"), "").unwrap();
     let (status, why) = node.run("start");
     assert!(
-        status == 1 && why.contains("the run script ended with status 2"),
+        status == 1 && why.contains("the run script exited with status 2"),
         "{status} {why}"
     );
     fs::remove_file(node.path("vgchange_fails")).unwrap();

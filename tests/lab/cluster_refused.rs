@@ -33,12 +33,12 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "C",
         "s/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 14/",
-        "MEMBER_TIMEOUT is from 1000000 to 300000000 microseconds",
+        "MEMBER_TIMEOUT must be from 1000000 to 300000000 microseconds",
     ),
     (
         "C",
         "s/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 14s/",
-        "MEMBER_TIMEOUT is a number of microseconds, not '14s'",
+        "MEMBER_TIMEOUT must be a number of microseconds, not '14s'",
     ),
     (
         "C",
@@ -100,7 +100,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "P",
         "s/TIMEOUT 60/TIMEOUT 10m/",
-        "RUN_SCRIPT_TIMEOUT is a number of seconds",
+        "RUN_SCRIPT_TIMEOUT must be a number of seconds",
     ),
     (
         "P",
@@ -112,7 +112,11 @@ const MISTAKES: [(&str, &str, &str); 26] = [
         "s/^PACKAGE_NAME.*/PACKAGE_NAME a b/",
         "PACKAGE_NAME takes one value",
     ),
-    ("P", "$a FAILOVER_POLICY FASTEST", "FAILOVER_POLICY is CONFIGURED_NODE"),
+    (
+        "P",
+        "$a FAILOVER_POLICY FASTEST",
+        "FAILOVER_POLICY must be CONFIGURED_NODE",
+    ),
     ("P", "$a CLUSTER_NAME c", "CLUSTER_NAME belongs in a cluster file"),
     (
         "P",

@@ -23,7 +23,7 @@ impl AccessReader {
                 return Err(entry.wrong("ANY_USER cannot be combined with other names: it includes them"));
             }
             if words.len() > USERS_MAX {
-                return Err(entry.wrong(format!("USER_NAME has at most {USERS_MAX} names")));
+                return Err(entry.wrong(format!("USER_NAME takes at most {USERS_MAX} names")));
             }
             let users = if any {
                 Vec::new()

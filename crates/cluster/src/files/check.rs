@@ -32,7 +32,7 @@ pub(super) fn cluster(config: &ClusterConfig, notes: &mut Notes) {
     if let Some(node) = config.nodes.get(NODES_MAX) {
         notes.errors.push(problem(
             &node.name.pos,
-            format!("a cluster has at most {NODES_MAX} nodes"),
+            format!("a cluster can have at most {NODES_MAX} nodes"),
         ));
     }
     names_and_addresses(config, notes);
@@ -87,7 +87,7 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
         if let AccessHost::Named(host) = &rule.host
             && config.node(host.split('.').next().unwrap_or_default()).is_none()
         {
-            let warning = format!("{host} is no node of the cluster, so nobody gets this role");
+            let warning = format!("{host} is not a node of the cluster, so nobody gets this role");
             warn(&rule.users.pos, warning);
         }
     }
@@ -142,14 +142,17 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
         }
         // The quorum server stores the name in a record whose fields these characters separate.
         if let Some(c) = config.name.chars().find(|c| "@=|;".contains(*c)) {
-            let wrong = format!("with a quorum server a cluster name cannot have the character '{c}'");
+            let wrong = format!("with a quorum server a cluster name cannot contain the character '{c}'");
             notes.errors.push(problem(&config.name.pos, wrong));
         }
         return;
     }
     if let Some(lun) = luns.first() {
         if let Some(node) = config.nodes.iter().find(|node| node.lock_lun.is_none()) {
-            let wrong = format!("the node '{}' has no CLUSTER_LOCK_LUN, the others have", node.name);
+            let wrong = format!(
+                "the node '{}' has no CLUSTER_LOCK_LUN, but other nodes have one",
+                node.name
+            );
             notes.errors.push(problem(&node.name.pos, wrong));
         }
         if config.nodes.len() > LOCK_LUN_NODES_MAX {
@@ -234,7 +237,7 @@ fn capacities_and_sites(config: &ClusterConfig, notes: &mut Notes) {
                     let wrong = if alone {
                         format!("{PACKAGE_LIMIT} cannot be combined with other capacities")
                     } else {
-                        format!("a cluster has at most {CAPACITIES_MAX} capacities")
+                        format!("a cluster can have at most {CAPACITIES_MAX} capacities")
                     };
                     notes.errors.push(problem(&capacity.name.pos, wrong));
                 }
@@ -293,7 +296,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
     {
         notes.errors.push(problem(
             &rule.users.pos,
-            "the USER_ROLE in a package file is PACKAGE_ADMIN",
+            "USER_ROLE must be PACKAGE_ADMIN in a package file",
         ));
     }
     for dependency in &config.dependencies {
@@ -318,7 +321,7 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
     let mut errors = Vec::new();
     if let Some(package) = packages.get(cluster.max_packages as usize) {
         let wrong = format!(
-            "MAX_CONFIGURED_PACKAGES is {}: there is no room for '{}'",
+            "package limit ({}) reached: cannot add '{}'; see MAX_CONFIGURED_PACKAGES",
             cluster.max_packages, package.name
         );
         errors.push(problem(&package.name.pos, wrong));
@@ -331,7 +334,7 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
         }
         let same_priority = |other: &&&PackageConfig| package.priority.is_some() && other.priority == package.priority;
         if let (Some(priority), Some(other)) = (&package.priority, earlier.iter().find(same_priority)) {
-            let wrong = format!("the package '{}' has PRIORITY {priority}, too", other.name);
+            let wrong = format!("the package '{}' already has PRIORITY {priority}", other.name);
             errors.push(problem(&priority.pos, wrong));
         }
         in_cluster(cluster, package, &mut errors);
@@ -448,7 +451,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
         {
             errors.push(problem(
                 &rule.users.pos,
-                "the cluster file has a role for the same users already",
+                "the cluster file already has a role for these users",
             ));
         }
     }

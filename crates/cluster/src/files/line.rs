@@ -83,11 +83,11 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         let value = rest.trim_start();
         let value_at = content.len() - value.len();
         if let Some(quote) = unclosed {
-            errors.push(problem(&pos(index, quote), "the quotation mark is never closed"));
+            errors.push(problem(&pos(index, quote), "unterminated quotation mark"));
         } else if let Some(at) = content.find('\u{fffd}') {
-            errors.push(problem(&pos(index, at), "this character is not UTF-8"));
+            errors.push(problem(&pos(index, at), "invalid UTF-8"));
         } else if let Some(at) = content.find(|c: char| c.is_control() && c != '\t') {
-            errors.push(problem(&pos(index, at), "there is a control character here"));
+            errors.push(problem(&pos(index, at), "unexpected control character"));
         } else if let Some((at, found)) = misleading(content) {
             errors.push(problem(&pos(index, at), format!("there is {found} here")));
         } else {

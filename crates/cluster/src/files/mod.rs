@@ -255,7 +255,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
         .filter(|(name, _)| find(table, name).is_some())
     {
         return wrong(
-            format!("there is no blank after {name}"),
+            format!("missing blank after {name}"),
             Some(format!("write '{name} VALUE'")),
         );
     }

@@ -30,7 +30,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
     if let Some(ip) = own.get(LINKS_MAX) {
         return Err(problem(
             &ip.pos,
-            format!("there are at most {LINKS_MAX} heartbeat networks"),
+            format!("at most {LINKS_MAX} heartbeat networks are supported"),
         ));
     }
     let mut links: Vec<Vec<IpAddr>> = own.iter().map(|ip| vec![ip.value]).collect();

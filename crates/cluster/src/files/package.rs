@@ -274,7 +274,7 @@ impl Reader {
             ])?);
             return Ok(());
         }
-        let wrong = || entry.wrong("DEPENDENCY_CONDITION is PACKAGE = UP or PACKAGE = DOWN");
+        let wrong = || entry.wrong("DEPENDENCY_CONDITION must be PACKAGE = UP or PACKAGE = DOWN");
         let (package, state) = entry.text()?.split_once('=').ok_or_else(wrong)?;
         let (package, state) = (package.trim(), state.trim());
         let up = state.eq_ignore_ascii_case("UP");

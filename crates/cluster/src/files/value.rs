@@ -58,7 +58,7 @@ impl Entry {
         let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
         let (last, first) = names.split_last().unwrap_or((&"", &[]));
         Err(self.wrong(format!(
-            "{} is {} or {last}, not '{word}'",
+            "{} must be {} or {last}, not '{word}'",
             self.keyword,
             first.join(", ")
         )))
@@ -75,7 +75,7 @@ impl Entry {
         match word.parse() {
             Ok(number) if (least..=most).contains(&number) => Ok(number),
             _ => Err(self.wrong(format!(
-                "{} is a number from {least} to {most}, not '{word}'",
+                "{} must be a number from {least} to {most}, not '{word}'",
                 self.keyword
             ))),
         }
@@ -91,13 +91,16 @@ impl Entry {
             fits.then(|| format!("times are in microseconds: {seconds} s are {micros}"))
         };
         let Ok(number) = word.parse::<u64>() else {
-            let wrong = format!("{} is a number of microseconds, not '{word}'", self.keyword);
+            let wrong = format!("{} must be a number of microseconds, not '{word}'", self.keyword);
             return Err(self.wrong(wrong).with_hint(digits.parse().ok().and_then(hint)));
         };
         if (least..=most).contains(&number) {
             return Ok(Duration::from_micros(number));
         }
-        let wrong = format!("{} is from {least} to {most} microseconds, not {number}", self.keyword);
+        let wrong = format!(
+            "{} must be from {least} to {most} microseconds, not {number}",
+            self.keyword
+        );
         Err(self.wrong(wrong).with_hint(hint(number)))
     }
 
@@ -111,11 +114,11 @@ impl Entry {
                     "times of packages are in seconds: {micros} microseconds are {}",
                     micros / 1_000_000
                 );
-                let wrong = format!("{} is at most {SECONDS_MAX} seconds, not {micros}", self.keyword);
+                let wrong = format!("{} must be at most {SECONDS_MAX} seconds, not {micros}", self.keyword);
                 Err(self.wrong(wrong).with_hint(Some(hint)))
             }
             _ => Err(self.wrong(format!(
-                "{} is a number of seconds up to {SECONDS_MAX}, not '{word}'",
+                "{} must be a number of seconds up to {SECONDS_MAX}, not '{word}'",
                 self.keyword
             ))),
         }
@@ -127,8 +130,8 @@ impl Entry {
             word if word.eq_ignore_ascii_case("NO_TIMEOUT") => Ok(None),
             // A script that is killed at once can never succeed; 0 is how other tools write "no limit".
             "0" => Err(self
-                .wrong(format!("{} is 0 seconds, in which no script can end", self.keyword))
-                .with_hint(Some("without a limit it is NO_TIMEOUT".into()))),
+                .wrong(format!("{} must be at least 1 second", self.keyword))
+                .with_hint(Some("for no limit, write NO_TIMEOUT".into()))),
             _ => self.seconds().map(Some),
         }
     }
@@ -136,7 +139,7 @@ impl Entry {
     /// An address.
     pub fn ip(&self) -> Result<IpAddr, Problem> {
         let word = self.word()?;
-        let wrong = || self.wrong(format!("{} is an IP address, not '{word}'", self.keyword));
+        let wrong = || self.wrong(format!("{} must be an IP address, not '{word}'", self.keyword));
         let ip: IpAddr = word.parse().map_err(|_| match word.split_once('/') {
             Some((ip, _)) if ip.parse::<IpAddr>().is_ok() => {
                 wrong().with_hint(Some(format!("write '{ip}', without the prefix")))
@@ -158,7 +161,7 @@ impl Entry {
         };
         let wrong = || {
             self.wrong(format!(
-                "{} is the address of a subnet, such as 192.10.25.0, not '{word}'",
+                "{} must be the address of a subnet, such as 192.10.25.0, not '{word}'",
                 self.keyword
             ))
         };
@@ -186,7 +189,7 @@ impl Entry {
         if word.starts_with('/') {
             Ok(PathBuf::from(word))
         } else {
-            Err(self.wrong(format!("{} is a full path, not '{word}'", self.keyword)))
+            Err(self.wrong(format!("{} must be an absolute path, not '{word}'", self.keyword)))
         }
     }
 
@@ -203,7 +206,7 @@ impl Entry {
         let fits = number.filter(|number| *number <= 1_000_000_000 && !whole.is_empty());
         fits.map(Thousandths).ok_or_else(|| {
             let rule = "a number from 0 to 1000000 with at most three decimals";
-            self.wrong(format!("{} is {rule}, not '{word}'", self.keyword))
+            self.wrong(format!("{} must be {rule}, not '{word}'", self.keyword))
         })
     }
 
@@ -213,7 +216,7 @@ impl Entry {
         self.name(
             |name| match name.chars().find(|c| "/\\*{}\"".contains(*c) || c.is_control()) {
                 Some(c) => Err(format!(
-                    "a cluster name cannot have the character '{}'",
+                    "a cluster name cannot contain the character '{}'",
                     c.escape_default()
                 )),
                 None => Ok(()),
@@ -229,7 +232,7 @@ impl Entry {
                 Ok(_) => "write what hostname(1) prints there".to_string(),
                 Err(_) => format!("write '{host}'"),
             };
-            let wrong = format!("{} is a hostname without its domain, not '{word}'", self.keyword);
+            let wrong = format!("{} must be a hostname without its domain, not '{word}'", self.keyword);
             return Err(self.wrong(wrong).with_hint(Some(hint)));
         }
         self.name(|name| {
@@ -244,9 +247,9 @@ impl Entry {
             let ends = name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.ends_with(|c: char| c.is_ascii_alphanumeric());
             let inside = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
             if !ends || !inside {
-                return Err(format!("a package name has letters, digits and '.', '-' or '_' inside, and begins with a letter; '{name}' does not"));
+                return Err(format!("invalid package name '{name}': it must begin with a letter, end with a letter or digit, and contain only these and '.', '-', '_'"));
             }
-            if name.starts_with("sg-") { Err(format!("names that begin with 'sg-' are reserved; '{name}' does")) } else { Ok(()) }
+            if name.starts_with("sg-") { Err(format!("invalid package name '{name}': the prefix 'sg-' is reserved")) } else { Ok(()) }
         })
     }
 
@@ -254,7 +257,8 @@ impl Entry {
     pub fn capacity_name(&self) -> Result<String, Problem> {
         self.name(|name| {
             let fits = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
-            let wrong = || format!("the name of a capacity has letters, digits, '.', '-' and '_'; '{name}' has others");
+            let wrong =
+                || format!("invalid capacity name '{name}': only letters, digits, '.', '-' and '_' are allowed");
             fits.then_some(()).ok_or_else(wrong)
         })
     }
@@ -272,7 +276,7 @@ impl Entry {
     fn name(&self, rule: impl FnOnce(&str) -> Result<(), String>) -> Result<String, Problem> {
         let word = self.word()?;
         if word.chars().count() > NAME_MAX {
-            return Err(self.wrong(format!("{} has at most {NAME_MAX} characters", self.keyword)));
+            return Err(self.wrong(format!("{} must not exceed {NAME_MAX} characters", self.keyword)));
         }
         rule(word).map_err(|wrong| self.wrong(wrong))?;
         Ok(word.to_string())

@@ -99,7 +99,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
         Ok(End::Asked) => Ok(()),
         Ok(End::Terminated) | Err(_) => {
             services.kill();
-            report_loss(parameters, paths, "the supervisor of its services was ended");
+            report_loss(parameters, paths, "the supervisor of its services was terminated");
             Ok(())
         }
         Ok(End::Socket(error)) => Err(error),
@@ -144,7 +144,7 @@ fn serve(services: &Arc<Services>, mut stream: UnixStream, end: &Sender<End>) {
     let ends = matches!(request, Ok(Request::End));
     let reply = match request {
         Err(error) => Reply::Refused {
-            why: format!("the request cannot be read: {error}"),
+            why: format!("cannot read the request: {error}"),
         },
         Ok(Request::Run {
             name,

@@ -54,7 +54,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         .map_err(|why| Fail::new(Exit::Failed, format!("cannot run the service {service}")).because(why))
         .map_err(control_script::explain)?;
     if options.verbose {
-        let _ = Out::stdout().line(format!("The service {service} of the package {package} runs."));
+        let _ = Out::stdout().line(format!("The service {service} of the package {package} is running."));
     }
     Ok(Exit::Done)
 }

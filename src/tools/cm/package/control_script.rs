@@ -14,10 +14,7 @@ pub(super) fn explain(fail: Fail) -> Fail {
 pub(super) fn package() -> Result<String, Fail> {
     let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     set("SG_PACKAGE").or_else(|| set("PACKAGE")).ok_or_else(|| {
-        Fail::new(
-            Exit::Failed,
-            "SG_PACKAGE is not set: it names the package of the service",
-        )
-        .hint("this command works in the control script of a package")
+        Fail::new(Exit::Failed, "SG_PACKAGE is not set")
+            .hint("this command is meant to be called by the control script of a package")
     })
 }

@@ -53,7 +53,7 @@ fn equals_sign_after_keyword() {
     bad_cluster(
         "CLUSTER_NAME alpha",
         "CLUSTER_NAME=alpha",
-        "c:1:1: there is no blank after CLUSTER_NAME (write 'CLUSTER_NAME VALUE')",
+        "c:1:1: missing blank after CLUSTER_NAME (write 'CLUSTER_NAME VALUE')",
     );
 }
 
@@ -62,12 +62,12 @@ fn seconds_instead_of_microseconds() {
     bad_cluster(
         "14000000",
         "14",
-        "c:18:16: MEMBER_TIMEOUT is from 1000000 to 300000000 microseconds, not 14 (times are in microseconds: 14 s are 14000000)",
+        "c:18:16: MEMBER_TIMEOUT must be from 1000000 to 300000000 microseconds, not 14 (times are in microseconds: 14 s are 14000000)",
     );
     bad_cluster(
         "14000000",
         "14s",
-        "c:18:16: MEMBER_TIMEOUT is a number of microseconds, not '14s' (times are in microseconds: 14 s are 14000000)",
+        "c:18:16: MEMBER_TIMEOUT must be a number of microseconds, not '14s' (times are in microseconds: 14 s are 14000000)",
     );
 }
 
@@ -99,7 +99,7 @@ fn node_with_domain() {
     bad_cluster(
         "NODE_NAME b",
         "NODE_NAME b.example.org",
-        "c:11:11: NODE_NAME is a hostname without its domain, not 'b.example.org' (write 'b')",
+        "c:11:11: NODE_NAME must be a hostname without its domain, not 'b.example.org' (write 'b')",
     );
 }
 
@@ -117,12 +117,12 @@ fn impossible_address() {
     bad_cluster(
         "10.0.0.2",
         "10.0.0.256",
-        "c:15:18: HEARTBEAT_IP is an IP address, not '10.0.0.256'",
+        "c:15:18: HEARTBEAT_IP must be an IP address, not '10.0.0.256'",
     );
     bad_cluster(
         "10.0.0.2",
         "10.0.0.2/24",
-        "c:15:18: HEARTBEAT_IP is an IP address, not '10.0.0.2/24' (write '10.0.0.2', without the prefix)",
+        "c:15:18: HEARTBEAT_IP must be an IP address, not '10.0.0.2/24' (write '10.0.0.2', without the prefix)",
     );
 }
 
@@ -149,7 +149,7 @@ fn lock_that_one_node_cannot_reach() {
     bad_cluster(
         "QS_HOST qs.example.org\nNODE_NAME a\n",
         "NODE_NAME a\nCLUSTER_LOCK_LUN /dev/sdb1\n",
-        "c:11:11: the node 'b' has no CLUSTER_LOCK_LUN, the others have",
+        "c:11:11: the node 'b' has no CLUSTER_LOCK_LUN, but other nodes have one",
     );
 }
 
@@ -246,7 +246,7 @@ fn subnet_outside_the_cluster() {
     bad_package(
         "10.0.0.0",
         "10.0.0.7/24",
-        "p:9:8: SUBNET is the address of a subnet, such as 192.10.25.0, not '10.0.0.7/24' (10.0.0.7/24 is an address in the subnet 10.0.0.0)",
+        "p:9:8: SUBNET must be the address of a subnet, such as 192.10.25.0, not '10.0.0.7/24' (10.0.0.7/24 is an address in the subnet 10.0.0.0)",
     );
 }
 
@@ -255,7 +255,7 @@ fn host_instead_of_subnet() {
     bad_package(
         "10.0.0.0",
         "10.0.0.2",
-        "p:9:8: SUBNET is the address of a subnet, such as 192.10.25.0, not '10.0.0.2' (the address of a subnet ends in zero bits)",
+        "p:9:8: SUBNET must be the address of a subnet, such as 192.10.25.0, not '10.0.0.2' (the address of a subnet ends in zero bits)",
     );
 }
 
@@ -273,7 +273,7 @@ fn relative_script() {
     bad_package(
         "/etc/cmcluster/web/web.sh",
         "web.sh",
-        "p:4:12: RUN_SCRIPT is a full path, not 'web.sh'",
+        "p:4:12: RUN_SCRIPT must be an absolute path, not 'web.sh'",
     );
 }
 
@@ -282,7 +282,7 @@ fn microseconds_instead_of_seconds() {
     bad_package(
         "TIMEOUT 600",
         "TIMEOUT 600000000",
-        "p:5:20: RUN_SCRIPT_TIMEOUT is at most 4294 seconds, not 600000000 (times of packages are in seconds: 600000000 microseconds are 600)",
+        "p:5:20: RUN_SCRIPT_TIMEOUT must be at most 4294 seconds, not 600000000 (times of packages are in seconds: 600000000 microseconds are 600)",
     );
 }
 
@@ -291,7 +291,7 @@ fn unknown_word() {
     bad_package(
         "NODE_NAME b",
         "FAILBACK_POLICY AUTO",
-        "p:2:17: FAILBACK_POLICY is MANUAL or AUTOMATIC, not 'AUTO'",
+        "p:2:17: FAILBACK_POLICY must be MANUAL or AUTOMATIC, not 'AUTO'",
     );
 }
 
@@ -347,7 +347,7 @@ fn all_errors_of_a_file_are_told_at_once() {
     assert_eq!(
         said(&errors),
         [
-            "c:1:14: a cluster name cannot have the character '/'",
+            "c:1:14: a cluster name cannot contain the character '/'",
             "c:2:1: unknown keyword NODE_NAM (did you mean 'NODE_NAME'?)",
             "c:3:1: QS_HOST has no value",
             "c:4:16: MEMBER_TIMEOUT takes one value; '2' is a second one"
@@ -414,6 +414,6 @@ fn lines_without_effect_are_warnings() {
     );
     assert_eq!(
         said("USER_HOST b", "USER_HOST noir"),
-        ["c:22:11: noir is no node of the cluster, so nobody gets this role"]
+        ["c:22:11: noir is not a node of the cluster, so nobody gets this role"]
     );
 }

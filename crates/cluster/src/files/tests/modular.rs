@@ -103,8 +103,8 @@ fn mistakes_are_reported_at_their_place() {
         ),
         (
             "10.0.0.9",
-            "11.0.0.9",
-            "p:21:12: 11.0.0.9 is not a host address in the subnet 10.0.0.0",
+            "12.0.0.9",
+            "p:21:12: 12.0.0.9 is not a host address in the subnet 10.0.0.0",
         ),
         ("10.0.0.9", "10.0.0.2", "p:21:12: 10.0.0.2 is the address of node 'b'"),
         (

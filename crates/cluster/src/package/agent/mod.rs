@@ -374,14 +374,14 @@ impl Agent {
             Ok(restored) => {
                 if let Ok(log) = self.log() {
                     for ip in restored {
-                        log.line(&format!("The address {ip} was gone and has been added again"));
+                        log.line(&format!("The address {ip} was missing and has been restored"));
                     }
                 }
                 Ok(())
             }
             Err((ip, error)) => refuse(
                 Status::Generic,
-                format!("the address {ip} is gone and cannot be added again: {error}"),
+                format!("the address {ip} is missing and cannot be restored: {error}"),
             ),
         }
     }
@@ -438,7 +438,7 @@ impl Agent {
 
     fn ended(&self, script: &str, code: i32) -> String {
         let log = self.parameters.log.display();
-        format!("the {script} script ended with status {code}; see {log}")
+        format!("the {script} script exited with status {code}; see {log}")
     }
 
     /// Kills the services that a script has not halted, and ends their supervisor.
@@ -452,5 +452,5 @@ impl Agent {
 
 fn timed_out(script: &str, limit: Option<Duration>) -> String {
     let seconds = limit.unwrap_or_default().as_secs();
-    format!("the {script} script did not end within {seconds} seconds and was killed")
+    format!("the {script} script did not finish within {seconds} seconds and was killed")
 }
