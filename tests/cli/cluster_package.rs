@@ -52,6 +52,7 @@ impl Node {
                 &format!("#!/bin/sh\necho {tool} \"$@\" >>@/told\n"),
             );
         }
+        node.script("conf", "SGSBIN=@/opt/dsau/sbin\n");
         node.script("service", SERVICE);
         fs::write(node.path("restarts"), "").unwrap();
         node.script("control", CONTROL);
@@ -76,6 +77,7 @@ impl Node {
         let mut command = Command::new(env!("CARGO_BIN_EXE_cmserviced"));
         let path = format!("{}:{}", self.path("tools").display(), std::env::var("PATH").unwrap());
         command.arg(action).env("PATH", path).env("DSAU_ROOT", self.root.path());
+        command.env("SGCONFFILE", self.path("conf"));
         command
             .env("OCF_RESOURCE_INSTANCE", "csync")
             .env("OCF_RESKEY_CRM_meta_on_node", "n1");
@@ -575,7 +577,7 @@ fn commands_of_control_scripts_name_what_is_missing() {
 
 /// The control script of csync, with programs in its path that only write down how they were called.
 fn csync_node() -> Node {
-    let mut node = Node::new();
+    let node = Node::new();
     for tool in ["vgchange", "fsck", "cmmodnet"] {
         let text = format!("#!/bin/sh\necho {tool} \"$@\" >>@/steps\n[ ! -e @/{tool}_fails ]\n");
         node.script(&format!("opt/dsau/sbin/{tool}"), &text);
@@ -590,7 +592,6 @@ fn csync_node() -> Node {
     );
     node.script("opt/dsau/sbin/mountpoint", "#!/bin/sh\n[ -e @/mounted ] && echo 7:0\n");
     node.script("opt/dsau/sbin/fuser", "#!/bin/sh\necho fuser >>@/steps\n");
-    node.script("conf", "SGSBIN=@/opt/dsau/sbin\n");
     let template = include_str!("../../share/templates/serviceguard/csync.script.template");
     let values = [
         ("VOL_GRP", "/dev/vgcsync"),
@@ -609,8 +610,6 @@ fn csync_node() -> Node {
     }
     assert!(!script.contains("<%"));
     node.script("control", &script);
-    let conf = node.path("conf").display().to_string();
-    node.parameters.push(("SGCONFFILE".to_string(), conf));
     node
 }
 

@@ -32,18 +32,11 @@ pub(crate) fn scenario(node: &Node, script: &str) {
     }
     install_engine(node.root.path());
     symlink(env!("CARGO_BIN_EXE_cmmodnet"), node.path("opt/dsau/sbin/cmmodnet")).unwrap();
-    fs::write(
-        node.path("conf"),
-        format!("SGSBIN={}\n", node.path("opt/dsau/sbin").display()),
-    )
-    .unwrap();
     let agent = node.command("start");
     let mut shell = Command::new("unshare");
     shell.args(["-mnpf", "bash", "-c", &format!("{PRELUDE}{script}\nexit 0")]);
     shell.envs(agent.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    shell
-        .env("agent", agent.get_program())
-        .env("SGCONFFILE", node.path("conf"));
+    shell.env("agent", agent.get_program());
     let output = shell
         .env("cmmakepkg", env!("CARGO_BIN_EXE_cmmakepkg"))
         .output()
