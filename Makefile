@@ -128,7 +128,8 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	put 644 init/bash_completion.d $(DESTDIR)/etc/bash_completion.d
 	[ ! -d $(DESTDIR)/sbin ] || [ -e $(DESTDIR)/sbin/init.d ] || ln -sfn ..$(INITD) $(DESTDIR)/sbin/init.d
 	[ -e $(DESTDIR)/etc/cmcluster.conf ] || install -m 644 init/cmcluster.conf $(DESTDIR)/etc/cmcluster.conf
-	install -d $(DESTDIR)/etc/cmcluster
+	install -d $(DESTDIR)/etc/cmcluster/scripts/mscripts
+	ln -sfn ../../../../opt/dsau/libexec/package_utils.sh $(DESTDIR)/etc/cmcluster/scripts/mscripts/utils.sh
 	mandoc -T markdown man/cfagent.conf.5 >$(OPT)/share/doc/cfengine/reference.md
 	chmod 644 $(OPT)/share/doc/cfengine/reference.md
 	ln -sfn ../share/doc/cfengine $(OPT)/doc/cfengine
