@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
+#[path = "scale_parts/staged.rs"]
+mod staged;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -109,7 +112,7 @@ impl Bench {
     }
 
     fn tree(&self) -> PathBuf {
-        self.root.path().join("server/srv")
+        self.paths("server").master().join("master_files/all")
     }
 
     /// Creates the tree, the keys and policy of the server, and the keys of the clients.
@@ -177,16 +180,19 @@ impl Bench {
         self.try_ask(client, known).unwrap()
     }
 
-    fn try_ask(&self, client: usize, known: Option<[u8; 32]>) -> Result<Option<[u8; 32]>, SourceError> {
-        let options = Options {
+    fn options(&self, client: usize) -> Options {
+        Options {
             paths: self.paths(&format!("c{client}")),
             port: self.port,
             connect: Duration::from_secs(60),
             timeout: Duration::from_secs(60),
             bind: Some(address(client)),
             ..Options::default()
-        };
-        let mut remote = connect(&SERVER.to_string(), &options)?;
+        }
+    }
+
+    fn try_ask(&self, client: usize, known: Option<[u8; 32]>) -> Result<Option<[u8; 32]>, SourceError> {
+        let mut remote = connect(&SERVER.to_string(), &self.options(client))?;
         match remote.list(&self.tree(), &all(), known)? {
             Listing::Unchanged => Ok(known),
             Listing::Entries(entries, digest) => {
@@ -468,6 +474,8 @@ fn main() {
             bench.prepare(clients.iter().copied().max().unwrap_or(1));
             clients.iter().for_each(|count| bench.reports(*count));
         }
+        "staged" => clients.iter().take(1).for_each(|count| bench.staged_crowd(*count)),
+        "delta" => bench.staged_delta(),
         "content" => {
             bench.prepare(1);
             bench.content();

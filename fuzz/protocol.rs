@@ -120,7 +120,7 @@ pub fn session(input: &[u8]) {
             if known && user == "root" {
                 Ok(())
             } else {
-                Err("a reason for the log".to_string())
+                Err(dsau::serve::Refusal::identity("a reason for the log"))
             }
         });
         assert_eq!(asked_who, usize::from(!welcomed && matches!(asked, Request::Hello(_))));
@@ -254,10 +254,7 @@ fn read(known: bool, replies: Vec<Reply>) {
     for reply in replies {
         let last = reply.clone();
         match manifest.take(reply) {
-            Err(what) => {
-                assert!(!what.is_empty());
-                return;
-            }
+            Err(_) => return,
             Ok(None) => {}
             Ok(Some(Listing::Unchanged)) => {
                 assert!(known && last == Reply::Unchanged && manifest.body.is_empty());

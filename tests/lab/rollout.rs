@@ -1,1 +1,79 @@
-//! rollout
+//! Staging and rollouts with real agents. `rollout-mistakes` and `rollout-faults` beside this file try more, and take longer.
+
+use support::lab::Lab;
+use support::lab_site::{FILES, INPUTS};
+
+const POLICY: &str = r#"
+classes: any:: web = ( client1 )
+shellcommands: etc_site_nft_changed:: "/usr/sbin/nft -f /etc/site.nft"
+"#;
+
+fn golden(lab: &Lab, path: &str, text: &str) {
+    lab.ok(
+        "master",
+        &format!("install -D -m 644 /dev/stdin {FILES}/{path} <<'END'\n{text}\nEND"),
+    );
+}
+
+/// The content of a file on the master and the clients; `-` where it is missing.
+fn everywhere(lab: &Lab, path: &str) -> [String; 3] {
+    ["master", "client1", "client2"]
+        .map(|host| lab.ok(host, &format!("cat {path} 2>/dev/null || echo -")).trim().into())
+}
+
+#[track_caller]
+fn stops(lab: &Lab, texts: &[&str]) {
+    let ran = lab.sh("master", "cfrun --batch 1 --confirm-timeout 3");
+    assert!(
+        ran.code == 1 && texts.iter().all(|text| ran.all().contains(text)),
+        "{}",
+        ran.all()
+    );
+    assert_eq!(everywhere(lab, "/etc/release"), ["two"; 3]);
+}
+
+#[test]
+fn bad_change_stops_at_the_first_host() {
+    if !testkit::has_program("nft") {
+        return;
+    }
+    let Some(lab) = Lab::trusted(3) else { return };
+    golden(&lab, "all/etc/release", "one");
+    golden(&lab, "all/etc/site.nft", "flush ruleset");
+    lab.ok("master", "csync_wizard --enable files --enable staging client1 client2");
+    lab.ok(
+        "master",
+        &format!("cat >>{INPUTS}/cf.main <<'END'{POLICY}END\ncfrun --exit-status"),
+    );
+
+    golden(&lab, "all/etc/release", "two");
+    golden(&lab, "web/etc/key", "secret");
+    let preview = lab.ok("master", "cfrun --preview --exit-status");
+    assert!(preview.contains("+two") && preview.contains("/etc/key"), "{preview}");
+    lab.ok(
+        "master",
+        "cfrun --exit-status @web && cfagent -q && ssh client2 /opt/dsau/sbin/cfagent -q",
+    );
+    assert_eq!(everywhere(&lab, "/etc/release"), ["one", "two", "one"]);
+    lab.ok("master", "cfrun --exit-status --batch 1");
+    assert_eq!(everywhere(&lab, "/etc/release"), ["two"; 3]);
+    assert_eq!(everywhere(&lab, "/etc/key"), ["-", "secret", "-"]);
+    let claim = lab.sh("client2", "cfagent -q -Dweb --exit-status");
+    assert!(claim.code == 1 && claim.all().contains("denied"), "{}", claim.all());
+
+    golden(&lab, "all/etc/release", "three");
+    golden(&lab, "all/etc/new", "new");
+    golden(&lab, "all/etc/site.nft", "typo");
+    stops(
+        &lab,
+        &["syntax error", "2 hosts were not touched", "not undone: shellcommands"],
+    );
+    assert_eq!(everywhere(&lab, "/etc/new"), ["-"; 3]);
+
+    let rule = format!("ip saddr {} drop", lab.address("master"));
+    let table = format!("table inet site {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}");
+    golden(&lab, "all/etc/site.nft", &table);
+    stops(&lab, &["client1.lab.example.com: back on the previous revision"]);
+    lab.ok("master", "cfrun --rollback --exit-status");
+    assert_eq!(everywhere(&lab, "/etc/release"), ["two"; 3]);
+}

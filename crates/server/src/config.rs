@@ -53,6 +53,26 @@ pub struct Config {
     pub launcher: Vec<BString>,
 }
 
+/// Why a host may not connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum ConnectionRefusal {
+    #[error("Denying connection from non-authorized IP (AllowConnectionsFrom)")]
+    NotAllowed,
+    #[error("Denying connection from non-authorized IP (DenyConnectionsFrom)")]
+    Denied,
+    #[error("Denying repeated connection (AllowMultipleConnectionsFrom)")]
+    Repeated,
+}
+
+/// Why a user may not start the agent.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AgentRefusal {
+    #[error("AllowUsers does not name {0}")]
+    User(String),
+    #[error("no cfrunCommand with an absolute path is defined")]
+    NoCommand,
+}
+
 impl Default for Config {
     fn default() -> Self {
         Config {
@@ -133,21 +153,20 @@ impl Config {
     }
 
     /// Why a host may not connect; `None` if it may.
-    pub fn refuses_connection(&self, peer: &Peer) -> Option<&'static str> {
+    pub fn refuses_connection(&self, peer: &Peer) -> Option<ConnectionRefusal> {
         if self.allow.as_ref().is_some_and(|allow| !grants(allow, peer)) {
-            return Some("Denying connection from non-authorized IP (AllowConnectionsFrom)");
+            return Some(ConnectionRefusal::NotAllowed);
         }
-        denies(&self.deny, peer).then_some("Denying connection from non-authorized IP (DenyConnectionsFrom)")
+        denies(&self.deny, peer).then_some(ConnectionRefusal::Denied)
     }
 
     /// Why a user may not start the agent; `None` if they may.
-    pub fn refuses_agent(&self, user: &str) -> Option<String> {
+    pub fn refuses_agent(&self, user: &str) -> Option<AgentRefusal> {
         if !self.users.iter().any(|allowed| allowed == user) {
-            return Some(format!("AllowUsers does not name {user}"));
+            return Some(AgentRefusal::User(user.into()));
         }
         let program = self.command.first();
-        (!program.is_some_and(|program| program.starts_with(b"/")))
-            .then(|| "no cfrunCommand with an absolute path is defined".to_string())
+        (!program.is_some_and(|program| program.starts_with(b"/"))).then_some(AgentRefusal::NoCommand)
     }
 
     /// Whether the rules for connections contain host names.
@@ -285,6 +304,8 @@ impl ConfigReader<'_> {
     fn patterns(&mut self, word: &BStr, pos: &Pos, what: &str, list: ListKind) -> Vec<HostPattern> {
         let domain = self.context.get("domain").map(|domain| domain.to_string());
         let domain = domain.filter(|domain| !domain.is_empty() && domain != "undefined.domain");
+        // Confirmed names are complete: without a domain, a short name that forbids something would match nobody.
+        let domain = domain.or_else(|| (list == ListKind::Forbids).then(|| "*".to_string()));
         match HostPattern::parse(word, self.context.split(), domain.as_deref()) {
             Ok(patterns) => patterns,
             Err(error) => {
@@ -334,6 +355,11 @@ impl ConfigReader<'_> {
                 if !path.starts_with(b"/") || path.split_str("/").any(|part| part == b"..") {
                     self.error(rule.pos.clone(), format!("{path} is not an absolute path without '..'"));
                     continue;
+                }
+                if list == ListKind::Forbids && path.find_byteset("*?").is_some() {
+                    let message =
+                        format!("wildcards in the path {path} are taken literally, so the rule may deny nothing");
+                    self.warnings.push(policy_error(rule.pos.clone(), message));
                 }
                 rules.push(AccessRule {
                     path,

@@ -17,7 +17,7 @@ use bstr::BString;
 use nix::unistd::{Gid, Group, Uid, User};
 
 use super::admission::ConnectionSlot;
-use super::config::Config;
+use super::config::{Config, ConnectionRefusal};
 use super::context::ServerContext;
 use super::files::TreeReader;
 use super::identity::identify;
@@ -84,8 +84,8 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     }
     if let Err(why) = check_connection_access(&mut slot, &config, &peer, context.timeouts.slot) {
         ::log::warn!("{address}: refused: {why}");
-        if config.refuses_connection(&peer).is_some() {
-            record_refusal(context, address, "root", why, now());
+        if why != ConnectionRefusal::Repeated {
+            record_refusal(context, address, "root", &why.to_string(), now());
         }
         return incoming.reject();
     }
@@ -117,12 +117,12 @@ fn check_connection_access(
     config: &Config,
     peer: &Peer,
     timeout: Duration,
-) -> Result<(), &'static str> {
+) -> Result<(), ConnectionRefusal> {
     if let Some(reason) = config.refuses_connection(peer) {
         return Err(reason);
     }
     if !grants(&config.multiple, peer) && !slot.claim_address(peer.address, timeout) {
-        return Err("Denying repeated connection (AllowMultipleConnectionsFrom)");
+        return Err(ConnectionRefusal::Repeated);
     }
     Ok(())
 }
@@ -232,7 +232,7 @@ impl Connection<'_> {
         let (mut greeted, mut recognized) = (None, None);
         let action = self.session.handle(config, now, id, request, &mut |user| {
             greeted = Some(user.to_string());
-            recognized = Some(identify(config, &context.keys, peer, user, key)?);
+            recognized = Some(identify(config, &context.keys, peer, user, key).map_err(Refusal::identity)?);
             Ok(())
         });
         if let Some(recognized) = recognized {

@@ -51,7 +51,7 @@ mod threads;
 mod timeouts;
 mod trees;
 
-pub use config::Config;
+pub use config::{AgentRefusal, Config, ConnectionRefusal};
 pub use exec::changes_task;
 pub use rules::Peer;
 pub use session::{Refusal, Session, SessionAction};

@@ -86,7 +86,15 @@ fn parse_pattern(part: &[u8], domain: Option<&str>, patterns: &mut Vec<HostPatte
         .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '*' | '?'))
     {
         // A final dot says that the name is complete. Confirmed names have none.
-        let text = dsau_base::text::normalized_host_name(&text).into_owned();
+        let mut text = dsau_base::text::normalized_host_name(&text).into_owned();
+        // A domain, as hosts_access(5) writes it.
+        if text.starts_with('.') {
+            text.insert(0, '*');
+        }
+        // No name has an empty label, so the pattern would match nobody.
+        if text.split('.').any(str::is_empty) {
+            return Err(wrong());
+        }
         if let Some(domain) = domain.filter(|_| !part.contains_str(".") && !text.contains(['*', '?'])) {
             patterns.push(HostPattern::Name(format!("{text}.{}", domain.to_ascii_lowercase())));
         }
@@ -424,6 +432,8 @@ mod tests {
             "$(domain_list)",
             "10.*.3.4",
             "10.1.?",
+            "a..example.org",
+            "..",
         ] {
             assert!(HostPattern::parse(word.into(), b':', None).is_err(), "{word}");
         }
@@ -458,6 +468,18 @@ mod tests {
         assert!(!granted(&access, "/etc/ssh", &peer("10.0.0.1", &["h.evil.net"])));
         // A host without a name may be the denied one.
         assert!(!granted(&access, "/etc/ssh", &peer("10.0.0.1", &[])));
+    }
+
+    #[test]
+    fn leading_dot_means_the_domain() {
+        assert!(denies(
+            &list(".guest.example.org"),
+            &peer("10.0.0.1", &["h.guest.example.org"])
+        ));
+        assert!(!denies(
+            &list(".guest.example.org"),
+            &peer("10.0.0.1", &["myguest.example.org"])
+        ));
     }
 
     #[test]

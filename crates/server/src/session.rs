@@ -113,6 +113,11 @@ impl Refusal {
         }
     }
 
+    /// Refuses the key of a client. Only the log has the reason.
+    pub fn identity(log: impl Into<String>) -> Self {
+        Refusal::fatal(Code::Identity, "the key of this host is not accepted", log)
+    }
+
     fn fatal(code: Code, text: impl Into<String>, log: impl Into<String>) -> Self {
         Refusal {
             close: true,
@@ -163,14 +168,14 @@ impl Session {
     }
 
     /// Handles a request. `identify` checks that the key of the connection belongs to this user at the client's
-    /// address; its error goes to the log only. `now` is in seconds since the epoch.
+    /// address. `now` is in seconds since the epoch.
     pub fn handle(
         &mut self,
         config: &Config,
         now: i64,
         id: u32,
         request: Request,
-        identify: &mut dyn FnMut(&str) -> Result<(), String>,
+        identify: &mut dyn FnMut(&str) -> Result<(), Refusal>,
     ) -> SessionAction {
         match (&self.state, request) {
             (SessionState::Greeting, Request::Hello(hello)) => match self.greet(config, now, &hello, identify) {
@@ -239,10 +244,10 @@ impl Session {
         config: &Config,
         now: i64,
         hello: &Hello,
-        identify: &mut dyn FnMut(&str) -> Result<(), String>,
+        identify: &mut dyn FnMut(&str) -> Result<(), Refusal>,
     ) -> Result<u16, Refusal> {
         let user = hello.user.to_str_lossy();
-        identify(&user).map_err(|log| Refusal::fatal(Code::Identity, "the key of this host is not accepted", log))?;
+        identify(&user)?;
         let (low, high) = hello.versions;
         let version = high.min(VERSIONS.1);
         if version < low.max(VERSIONS.0) {
@@ -271,7 +276,7 @@ impl Session {
     fn exec(&self, config: &Config, args: &[BString], classes: &[BString]) -> SessionAction {
         let refuse = |log: String| SessionAction::Refuse(Refusal::request(Code::Refused, exec::REFUSED, log));
         if let Some(reason) = config.refuses_agent(&self.user) {
-            return refuse(reason);
+            return refuse(reason.to_string());
         }
         if !classes.is_empty() && !classes.iter().any(|class| config.classes.contains(class)) {
             return SessionAction::Irrelevant;

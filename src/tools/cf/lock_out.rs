@@ -1,5 +1,5 @@
 //! Keeps a push from locking the master out of its clients. They get cfservd.conf and update.conf with the policy: with a wrong
-//! user, address or master there, no later push could mend it.
+//! user, address or master there, no later push could fix it.
 
 use super::policy_reader::{PolicyReader, policy_host};
 use dsau_base::diag::{Exit, Fail};
@@ -46,10 +46,11 @@ fn refusal(config: &Config) -> Option<String> {
             names: name.map(|name| name.to_ascii_lowercase()).into_iter().collect(),
         }
     });
-    let refused: Vec<Option<&str>> = peers.map(|peer| config.refuses_connection(&peer)).collect();
+    let refused: Vec<_> = peers.map(|peer| config.refuses_connection(&peer)).collect();
     // Which address clients see depends on their network: one that is let in will do.
     if let Some(reason) = refused.iter().min().copied().flatten() {
         return Some(reason.to_string());
     }
-    config.refuses_agent(&dsau_agent::owner::user_name(nix::unistd::getuid().as_raw()))
+    let user = dsau_agent::owner::user_name(nix::unistd::getuid().as_raw());
+    config.refuses_agent(&user).map(|reason| reason.to_string())
 }

@@ -45,8 +45,8 @@ fn bad_batch_returns_the_touched_hosts() {
     site.cfrun(&["--rollback"]).success();
     assert_eq!(
         site.motds(),
-        ["trial"; 3],
-        "a rollback skips the revision that was stopped"
+        ["one"; 3],
+        "a rollback skips revisions that not all hosts had"
     );
 }
 

@@ -56,8 +56,10 @@ pub struct Push {
     pub left_out: usize,
     /// Its result: `12 hosts: 12 done`. Empty if it was interrupted.
     pub outcome: String,
-    /// It was a rollout that stopped, and its hosts went back. A rollback skips it.
+    /// It is a rollout that did not succeed. A rollback skips it.
     pub stopped: bool,
+    /// With staging: only some hosts got it. A rollback of all hosts skips it.
+    pub partial: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,7 +235,7 @@ impl PushLog {
 
     /// The push whose tree a rollback restores: the newest one with an older tree than the last push. After a rollback the
     /// search starts from the restored tree, so that another rollback goes further back.
-    pub fn before_last(&self) -> io::Result<Option<u64>> {
+    pub fn before_last(&self, for_all: bool) -> io::Result<Option<u64>> {
         let pushes = self.pushes()?;
         let find = |number: u64| pushes.iter().find(|push| push.number == number);
         let mut now = pushes.last();
@@ -245,7 +247,12 @@ impl PushLog {
         let Some(now) = now else { return Ok(None) };
         let current = self.without_clients(now.number)?;
         let earlier = pushes.iter().position(|push| push.tree == now.tree).unwrap_or_default();
-        for push in pushes.iter().take(earlier).rev().filter(|push| !push.stopped) {
+        for push in pushes
+            .iter()
+            .take(earlier)
+            .rev()
+            .filter(|push| !(push.stopped || for_all && push.partial))
+        {
             if !self.without_clients(push.number)?.changes(&current).is_empty() {
                 return Ok(Some(push.number));
             }

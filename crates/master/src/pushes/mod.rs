@@ -26,6 +26,6 @@ pub(crate) use log::file_of;
 pub(crate) use tree::{MAX_POLICY, ObjectKind, path_of};
 
 pub use content::Retention;
-pub use git::git_commit;
+pub use git::{git_commit, git_repository};
 pub use log::{Push, PushLog};
 pub use tree::{Change, TreeState, WORK_FILES, is_work_file};

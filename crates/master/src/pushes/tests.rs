@@ -19,7 +19,7 @@ fn earlier_tree_is_restored() {
     site.write("inputs/cf.main", "one\n");
     site.write("motd", "hello\n");
     symlink("motd", tree.join("link")).unwrap();
-    assert_eq!(log().before_last().unwrap(), None);
+    assert_eq!(log().before_last(true).unwrap(), None);
     site.record();
     site.write("inputs/cf.main", "two\n");
     fs::remove_file(tree.join("motd")).unwrap();
@@ -33,7 +33,7 @@ fn earlier_tree_is_restored() {
         diff.contains("-one\n+two") && diff.contains("--- a/motd\n+++ /dev/null"),
         "{diff}"
     );
-    assert_eq!(log().before_last().unwrap(), Some(1));
+    assert_eq!(log().before_last(true).unwrap(), Some(1));
     assert_eq!(log().restore(1).unwrap().len(), 4);
     assert_eq!([site.read("inputs/cf.main"), site.read("link")], ["one\n", "hello\n"]);
     assert!(!tree.join("new").exists());
@@ -41,7 +41,7 @@ fn earlier_tree_is_restored() {
         restores: 1,
         ..Push::default()
     });
-    assert_eq!(log().before_last().unwrap(), None);
+    assert_eq!(log().before_last(true).unwrap(), None);
     log().restore(3).unwrap();
     assert_eq!(site.read("new/file"), "new\n");
 }
@@ -185,7 +185,7 @@ fn histories_of_members_are_merged() {
     let numbers: Vec<(u64, u64)> = pushes.iter().map(|push| (push.number, push.tree)).collect();
     assert_eq!(numbers, [(3, 3), (1, 0), (4, 0), (2, 0), (5, 5), (6, 6)]);
     assert!(pushes[2].changes.is_empty());
-    assert_eq!(log.before_last().unwrap(), Some(5));
+    assert_eq!(log.before_last(true).unwrap(), Some(5));
     log.restore(3).unwrap();
     assert_eq!(site.read("motd"), "single");
 }

@@ -42,7 +42,7 @@ pub struct Catalog {
 /// One version of the file of targets.
 pub(super) struct Snapshot {
     /// Device, inode, size and ctime of the file.
-    stamp: (u64, u64, u64, i64, i64),
+    pub stamp: (u64, u64, u64, i64, i64),
     pub master: Master,
     /// The working tree and the records, with links resolved.
     pub real: [PathBuf; 2],

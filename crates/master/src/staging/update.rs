@@ -253,10 +253,10 @@ impl<'a> Staging<'a> {
     }
 
     /// Adds a tree to the history, without a push.
-    fn record(&self, tree: &TreeState, outcome: &str) -> Result<Revision, StagingError> {
+    fn record(&self, tree: &TreeState, outcome: &str, partial: bool) -> Result<Revision, StagingError> {
         let log = self.master.push_log()?;
         let mut entry = self.lock.entry();
-        outcome.clone_into(&mut entry.outcome);
+        (entry.outcome, entry.partial) = (outcome.into(), partial);
         let push = log.record(entry, tree)?;
         Ok(log.revision(push, tree)?)
     }
@@ -285,7 +285,7 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     let mut staging = Staging::with(master, &lock, Targets::default());
     staging.register_listed()?;
     let frozen = staging.freeze()?;
-    let revision = staging.record(&frozen, "staging enabled")?;
+    let revision = staging.record(&frozen, "staging enabled", false)?;
     staging.targets.default.revision = revision.number;
     staging.assign(&revision, None)?;
     Ok(revision.number)
@@ -339,7 +339,11 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
         for number in staging.targets.current() {
             if let Some(tree) = edited(master, number, paths, edit)? {
                 staging.protect(&tree);
-                let revision = staging.record(&tree, &format!("csync_wizard: {what}"))?;
+                let revision = staging.record(
+                    &tree,
+                    &format!("csync_wizard: {what}"),
+                    number != staging.targets.default.revision,
+                )?;
                 staging.targets.ids.insert(revision.number, revision.id);
                 amended.insert(number, revision.number);
             }

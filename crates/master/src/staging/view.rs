@@ -146,15 +146,16 @@ impl RevisionView {
         Err(io::Error::from(nix::errno::Errno::ELOOP).into())
     }
 
-    /// Equal for views that have the same listing of `root` with the same selection.
-    pub fn listing_key(&self, root: &BStr) -> BString {
+    /// Equal for views that have the same listing of `root` with this selection.
+    pub fn listing_key(&self, root: &BStr, select: &Select) -> BString {
         let Revision { number, id, .. } = self.revision();
         let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
         let mut key = format!("{number} {id} {ends:?}");
-        if below(root, GOLDEN.into()).is_some() {
-            let (host, stamp) = (&self.assignment.host, self.assignment.snapshot.targets.private.len());
+        // The names in `master_files`, which every run asks for, are the same for all hosts.
+        if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
+            let (host, stamp) = (&self.assignment.host, self.assignment.snapshot.stamp);
             let own = host_classes(host).map(|class| self.tree.directories.contains(&class).then_some(class));
-            key += &format!(" {stamp} {own:?} {:?}", self.groups.values());
+            key += &format!(" {stamp:?} {own:?} {:?}", self.groups.values());
         }
         [key.as_bytes(), b"\0", root].concat().into()
     }

@@ -105,5 +105,5 @@ pub(super) fn listing<'a>(
         let (entries, unread) = revision.list(root, select);
         Ok(TreeSnapshot::new(entries, unread, select, Moment::now(), true))
     };
-    (revision.listing_key(root), list)
+    (revision.listing_key(root, select), list)
 }

@@ -48,7 +48,7 @@ fn requests_before_hello_are_refused() {
         assert!(matches!(action, SessionAction::Refuse(Refusal { close: true, .. })));
     }
     let mut session = Session::default();
-    let action = session.handle(&config, 0, 1, hello(0), &mut |_| Err("why".to_string()));
+    let action = session.handle(&config, 0, 1, hello(0), &mut |_| Err(Refusal::identity("why")));
     let SessionAction::Refuse(refusal) = action else {
         panic!()
     };

@@ -20,6 +20,21 @@ pub enum Listing {
     Entries(Vec<Entry>, [u8; 32]),
 }
 
+/// What a server sent instead of a valid manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ManifestError {
+    #[error("a manifest that is too long")]
+    TooLong,
+    #[error("a manifest whose entries are out of order")]
+    Order,
+    #[error("an invalid manifest entry")]
+    Entry,
+    #[error("a manifest that does not match its digest")]
+    Digest,
+    #[error("an unexpected reply in a manifest")]
+    Reply,
+}
+
 /// A manifest that is being received.
 #[derive(Default)]
 pub struct Manifest {
@@ -44,8 +59,7 @@ impl Manifest {
     }
 
     /// Takes the next reply; the last one gives the manifest. After an error all of it must be dropped.
-    pub fn take(&mut self, reply: Reply) -> Result<Option<Listing>, &'static str> {
-        const ENDLESS: &str = "a manifest that does not end";
+    pub fn take(&mut self, reply: Reply) -> Result<Option<Listing>, ManifestError> {
         match reply {
             Reply::Alive => {}
             Reply::Unchanged if self.known && self.entries.is_empty() && self.unread.is_empty() => {
@@ -53,24 +67,24 @@ impl Manifest {
             }
             Reply::Entries(more) => {
                 if self.entries.len() + more.len() > MAX_ENTRIES || !self.unread.is_empty() {
-                    return Err(ENDLESS);
+                    return Err(ManifestError::TooLong);
                 }
                 for entry in more {
                     if !self.order.takes(&entry) {
-                        return Err("a manifest in disorder");
+                        return Err(ManifestError::Order);
                     }
                     if wire::put_entry(&entry, &mut self.body).is_err() {
-                        return Err("an entry that cannot be");
+                        return Err(ManifestError::Entry);
                     }
                     if self.body.len() > MAX_BYTES {
-                        return Err(ENDLESS);
+                        return Err(ManifestError::TooLong);
                     }
                     self.entries.push(entry);
                 }
             }
             Reply::Unread { path, text } => {
                 if self.unread.len() >= MAX_ENTRIES || self.body.len() > MAX_BYTES {
-                    return Err(ENDLESS);
+                    return Err(ManifestError::TooLong);
                 }
                 let mut scratch = Vec::new();
                 let why = dsau_base::log::clean(&text.to_string());
@@ -86,11 +100,11 @@ impl Manifest {
             }
             Reply::ManifestEnd { count, digest } => {
                 if count != self.entries.len() as u64 || digest != dsau_base::digest::blake3(&self.body) {
-                    return Err("a manifest that does not agree with its digest");
+                    return Err(ManifestError::Digest);
                 }
                 return Ok(Some(Listing::Entries(std::mem::take(&mut self.entries), digest)));
             }
-            _ => return Err("a reply that does not belong into a manifest"),
+            _ => return Err(ManifestError::Reply),
         }
         Ok(None)
     }

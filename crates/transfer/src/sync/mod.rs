@@ -31,7 +31,7 @@ mod remote;
 
 pub use assembly::{Assembly, RangeSource};
 pub use connect::{Compress, Options, connect, is_disconnect, ping, port, resolve};
-pub use manifest::{Listing, Manifest};
+pub use manifest::{Listing, Manifest, ManifestError};
 pub use manifest_cache::ManifestCache;
 pub use plan::Plan;
 pub use remote::Remote;

@@ -134,7 +134,7 @@ impl Remote {
                     self.unread = manifest.unread;
                     return Ok(Some((listing, manifest.body)));
                 }
-                Err(what) => return Err(self.broken(what)),
+                Err(what) => return Err(self.broken(&what.to_string())),
             }
         }
     }

@@ -45,6 +45,11 @@ pub struct HandshakeVerifier {
     signed: Option<(Vec<u8>, Vec<u8>)>,
 }
 
+/// Why a proof was not accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidProof(pub &'static str);
+
 impl HandshakeVerifier {
     /// Begins a handshake with a new random number.
     pub fn new(identity: Identity) -> Result<Self, TlsError> {
@@ -87,7 +92,11 @@ impl HandshakeVerifier {
     }
 
     /// Returns the key that the client has proved to hold in this handshake, or why the proof is not valid.
-    pub fn verify(self, proof: &ClientProof) -> Result<PublicKey, &'static str> {
+    pub fn verify(self, proof: &ClientProof) -> Result<PublicKey, InvalidProof> {
+        self.check(proof).map_err(InvalidProof)
+    }
+
+    fn check(self, proof: &ClientProof) -> Result<PublicKey, &'static str> {
         let (signed_hash, signature) = self.signed.as_ref().ok_or("nothing was signed")?;
         let transcript = &proof.transcript[..];
         let mut messages = Messages(transcript);

@@ -122,7 +122,10 @@ fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<
     at_client.join().unwrap().unwrap();
     shown(&mut proof);
     let verifier = Arc::into_inner(shared).unwrap().into_inner().unwrap();
-    (client_key.public(), verifier.verify(&proof))
+    (
+        client_key.public(),
+        verifier.verify(&proof).map_err(|invalid| invalid.0),
+    )
 }
 
 #[test]

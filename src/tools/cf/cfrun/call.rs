@@ -17,6 +17,7 @@ use dsau_base::sys::Paths;
 use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{DEFAULT_PARALLEL, MAX_PARALLEL, Run};
 use dsau_master::fleet::Archive;
+use dsau_master::pushes::Push;
 use dsau_master::rollout::Rollout;
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
@@ -73,7 +74,10 @@ impl Call<'_> {
             }
             self.register(staging, &list, &hosts)?;
         }
-        let prepared = self.prepare(staging.as_mut(), &hosts, is_for_all)?;
+        let clients = |hosts: &mut dyn Iterator<Item = &CfrunHost>| hosts.filter(|host| host.line > 0).count();
+        let has_all_clients = is_for_all
+            || given.file.is_none() && clients(&mut hosts.iter().copied()) == clients(&mut list.hosts.iter());
+        let prepared = self.prepare(staging.as_mut(), &hosts, is_for_all, has_all_clients)?;
         if given.preview {
             options.extend(["--dry-run", "--diff"].map(BString::from));
         }
@@ -192,8 +196,14 @@ impl Call<'_> {
         staging: Option<&mut Staging<'_>>,
         hosts: &[&CfrunHost],
         is_for_all: bool,
+        has_all_clients: bool,
     ) -> Result<Prepared, Fail> {
-        let restores = history::roll_back(&self.given.pushes, &self.paths, self.master.map(|(_, lock)| lock))?;
+        let restores = history::roll_back(
+            &self.given.pushes,
+            &self.paths,
+            self.master.map(|(_, lock)| lock),
+            has_all_clients,
+        )?;
         let mut prepared = Prepared::default();
         let Some(((master, lock), staging)) = self.master.zip(staging) else {
             push::check_policy(&self.paths, &self.given)?;
@@ -213,8 +223,14 @@ impl Call<'_> {
             prepared.candidate = Some(staging.offer(&frozen).map_err(push::failed)?);
             return Ok(prepared);
         }
-        let (number, revision) =
-            push::record(master, lock, &frozen, restores).map_err(|error| push::failed(error.into()))?;
+        let entry = Push {
+            restores,
+            // Until it has succeeded.
+            stopped: self.given.batch.is_some(),
+            partial: !has_all_clients,
+            ..lock.entry()
+        };
+        let (number, revision) = push::record(master, entry, &frozen).map_err(|error| push::failed(error.into()))?;
         let names = host_names(hosts);
         if self.given.batch.is_none() {
             staging

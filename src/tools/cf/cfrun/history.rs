@@ -9,7 +9,7 @@ use super::role;
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::PushLock;
-use dsau_master::pushes::{Push, PushLog, Retention, git_commit};
+use dsau_master::pushes::{Push, PushLog, Retention, git_repository};
 
 /// Paths of one push in the list.
 const MAX_PATHS: usize = 3;
@@ -74,7 +74,7 @@ fn as_json(push: &Push) -> String {
     json!({
         "push": push.number, "at": at.to_string(), "user": push.user, "commit": push.commit,
         "restores": (push.restores > 0).then_some(push.restores), "changes": changes, "left_out": push.left_out,
-        "outcome": push.outcome, "revision": (push.tree > 0).then_some(push.tree), "stopped": push.stopped,
+        "outcome": push.outcome, "revision": (push.tree > 0).then_some(push.tree), "stopped": push.stopped, "partial": push.partial,
     })
     .to_string()
 }
@@ -115,7 +115,7 @@ fn as_text(push: &Push) -> String {
 }
 
 /// Restores the tree for `--rollback`; gives the number of the push that it is taken from.
-pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock>) -> Result<u64, Fail> {
+pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock>, for_all: bool) -> Result<u64, Fail> {
     let Some(number) = options.rollback else {
         return Ok(0);
     };
@@ -124,7 +124,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
     let target = match number {
         Some(number) => number,
         None => log
-            .before_last()
+            .before_last(for_all)
             .map_err(cannot("cannot read the history of pushes"))?
             .ok_or_else(|| {
                 Fail::new(Exit::Failed, "there is no earlier push to go back to").hint("cfrun --history lists them")
@@ -157,7 +157,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
     for path in changed.iter().take(20) {
         stderr_line(&format!("  {}", harmless(path).as_bstr()));
     }
-    if git_commit(&paths.master()).is_some() {
+    if git_repository(&paths.master()).is_some() {
         stderr_line("  hint: the tree is under git: commit what was restored");
     }
     Ok(target)

@@ -9,7 +9,7 @@ use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
-use dsau_master::pushes::{Retention, TreeState, git_commit};
+use dsau_master::pushes::{Push, Retention, TreeState, git_commit};
 use dsau_master::staging::{self, Review, Staging, StagingError};
 use dsau_master::{Master, NotMaster, PushLock};
 use dsau_transfer::fsx::Revision;
@@ -112,10 +112,13 @@ fn print_some(indent: &str, lines: &[BString]) {
 }
 
 /// Adds a push of a frozen tree to the history; returns its number and its revision.
-pub fn record(master: &Master, lock: &PushLock, frozen: &TreeState, restores: u64) -> io::Result<(u64, Revision)> {
-    let mut entry = lock.entry();
-    entry.commit = git_commit(master.tree()).unwrap_or_default();
-    entry.restores = restores;
+pub fn record(master: &Master, mut entry: Push, frozen: &TreeState) -> io::Result<(u64, Revision)> {
+    match git_commit(master.tree()) {
+        Ok(commit) => entry.commit = commit.unwrap_or_default(),
+        Err(error) => stderr_line(&format!(
+            "cfrun: warning: cannot read the git commit for the history: {error}"
+        )),
+    }
     let log = master.push_log()?;
     let number = log.record(entry, frozen)?;
     Ok((number, log.revision(number, frozen)?))
@@ -134,7 +137,14 @@ pub fn record_live(master: &Master, lock: &PushLock, restores: u64) -> Option<u6
             print_some("  ", &kept);
             stderr_line("  hint: 'cexec -w @cfrun rm FILE' removes a file on the clients; the master has its own copy");
         }
-        record(master, lock, &frozen, restores)
+        record(
+            master,
+            Push {
+                restores,
+                ..lock.entry()
+            },
+            &frozen,
+        )
     };
     recorded().inspect_err(unrecorded).ok().map(|(number, _)| number)
 }

@@ -78,7 +78,10 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
     let written = |host: &CfrunHost, name: &str| same_host(&host.name, name) || same_host(&host.written, name);
     let begins = |host: &CfrunHost, name: &str| {
         let first = host.name.split('.').next().unwrap_or_default();
-        first.eq_ignore_ascii_case(name)
+        // An address has no short form.
+        let is_name = host.name.parse::<std::net::IpAddr>().is_err();
+        let short = name.split('.').next().unwrap_or_default();
+        is_name && (same_host(first, name) || same_host(&host.name, short))
     };
     let all = std::mem::take(&mut selection.hosts);
     let mut wanted = vec![false; all.len()];
