@@ -76,7 +76,7 @@ fn cfkey_check_names_every_fault_of_a_pair() {
         .arg("--check")
         .assert()
         .code(1)
-        .stderr(predicate::str::contains("there is no key file"));
+        .stderr(predicate::str::contains("does not exist"));
     cfkey(root.path()).assert().success();
     cfkey(root.path())
         .arg("--check")

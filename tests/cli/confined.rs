@@ -250,7 +250,7 @@ fn killed_network_process_is_restarted() {
     master.says("the network process ended (signal: 9 (SIGKILL)): it is started again in");
     // New connections wait in the backlog of the listener.
     assert_eq!(names(&master, &client), ["", "one"]);
-    master.says("the network process runs again");
+    master.says("the network process was restarted");
     assert_ne!(only_child(master.pid()), first);
 }
 

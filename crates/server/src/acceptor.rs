@@ -125,12 +125,9 @@ impl Acceptor {
             *last_expiry = now;
             let before = now.checked_sub(timeouts.handshake);
             match before.and_then(|before| connections.expire(before)) {
-                Some((1, last)) => ::log::warn!("{last}: refused: it was silent during the handshake"),
+                Some((1, last)) => ::log::warn!("{last}: refused: handshake timed out"),
                 Some((count, last)) => {
-                    ::log::warn!(
-                        "{last}: refused: it was silent during the handshake, as {} others",
-                        count - 1
-                    );
+                    ::log::warn!("{last}: refused: handshake timed out, and {} more", count - 1);
                 }
                 None => {}
             }

@@ -58,7 +58,7 @@ impl ChunkCache {
         tick: &mut dyn FnMut() -> io::Result<()>,
     ) -> io::Result<Result<Arc<ChunkList>, Refusal>> {
         if want.size > MAX_CHUNKED_SIZE {
-            let text = format!("{} is too large for a list of its chunks", want.path);
+            let text = format!("{} is too large for delta transfer", want.path);
             return Ok(Err(Refusal::request(Code::Limit, text.clone(), text)));
         }
         let meta = file_meta(file)?;

@@ -244,10 +244,7 @@ impl ConfigReader<'_> {
             "on" | "true" | "yes" => true,
             "off" | "false" | "no" => false,
             other => {
-                self.error(
-                    self.place_of(name),
-                    format!("{name} = ( {other} ) is neither on nor off"),
-                );
+                self.error(self.place_of(name), format!("{name} = ( {other} ) must be on or off"));
                 default
             }
         }
@@ -276,7 +273,7 @@ impl ConfigReader<'_> {
             _ => {
                 self.error(
                     self.place_of(name),
-                    format!("{name} = ( {text} ) is not a number above 0"),
+                    format!("{name} = ( {text} ) must be a positive number"),
                 );
                 default
             }

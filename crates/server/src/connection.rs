@@ -286,10 +286,10 @@ impl Connection<'_> {
     fn file_report(&self, report: &[u8], now: i64) {
         let user = self.session.user();
         if !is_agent_user(user) {
-            return ::log::debug!("{}: the report of {user} does not count", self.client);
+            return ::log::debug!("{}: ignoring the report of user {user}", self.client);
         }
         let Some(mut report) = RunReport::decode(report) else {
-            return ::log::warn!("{}: sent a report that cannot be read", self.client);
+            return ::log::warn!("{}: sent an invalid report", self.client);
         };
         // Older agents do not know which revision they were served.
         if let Some(served) = self.served.revision().filter(|_| !self.session.revisions()) {
@@ -300,7 +300,7 @@ impl Connection<'_> {
         let archive = Archive::below(&Paths::from_env().state());
         let address = self.peer.address.to_string();
         if let Err(error) = archive.file(&self.key.spki(), &address, name, report, now) {
-            ::log::warn!("{}: its report cannot be kept: {error}", self.client);
+            ::log::warn!("{}: cannot store its report: {error}", self.client);
         }
     }
 

@@ -215,7 +215,7 @@ impl<'a> AccessView<'a> {
         Refusal::request(
             Code::Refused,
             denied(asked),
-            format!("{asked}: a directory on the way cannot be resolved: {error}"),
+            format!("{asked}: cannot resolve a parent directory: {error}"),
         )
     }
 

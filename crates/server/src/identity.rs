@@ -52,7 +52,7 @@ pub fn identify(
             file: store.trusted_file(user, trusted.address).map_err(|e| e.to_string())?,
             address: trusted.address,
             note: Some(format!(
-                "its address changes (DynamicAddresses), key of {}",
+                "dynamic address (DynamicAddresses), key of {}",
                 trusted.address
             )),
         });

@@ -15,7 +15,7 @@ pub(super) fn log_failed_handshake(address: IpAddr, error: &TlsError) {
     match error {
         TlsError::KeyRefused => ::log::warn!("{address}: hung up: it does not accept the key of this server"),
         TlsError::Io(e) if e.kind() == ErrorKind::TimedOut => {
-            ::log::warn!("{address}: refused: it was silent during the handshake");
+            ::log::warn!("{address}: refused: handshake timed out");
         }
         TlsError::Io(e) => ::log::debug!("{address}: no handshake: {e}"),
         error => ::log::warn!("{address}: refused: no handshake: {error}"),

@@ -310,9 +310,9 @@ fn describe(request: &Request) -> &'static str {
 
 fn expected(state: &SessionState) -> &'static str {
     match state {
-        SessionState::Greeting => "a greeting was due",
-        SessionState::Ready => "a request was due",
-        SessionState::Fetching { .. } => "a list of files was due",
+        SessionState::Greeting => "a greeting was expected",
+        SessionState::Ready => "a request was expected",
+        SessionState::Fetching { .. } => "a list of files was expected",
     }
 }
 

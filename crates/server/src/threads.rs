@@ -13,6 +13,6 @@ pub(super) fn spawn(address: IpAddr, work: impl FnOnce() + Send + 'static) {
         .stack_size(STACK_SIZE)
         .spawn(work);
     if let Err(error) = thread {
-        ::log::error!("{address}: refused: no thread for it: {error}");
+        ::log::error!("{address}: refused: cannot start a thread: {error}");
     }
 }

@@ -42,7 +42,7 @@ fn command() -> clap::Command {
         .action(ArgAction::Version);
     Options::augment_args(crate::tools::base(
         "cfkey",
-        "Make, show and check the key pair of this host",
+        "Create, show and check the key pair of this host",
     ))
     .disable_version_flag(true)
     .arg(version.help("Print the version"))
@@ -114,7 +114,7 @@ fn report(mut faults: Vec<KeyError>) -> Fail {
     }
     match last {
         Some(fault @ KeyError::Missing(_)) => {
-            Fail::new(Exit::Failed, fault).hint("cfkey without options makes a key pair")
+            Fail::new(Exit::Failed, fault).hint("cfkey without options creates a key pair")
         }
         Some(fault) => Fail::new(Exit::Failed, fault),
         None => Fail::silent(Exit::Failed),

@@ -51,10 +51,10 @@ struct Options {
     /// Print the output of the agents without the lines around it
     #[arg(short = 'S', long)]
     silent: bool,
-    /// Say what is done
+    /// Print what is done
     #[arg(short, long)]
     verbose: bool,
-    /// Say more
+    /// Print more detail
     #[arg(short, long)]
     debug: bool,
     /// Put the output of each host into a file of this directory

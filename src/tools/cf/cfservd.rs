@@ -115,7 +115,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if policy.seen.is_empty() {
         return Err(
             Fail::new(Exit::Policy, format!("there is no policy file {}", policy.entry))
-                .hint(format!("it belongs into {}", policy.paths.inputs().display())),
+                .hint(format!("it belongs in {}", policy.paths.inputs().display())),
         );
     }
     if let Some(ask) = PolicyQuery::new(options.lint, None, options.json) {

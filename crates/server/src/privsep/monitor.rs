@@ -155,7 +155,7 @@ impl NetworkProcess {
             Err(error) => {
                 state.ending = Some(child);
                 return Err(match error.kind() {
-                    ErrorKind::WouldBlock => io::Error::new(ErrorKind::TimedOut, "it does not begin to serve"),
+                    ErrorKind::WouldBlock => io::Error::new(ErrorKind::TimedOut, "it did not become ready"),
                     _ => error,
                 });
             }
@@ -175,7 +175,7 @@ impl NetworkProcess {
                 state.ending = Some(child);
                 Err(io::Error::other(match other {
                     Some((ControlMessage::StartFailed, text)) => String::from_utf8_lossy(text).into_owned(),
-                    _ => "it ended before it could serve".to_string(),
+                    _ => "it exited before it was ready".to_string(),
                 }))
             }
         }
@@ -196,7 +196,7 @@ impl NetworkProcess {
                 return Some(wait);
             }
             match self.spawn(&mut state) {
-                Ok(_) => ::log::info!("the network process runs again"),
+                Ok(_) => ::log::info!("the network process was restarted"),
                 Err(error) => {
                     let delay = state.schedule_restart();
                     ::log::error!("the network process cannot be started, next try in {delay:?}: {error}");

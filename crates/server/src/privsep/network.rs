@@ -97,7 +97,7 @@ impl LogForwarder {
         if log::set_boxed_logger(Box::new(LogForwarder(control))).is_ok() {
             log::set_max_level(level);
         }
-        std::panic::set_hook(Box::new(|info| log::error!("a fault of the program: {info}")));
+        std::panic::set_hook(Box::new(|info| log::error!("internal error: {info}")));
     }
 }
 
@@ -211,7 +211,7 @@ impl ClientProxy<'_> {
     fn serve(context: &NetworkContext, slot: ConnectionSlot, tcp: TcpStream, address: IpAddr) {
         let mut monitor = match MonitorChannel::open(context, &tcp) {
             Ok(monitor) => monitor,
-            Err(error) => return log::error!("{address}: refused: it cannot be handed over: {error}"),
+            Err(error) => return log::error!("{address}: refused: cannot pass the connection to the monitor: {error}"),
         };
         let nonce = match monitor.read(&[MessageKind::Proceed, MessageKind::Denied, MessageKind::Full]) {
             Ok(Some(MessageKind::Proceed)) => <[u8; 32]>::try_from(monitor.body.as_slice()),

@@ -41,7 +41,7 @@ pub(super) fn write_all_from(
         drop(full);
         let (written, wrote) = writer
             .join()
-            .unwrap_or_else(|_| (0, Err(io::Error::other("the thread that writes came to an end"))));
+            .unwrap_or_else(|_| (0, Err(io::Error::other("the writer thread exited"))));
         // A write error is the cause of the read error that follows it.
         (written, wrote.and(read))
     })

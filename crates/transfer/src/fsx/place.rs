@@ -61,10 +61,7 @@ fn split(path: &Path) -> io::Result<(PathBuf, BString)> {
     let name = match path.components().next_back() {
         Some(Component::Normal(name)) => BString::from(name.as_bytes()),
         _ => {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                "not the path of an object in a directory",
-            ));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"));
         }
     };
     let parent = match path.parent() {

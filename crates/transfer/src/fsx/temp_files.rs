@@ -77,7 +77,7 @@ fn create_as(dir: &Dir, name: impl Fn() -> BString) -> io::Result<(BString, File
     }
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
-        "no free name for a new file",
+        "cannot find an unused temporary name",
     ))
 }
 

@@ -25,7 +25,7 @@ pub enum KeyError {
     /// The message is that of cfengine 2.
     #[error("A key file already exists at {0}.")]
     Exists(PathBuf),
-    #[error("there is no key file {0}")]
+    #[error("key file {0} does not exist")]
     Missing(PathBuf),
     #[error("{file} is not {expected}")]
     Format { file: PathBuf, expected: &'static str },
@@ -36,10 +36,10 @@ pub enum KeyError {
     Mode { file: PathBuf, mode: u32, wanted: u32 },
     #[error("{file} belongs to user {uid}, not to you")]
     Owner { file: PathBuf, uid: u32 },
-    #[error("'{0}' cannot be a user name in a key file's name")]
+    #[error("'{0}' is not a valid user name for a key file")]
     User(String),
     #[error("{file}: {error}")]
     Io { file: PathBuf, error: io::Error },
-    #[error("the system gives no random numbers")]
+    #[error("cannot get random numbers")]
     Random,
 }

@@ -37,7 +37,7 @@ impl std::fmt::Display for DamagedFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} is damaged ({})", self.file.display(), self.why)?;
         match &self.set_aside {
-            Some(place) => write!(f, "; it was set aside as {} and a new one is begun", place.display()),
+            Some(place) => write!(f, "; renamed it to {} and started a new one", place.display()),
             None => Ok(()),
         }
     }
@@ -127,7 +127,7 @@ impl Store {
         if self.reads_only {
             Err(io::Error::new(
                 io::ErrorKind::ReadOnlyFilesystem,
-                "nothing is written now",
+                "the state is read-only",
             ))
         } else {
             Ok(())
@@ -173,9 +173,7 @@ fn checked_body(bytes: &[u8]) -> Result<&[u8], String> {
         return Err("it is too large".into());
     }
     let (head, body) = bytes.split_once_str("\n").ok_or("it has no first line")?;
-    let sum = head
-        .strip_prefix(MAGIC.as_bytes())
-        .ok_or("it does not begin as our files do")?;
+    let sum = head.strip_prefix(MAGIC.as_bytes()).ok_or("it has an invalid header")?;
     if sum != blake3::hash(body).to_hex().as_bytes() {
         return Err("its checksum is wrong".into());
     }

@@ -160,10 +160,7 @@ impl<'a, O: Old, A: RangeSource> Assembly<'a, O, A> {
         let count = self.came.len() as u64;
         if count == 0 || count > self.due {
             self.came.clear();
-            return Err(io::Error::new(
-                ErrorKind::InvalidData,
-                "parts of a file that were not asked for",
-            ));
+            return Err(io::Error::new(ErrorKind::InvalidData, "unrequested parts of a file"));
         }
         self.due -= count;
         Ok(())

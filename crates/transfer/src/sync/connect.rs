@@ -344,7 +344,7 @@ impl ConnectParams {
                 SourceError::Authentication(format!("{server} does not accept the key of this host"))
             }
             TlsError::Denied => SourceError::Refused(format!(
-                "{server} does not accept connections from this address, or no second one"
+                "{server} refuses connections from this address, or already has one"
             )),
             TlsError::Busy => SourceError::Busy(
                 format!("{server}: Server is currently too busy -- increase MaxConnections or Splaytime?"),

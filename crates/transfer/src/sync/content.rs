@@ -11,7 +11,7 @@ use crate::tls::Deadline;
 use crate::wire::{self, Code, Reply};
 use dsau_base::digest::{Blake3, Digest};
 
-const WRONG_DIGEST: &str = "content that does not agree with its digest";
+const WRONG_DIGEST: &str = "content that does not match its digest";
 
 /// The reader of one file.
 pub(super) struct Content<'a> {
@@ -128,7 +128,7 @@ impl<'a> Content<'a> {
         match self.stream.reply(header)? {
             Reply::FileEnd { .. } if self.left > 0 => return broken("less content than was announced"),
             Reply::FileEnd { digest } if self.wanted.is_some_and(|wanted| wanted != digest) => {
-                return broken("other content than its manifest says");
+                return broken("content that does not match its manifest");
             }
             Reply::FileEnd { digest } => match &self.hasher {
                 Some(hasher) if hasher.finish() != digest => return broken(WRONG_DIGEST),
@@ -136,7 +136,7 @@ impl<'a> Content<'a> {
                 None => self.end = Some(End::Unverified(digest)),
             },
             Reply::FileError { code, text } => self.end = Some(End::Error(code, text)),
-            _ => return broken("a reply that does not belong into a file"),
+            _ => return broken("an unexpected reply in a file"),
         }
         Ok(())
     }

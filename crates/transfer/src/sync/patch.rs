@@ -67,7 +67,7 @@ impl Remote {
             return Ok(false);
         };
         let Some(plan) = Plan::new(entry.size, chunks) else {
-            return Err(self.broken("chunks that do not make the file"));
+            return Err(self.broken("chunks that do not add up to the file"));
         };
         let want = want_of(entry);
         let parts = Parts {
@@ -111,7 +111,7 @@ impl Remote {
                 Reply::Chunks(more) => {
                     sum += more.iter().map(|chunk| u64::from(chunk.len)).sum::<u64>();
                     if sum > entry.size || chunks.len() + more.len() > MAX_FILE_CHUNKS {
-                        return Err(self.broken("chunks that do not end"));
+                        return Err(self.broken("too many chunks"));
                     }
                     chunks.extend(more);
                 }
@@ -120,7 +120,7 @@ impl Remote {
                 }
                 Reply::FileEnd { digest } => return Ok(Some((chunks, digest))),
                 Reply::FileError { .. } | Reply::Error { .. } => return Ok(None),
-                _ => return Err(self.broken("a reply that does not belong among chunks")),
+                _ => return Err(self.broken("an unexpected reply in a chunk list")),
             }
         }
     }
@@ -185,7 +185,7 @@ impl RangeSource for Parts<'_> {
                 Ok(())
             }
             Reply::FileError { text, .. } | Reply::Error { text, .. } => Err(self.refused(&text)),
-            _ => Err(self.broken("a reply that does not belong to parts of a file")),
+            _ => Err(self.broken("an unexpected reply to a range request")),
         }
     }
 
@@ -193,7 +193,7 @@ impl RangeSource for Parts<'_> {
         let piece = match self.reply()? {
             Reply::Data(piece) if !piece.is_empty() && piece.len() as u64 <= self.left => piece,
             Reply::FileError { text, .. } => return Err(self.refused(&text)),
-            _ => return Err(self.broken("parts of a file that were not asked for")),
+            _ => return Err(self.broken("unrequested parts of a file")),
         };
         self.left -= piece.len() as u64;
         self.hasher.update(&piece);
@@ -201,7 +201,7 @@ impl RangeSource for Parts<'_> {
             match self.reply()? {
                 Reply::FileEnd { digest } if digest == self.hasher.finish() => {}
                 Reply::FileError { text, .. } => return Err(self.refused(&text)),
-                _ => return Err(self.broken("parts of a file that do not agree with their digest")),
+                _ => return Err(self.broken("parts of a file that do not match their digest")),
             }
         }
         Ok(piece)

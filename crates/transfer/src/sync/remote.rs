@@ -190,7 +190,7 @@ impl Remote {
                 Reply::Alive => {}
                 Reply::Exit { status } => return Ok(status),
                 Reply::Error { code, text } => return Err(self.params.server_error(code, &text)),
-                _ => return Err(self.broken("a reply that does not belong to a command")),
+                _ => return Err(self.broken("an unexpected reply to a command")),
             }
         }
     }
@@ -341,10 +341,10 @@ impl Remote {
                 self.stream = None;
                 return Err(self.params.server_error(code, &text));
             }
-            _ => return Err(self.broken("a reply that does not belong into a fetch")),
+            _ => return Err(self.broken("an unexpected reply in a fetch")),
         };
         if size != entry.size {
-            return Err(self.broken("a file of another size"));
+            return Err(self.broken("a file of the wrong size"));
         }
         let Some(mut stream) = self.stream.take() else {
             return Err(self.params.lost(ErrorKind::UnexpectedEof.into()));
@@ -444,7 +444,7 @@ impl Source for Remote {
             (Some(received), _) => received,
         };
         match received {
-            (Listing::Unchanged, _) => Err(self.broken("an answer that was not asked for")),
+            (Listing::Unchanged, _) => Err(self.broken("an unrequested reply")),
             (Listing::Entries(entries, digest), body) => {
                 // Caches only complete manifests that are long enough to save time.
                 if let Some(manifest_cache) = &self.manifest_cache
@@ -501,7 +501,7 @@ impl Source for Remote {
                 groups: with_names(groups, group_names),
             }),
             Reply::Error { code, text } => Err(self.params.server_error(code, &text)),
-            _ => Err(self.broken("a reply that has no names of owners")),
+            _ => Err(self.broken("an unexpected reply to a request for owner names")),
         }
     }
 
@@ -532,7 +532,7 @@ impl Source for Remote {
         match self.reply(id)? {
             Reply::FetchEnd => Ok(()),
             Reply::Error { code, text } => Err(self.params.server_error(code, &text)),
-            _ => Err(self.broken("a reply that does not belong into a fetch")),
+            _ => Err(self.broken("an unexpected reply in a fetch")),
         }
     }
 

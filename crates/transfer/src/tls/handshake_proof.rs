@@ -56,7 +56,7 @@ impl HandshakeVerifier {
         let mut nonce = [0; 32];
         SystemRandom::new()
             .fill(&mut nonce)
-            .map_err(|_| TlsError::Protocol("the system has no random numbers".to_string()))?;
+            .map_err(|_| TlsError::Protocol("cannot get random numbers".to_string()))?;
         Ok(HandshakeVerifier {
             identity,
             nonce,
@@ -77,10 +77,10 @@ impl HandshakeVerifier {
             .strip_prefix(&SIGNED_PADDING[..])
             .and_then(|rest| rest.strip_prefix(SERVER_CONTEXT));
         let Some(hash) = hash.filter(|hash| matches!(hash.len(), 32 | 48)) else {
-            return Err(refused("this is not what a server signs"));
+            return Err(refused("not a server's CertificateVerify"));
         };
         if self.signed.is_some() {
-            return Err(refused("a handshake has one"));
+            return Err(refused("already signed in this handshake"));
         }
         let signer = self.identity.key.key.choose_scheme(&[SignatureScheme::ED25519]);
         let signature = match signer {
@@ -108,14 +108,14 @@ impl HandshakeVerifier {
         messages.take(HandshakeType::ClientHello)?;
         let server_hello = messages.take(HandshakeType::ServerHello)?;
         if server_hello.get(SERVER_RANDOM) != Some(&self.nonce[..]) {
-            return Err("it is of another handshake");
+            return Err("it belongs to another handshake");
         }
-        let algorithm = hash_algorithm(server_hello).ok_or("it has no suite that is known")?;
+        let algorithm = hash_algorithm(server_hello).ok_or("unknown cipher suite")?;
         messages.take(HandshakeType::EncryptedExtensions)?;
         messages.take(HandshakeType::CertificateRequest)?;
         let our_key = self.identity.key.cert.first().ok_or("there is no key")?;
         if key_in_certificate(messages.take(HandshakeType::Certificate)?)? != &our_key[..] {
-            return Err("another key than ours was shown to the client");
+            return Err("the client was shown a key other than ours");
         }
         // Our signature is over everything up to here.
         let signed_len = transcript.len() - messages.0.len();
@@ -131,7 +131,7 @@ impl HandshakeVerifier {
         let client_key = key_in_certificate(messages.take(HandshakeType::Certificate)?)?;
         let client_key = PublicKey::from_spki(client_key).ok_or("the client showed no Ed25519 key")?;
         if !messages.0.is_empty() {
-            return Err("there is more than should be");
+            return Err("trailing data");
         }
         let signed = [
             &SIGNED_PADDING[..],
@@ -153,7 +153,7 @@ struct Messages<'a>(&'a [u8]);
 impl<'a> Messages<'a> {
     /// Takes the next message, which must be of this type, and returns its body.
     fn take(&mut self, expected: HandshakeType) -> Result<&'a [u8], &'static str> {
-        let malformed = "it is no handshake";
+        let malformed = "not a handshake";
         let [kind, a, b, c, rest @ ..] = self.0 else {
             return Err(malformed);
         };
@@ -184,7 +184,7 @@ fn hash_algorithm(server_hello: &[u8]) -> Option<&'static Algorithm> {
 /// The only key in a Certificate message (RFC 8446, 4.4.2): an empty context, the length of the list, the length of the
 /// key, the key, and an empty list of extensions.
 fn key_in_certificate(body: &[u8]) -> Result<&[u8], &'static str> {
-    let malformed = "there is no key where one should be";
+    let malformed = "missing key";
     let [0, a, b, c, list @ ..] = body else {
         return Err(malformed);
     };

@@ -126,7 +126,7 @@ impl SigningKey for RemoteSigningKey {
 impl Signer for RemoteSigningKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let sign = HANDSHAKE.with_borrow_mut(|handshake| handshake.as_mut().and_then(|asked| asked.sign.take()));
-        let nobody = || Error::General("nobody signs for this handshake".to_string());
+        let nobody = || Error::General("no signer for this handshake".to_string());
         sign.ok_or_else(nobody)?(message).map_err(|error| Error::General(format!("it was not signed: {error}")))
     }
 

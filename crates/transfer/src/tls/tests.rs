@@ -141,7 +141,7 @@ fn altered_proof_is_rejected() {
     let (_, verified) = handshake_with_remote_key(|proof| proof.transcript.clear());
     assert!(verified.is_err());
     let (_, verified) = handshake_with_remote_key(|proof| proof.transcript.push(0));
-    assert_eq!(verified, Err("there is more than should be"));
+    assert_eq!(verified, Err("trailing data"));
     let (_, verified) = handshake_with_remote_key(|proof| {
         let end = proof.transcript.len();
         // The last byte of the client's key, before the two of its extensions.
@@ -182,7 +182,7 @@ fn proof_of_other_handshake_is_rejected() {
     let (_, verified) = handshake_with_remote_key(|proof| *OLD.lock().unwrap() = Some(proof.clone()));
     assert!(verified.is_ok());
     let (_, verified) = handshake_with_remote_key(|proof| *proof = OLD.lock().unwrap().take().unwrap());
-    assert_eq!(verified, Err("it is of another handshake"));
+    assert_eq!(verified, Err("it belongs to another handshake"));
 }
 
 #[test]

@@ -85,7 +85,7 @@ pub const WANT_SIZE: usize = 16 * 1024;
 /// A message that cannot be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    #[error("a message is cut short")]
+    #[error("truncated message")]
     Short,
     #[error("a message has {0} bytes left over")]
     Left(usize),

@@ -127,7 +127,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
             .before_last(for_all)
             .map_err(cannot("cannot read the history of pushes"))?
             .ok_or_else(|| {
-                Fail::new(Exit::Failed, "there is no earlier push to go back to").hint("cfrun --history lists them")
+                Fail::new(Exit::Failed, "there is no earlier push to roll back to").hint("cfrun --history lists them")
             })?,
     };
     let failed = format!("cannot restore the files of push {target}");

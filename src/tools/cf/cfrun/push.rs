@@ -70,7 +70,7 @@ pub fn check_policy(paths: &Paths, options: &Options) -> Result<(), Fail> {
     if options.no_check {
         return Ok(());
     }
-    policy_check::check(paths).map_err(|fail| fail.hint("nothing was pushed; --no-check pushes all the same"))
+    policy_check::check(paths).map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
 }
 
 /// Checks the working tree and freezes it as a revision.
