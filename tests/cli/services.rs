@@ -237,6 +237,25 @@ fn watched_file_stays_if_it_cannot_be_saved() {
 }
 
 #[test]
+fn service_of_another_class_is_owed_nothing() {
+    let client = client(&format!("{COPY}\n{}", SERVICE.replace("any::", "!other::")));
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_eq!(client.run(&["-K", "-Dother"]).status, 0);
+    assert_eq!((run(&client).status, calls(&client).as_str()), (0, ""));
+}
+
+#[test]
+fn reload_that_an_option_leaves_out_stays_owed() {
+    let client = usual();
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_eq!(
+        (client.run(&["-K", "-j", "copy"]).status, calls(&client).as_str()),
+        (0, "")
+    );
+    assert_ran(&run(&client), 0, "Reloaded service app");
+}
+
+#[test]
 fn push_waits_for_another_agent() {
     let client = client("shellcommands: first:: \"/bin/touch W/begun; until [ -e W/go ]; do sleep 0.05; done\"");
     let mut first = client.command(&["-Dfirst"]).spawn().unwrap();

@@ -125,7 +125,7 @@ impl Trial {
         self.revision.as_ref()
     }
 
-    /// In a dry run.
+    /// For a run that takes no part in the trial.
     pub fn see(&mut self, revision: &Revision) {
         self.revision.get_or_insert_with(|| revision.clone());
     }
@@ -157,7 +157,11 @@ impl Trial {
             is_reverted: false,
         };
         if Store::peek(&state.join(APPLIED)).ok().flatten().as_ref() != Some(&applied) {
-            write(state, APPLIED, &applied)?;
+            // Without a trial the run need not depend on this; `confirm` would report the difference.
+            let written = write(state, APPLIED, &applied);
+            if revision.confirm_timeout.is_some() {
+                written?;
+            }
         }
         if let Some(timeout) = revision.confirm_timeout {
             let earlier = earlier.unwrap_or_default();

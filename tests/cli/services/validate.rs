@@ -1,4 +1,4 @@
-//! `validate=` on copy, and `PurgeEmptySource`.
+//! What `copy` does to make a change safe: `validate=`, purging, editors' files, bind mounts.
 
 use super::*;
 
@@ -48,6 +48,36 @@ fn empty_source_purges_unless_forbidden() {
     assert_eq!(client.read("etc/a.conf"), "old\n");
     policy(&client, &format!("{COPY} purge=true"));
     assert_ran(&run(&client), 0, "Purging W/etc/a.conf");
+}
+
+#[test]
+fn purge_alone_defines_the_class() {
+    let client = client(&format!(
+        "{COPY} purge=true define=changed\nshellcommands: changed:: \"/bin/echo followed\""
+    ));
+    client.file("etc/dropped.conf", "", 0o644);
+    assert_ran(&run(&client), 0, "followed");
+    assert!(!run(&client).out.contains("followed"));
+}
+
+#[test]
+fn bind_mounted_destination_is_overwritten() {
+    let fixture = support::policy::PolicyFixture::new();
+    fixture.put("source", "new\n", 0o644);
+    fixture.put("outside", "old and longer\n", 0o644);
+    fixture.put("inside", "", 0o644);
+    let policy = "control: actionsequence = ( copy )\ncopy: @T@/source dest=@T@/inside type=checksum backup=false\n";
+    let script = r#"mount --bind outside inside; "$@""#;
+    let Some(said) = fixture.apart("-rm", script, &["--exit-status"], policy) else {
+        return;
+    };
+    assert_eq!(
+        (said.status, fixture.read("outside").as_str()),
+        (0, "new\n"),
+        "{:?}",
+        said.out
+    );
+    assert_eq!(fixture.names(""), ["inside", "outside", "source"]);
 }
 
 #[test]

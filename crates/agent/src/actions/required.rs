@@ -76,18 +76,14 @@ fn work(run: &mut Run<'_>, job: &Job) {
         if let Err(error) = time_limit::look(path)
             && error.kind() == io::ErrorKind::TimedOut
         {
-            run.effects
-                .report
-                .error(format_args!("Cannot look at {shown}: {error}"));
+            run.effects.report.error(format_args!("Cannot stat {shown}: {error}"));
             return run.record(job, Outcome::Failed);
         }
     }
     let suspicious = match is_plausible(run, path) {
         Ok(sensible) => !sensible,
         Err(error) => {
-            run.effects
-                .report
-                .error(format_args!("Cannot look at {shown}: {error}"));
+            run.effects.report.error(format_args!("Cannot stat {shown}: {error}"));
             return run.record(job, Outcome::Failed);
         }
     };

@@ -101,7 +101,7 @@ impl BackgroundWriter {
 }
 
 fn gone() -> io::Error {
-    io::Error::other("the thread that writes files came to an end")
+    io::Error::other("the writer thread exited")
 }
 
 fn write(orders: &Receiver<Vec<WriteJob>>) -> Failed {

@@ -98,6 +98,10 @@ impl<'c> CopyContext<'c> {
     pub fn auto_define(&self, run: &mut Run<'_>, path: &Path) {
         for (class, pattern) in &self.auto_define {
             if fsx::matches(pattern, path.as_os_str().as_encoded_bytes()) {
+                run.effects.report.inform(format_args!(
+                    "Image {pattern} was set to autodefine class {}",
+                    class.text()
+                ));
                 run.define(class.text());
             }
         }

@@ -51,7 +51,7 @@ pub(super) fn install(
             let Some(fetch) = fetches.get(at) else {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    "more files came than were asked for",
+                    "received more files than were requested",
                 ));
             };
             if receive(run, copy, &items[fetch.item], fetch.is_update, content, &mut batch) {
@@ -111,7 +111,7 @@ fn receive(
         Err(SourceError::Missing) => {
             run.effects
                 .report
-                .verbose(format_args!("{} went away while it was copied", source.display()));
+                .verbose(format_args!("{} disappeared during the copy", source.display()));
             run.record(copy.job, Outcome::Failed);
             return true;
         }

@@ -205,8 +205,8 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
     if let Some(revision) = source.revision() {
         let (options, undo) = (run.query.options, run.effects.state.undo());
         let trial = &mut run.effects.state.trial;
-        // The caller of a method is in charge of the trial.
-        if run.effects.dry || options.method.is_some() {
+        // A method, or a policy that somebody runs by hand, does not apply the revision.
+        if run.effects.dry || (options.is_named() && !options.pushed) {
             trial.see(revision);
         } else if let Err(error) = trial.enter(&run.query.paths.state(), revision, &undo, &options.program) {
             run.effects

@@ -110,7 +110,7 @@ impl CopyOptions {
         let run = &*run;
         let class_dirs = run.query.flag(rule, "classdirs", false);
         if class_dirs && purge {
-            return Err(BadAttr("classdirs= and purge= exclude each other".into()));
+            return Err(BadAttr("classdirs= and purge= are mutually exclusive".into()));
         }
         let word = |name| run.query.value(rule, name).unwrap_or_default().to_ascii_lowercase();
         let compare = if class_dirs && run.query.value(rule, "type").is_none() {

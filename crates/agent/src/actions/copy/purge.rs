@@ -133,7 +133,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             run.effects.report.inform(text);
             Ok(())
         } else if is_alive(dir, name.as_bstr(), &path) {
-            let text = format_args!("{} stays: a process uses a socket there", path.display());
+            let text = format_args!("{} is not purged: a socket there is in use", path.display());
             run.effects.report.inform(text);
             Ok(())
         } else {
@@ -150,7 +150,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
             if copy.dry && !run.effects.dry {
                 run.effects.left(copy.job);
             } else {
-                run.effects.mark(copy.job, Outcome::Repaired);
+                copy.record_repaired(run);
             }
             if copy.options.warn {
                 Ok(())

@@ -121,7 +121,7 @@ impl Source for Rendered<'_> {
                 let mut text = Vec::new();
                 let read = reader.take(template::MAX_BYTES + 1).read_to_end(&mut text);
                 if read.map_err(|error| error.to_string())? as u64 > template::MAX_BYTES {
-                    Err(format!("a template has {} MiB at most", template::MAX_BYTES >> 20))
+                    Err(format!("template exceeds {} MiB", template::MAX_BYTES >> 20))
                 } else {
                     Ok(text)
                 }

@@ -37,7 +37,7 @@ pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Pa
         }
         other => {
             run.effects.report.error(format_args!(
-                "Cannot copy {host}:{shown}: {other}; what is here stays as it is"
+                "Cannot copy {host}:{shown}: {other}; the destination is unchanged"
             ));
             run.copy_failed(job);
         }
@@ -76,7 +76,7 @@ pub(super) fn copy(
         };
         entries.retain(|entry| !ours(&entry.path));
         run.effects.report.verbose(format_args!(
-            "{} lies in the source and is left out of the copy",
+            "{} is inside the source and is left out of the copy",
             to.display()
         ));
     }
@@ -287,7 +287,7 @@ fn follow_links(
             let shown = copy.source_path(&item);
             run.effects
                 .report
-                .error(format_args!("Cannot copy {}: the link leads nowhere", shown.display()));
+                .error(format_args!("Cannot copy {}: dangling symbolic link", shown.display()));
             run.record(copy.job, Outcome::Failed);
             continue;
         };

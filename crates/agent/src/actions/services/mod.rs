@@ -4,7 +4,7 @@
 mod rules;
 mod settle;
 
-use std::collections::HashSet;
+use std::io;
 
 use bstr::ByteSlice;
 
@@ -43,23 +43,39 @@ pub fn watch(run: &mut Run<'_>) {
     }
 }
 
-/// Ends the watching. What is owed to a service stays as long as a rule names it: its class may hold again, as `Hr03` does.
+/// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
-    let undo = run.effects.state.undo();
-    run.effects.state.services.close(&undo);
-    if run.effects.dry || run.query.phase != Phase::Main || run.query.options.is_named() {
-        return;
-    }
-    let jobs = rules::all_jobs(&run.query);
-    let known: HashSet<&str> = jobs
-        .iter()
-        .filter_map(|job| key_of_name(job.object.to_str().ok()?))
-        .collect();
-    if let Err(error) = Watches::forget_others(&run.query.paths.state(), |key| known.contains(key)) {
+    if !run.effects.dry
+        && run.effects.stop.is_none()
+        && let Err(error) = forget_unused(run)
+    {
         run.effects
             .report
-            .error(format_args!("Cannot remove the state of former services: {error}"));
+            .error(format_args!("Cannot remove the state of unused services: {error}"));
     }
+    let undo = run.effects.state.undo();
+    run.effects.state.services.close(&undo);
+}
+
+/// Changes for a service whose class has turned out false are not owed. What earlier runs owe stays as long as a rule names
+/// the service: its class may hold again.
+fn forget_unused(run: &Run<'_>) -> io::Result<()> {
+    let jobs = rules::all_jobs(&run.query);
+    let jobs_of = |key: &str| -> Vec<&Job> {
+        jobs.iter()
+            .filter(|job| job.object.to_str().ok().and_then(key_of_name) == Some(key))
+            .collect()
+    };
+    for (key, watch) in &run.effects.state.services.by_key {
+        let applies = jobs_of(key).iter().any(|job| run.query.holds(&job.rule.class));
+        if !applies && watch.journal.is_touched() && watch.journal.earlier_paths()?.is_empty() {
+            watch.journal.clear()?;
+        }
+    }
+    if run.query.phase != Phase::Main || run.query.options.is_named() {
+        return Ok(());
+    }
+    Watches::forget_others(&run.query.paths.state(), |key| !jobs_of(key).is_empty())
 }
 
 /// The rules of one service are carried out together, in the place of the first.
