@@ -93,7 +93,7 @@ fn the_rules_of_a_server_are_judged_too() {
     let output = serve(policy, &["-p", "--lint"]);
     let out = text(&output.stdout);
     assert!(
-        out.contains("cfservd.conf:5:3: admit of /srv/sub never decides"),
+        out.contains("cfservd.conf:5:3: admit of /srv/sub never applies"),
         "{out}"
     );
     assert!(

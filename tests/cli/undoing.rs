@@ -306,7 +306,7 @@ fn where_nothing_can_be_written_down_the_run_says_so_and_goes_on() {
     fs::write(undo_dir(&lab), "").unwrap();
     let ran = lab.run(&["-K"]);
     assert_eq!(ran.status, 0);
-    let told = ran.out.matches("What this run changes cannot be undone later").count();
+    let told = ran.out.matches("Cannot write the undo log").count();
     assert_eq!(told, 1, "{}", ran.out);
     assert_eq!(lab.read("edited"), "old line\nnew line\n");
 }
@@ -377,7 +377,7 @@ fn on_a_full_disk_the_run_goes_on_and_says_that_it_cannot_be_undone() {
     let told = said
         .out
         .iter()
-        .filter(|line| line.contains("What this run changes cannot be undone later"))
+        .filter(|line| line.contains("Cannot write the undo log"))
         .count();
     assert_eq!((said.status, told), (0, 1), "{:#?} {}", said.out, said.err);
     assert_eq!(fixture.read("f"), "old line\nnew line\n");

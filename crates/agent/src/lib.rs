@@ -20,7 +20,7 @@
 //! | `confirm` | a revision on trial, and the watchdog that reverts it |
 //! | `policy_journal` | policy files come all or none |
 //! | `perms`, `mode`, `owner` | mode, owner and access list of one object |
-//! | `objects`, `path_text`, `filters`, `mount_table` | which paths and processes a rule means |
+//! | `objects`, `path_text`, `filters` | which paths and processes a rule means |
 //! | `checksums`, `suspicious` | changed content and suspicious names |
 //! | `commands`, `check`, `module` | starting commands; validators and other checks; `module:NAME` in `actionsequence` |
 //! | `method_call` | the files of calls of methods, and the side that is called |
@@ -47,7 +47,6 @@ mod messages;
 mod method_call;
 mod mode;
 mod module;
-mod mount_table;
 mod no_effect;
 mod objects;
 mod options;

@@ -21,11 +21,7 @@ fn a_new_policy_that_does_not_parse_is_told_and_the_last_good_one_runs() {
         ran.err
     );
     assert!(ran.err.contains("--> I/cf.main:2:"), "{}", ran.err);
-    assert!(
-        ran.out.contains("running the last policy that was in order"),
-        "{}",
-        ran.out
-    );
+    assert!(ran.out.contains("running the last valid policy"), "{}", ran.out);
     assert!(
         ran.out.contains("Object W/f had permission 644, changed it to 600"),
         "{}",

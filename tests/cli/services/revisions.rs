@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dsau::master::staging::{self, Staging};
 use dsau::master::{Master, PushLock};
+use dsau::policy::facts::HostFacts;
 use dsau::sys::Paths;
 
 use super::*;
@@ -40,7 +41,6 @@ fn staged(rules: &str) -> Client {
         "inputs/cfagent.conf",
         Some("control: actionsequence = ( copy )\n"),
     );
-    golden(&client, "inputs/cfrun.hosts", Some("localhost\n"));
     golden(&client, "master_files/all/a.conf", Some("old\n"));
     staging::enable(&master(&client)).unwrap();
     client
@@ -57,7 +57,9 @@ fn push(client: &Client, trial: Option<Duration>, run: impl FnOnce()) -> String 
         .revision(log.record(lock.entry(), &frozen).unwrap(), &frozen)
         .unwrap();
     match trial {
-        Some(timeout) => staging.try_out(&revision, &["localhost"], timeout).unwrap(),
+        Some(timeout) => staging
+            .try_out(&revision, &[&HostFacts::detect().full], timeout)
+            .unwrap(),
         None => staging.assign(&revision, None).unwrap(),
     }
     run();

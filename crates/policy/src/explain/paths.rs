@@ -106,7 +106,7 @@ fn autodefined(program: &Program, path: &BStr) -> Vec<String> {
     let bound = program.context.bound("autodefine");
     let fits = bound
         .into_iter()
-        .filter(|(_, pattern)| matches(&program.context.expand(pattern.as_bstr()), path));
+        .filter(|(_, pattern)| dsau_base::text::wildcard::matches(&program.context.expand(pattern.as_bstr()), path));
     fits.map(|(class, _)| format!("autodefine: a copy to it sets the class {} first", class.text()))
         .collect()
 }

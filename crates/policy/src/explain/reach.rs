@@ -3,6 +3,7 @@
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::{Program, Rule, Section};
+use dsau_base::text::wildcard;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
@@ -14,35 +15,13 @@ pub(super) enum Reach {
     Below(usize),
 }
 
-/// Matches `*` (any text) and `?` (one byte); neither matches `/`.
-pub(super) fn matches(pattern: &[u8], name: &[u8]) -> bool {
-    // Backtracking to the last `*` is enough.
-    let (mut p, mut n) = (0, 0);
-    let mut star: Option<(usize, usize)> = None;
-    while n < name.len() {
-        match pattern.get(p) {
-            Some(b'*') => {
-                star = Some((p, n));
-                p += 1;
-                continue;
-            }
-            Some(byte) if *byte == name[n] || (*byte == b'?' && name[n] != b'/') => {
-                p += 1;
-                n += 1;
-                continue;
-            }
-            _ => {}
-        }
-        match star {
-            Some((at, from)) if name[from] != b'/' => {
-                star = Some((at, from + 1));
-                p = at + 1;
-                n = from + 1;
-            }
-            _ => return false,
-        }
-    }
-    pattern[p..].iter().all(|byte| *byte == b'*')
+/// Matches a path name by name: no wildcard matches `/`.
+pub(super) fn matches(pattern: &[u8], path: &[u8]) -> bool {
+    let (patterns, names) = (pattern.split_str("/"), path.split_str("/"));
+    pattern.find_iter("/").count() == path.find_iter("/").count()
+        && patterns
+            .zip(names)
+            .all(|(pattern, name)| wildcard::matches(pattern, name))
 }
 
 /// `path` relative to `object`, or `None` if it is not below it.

@@ -80,7 +80,7 @@ fn lists_and_recursion_reach_the_path() {
     assert_eq!(lines("/opt/x"), ["makes /bin/x a link to it"]);
     assert_eq!(
         lines("/usr/local/f"),
-        ["makes it a link to the same name in /opt/all, where that is there"]
+        ["makes it a link to the same name in /opt/all, if that exists"]
     );
     assert_eq!(lines("/tmp/core"), ["removes it in the sweep of /t*"]);
     assert!(lines("/tmp/x/core").is_empty());

@@ -185,11 +185,7 @@ static ROWS: &[(Phase, &str, &str)] = &[
         "disable:\n  /x rotate=some\n",
         "2:6: disable/rotate value some is neither a number nor 'empty'",
     ),
-    (
-        Phase::Main,
-        "disable:\n  /x size=big\n",
-        "2:6: size value big is no size",
-    ),
+    (Phase::Main, "disable:\n  /x size=big\n", "2:6: invalid size big"),
     (
         Phase::Main,
         "shellcommands:\n  \"/x\" timeout=long\n",

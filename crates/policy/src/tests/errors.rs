@@ -43,10 +43,7 @@ fn wrong_names_get_a_hint() {
         "did you mean 'AppendIfNoSuchLine'?"
     );
     assert_eq!(hint("classes:\n a = ( FileExist(/x) )\n"), "did you mean 'FileExists'?");
-    assert_eq!(
-        hint("links:\n /x -> /y deadlinks=kill\n"),
-        "the program knows 'nofile=' for this"
-    );
+    assert_eq!(hint("links:\n /x -> /y deadlinks=kill\n"), "use 'nofile=' instead");
 }
 
 #[test]

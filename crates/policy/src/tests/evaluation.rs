@@ -107,7 +107,7 @@ fn class_expression_has_no_blanks() {
         ("! linux", torn),
         (
             "!FileExists (/etc/passwd)",
-            "no blank may stand between FileExists and its bracket",
+            "no space is allowed between FileExists and its bracket",
         ),
         ("linux.(FileExists(/a)", "is not a valid class expression"),
     ] {
