@@ -83,7 +83,12 @@ fn external_script_decides_about_other_nodes() {
     for (code, ocf) in [("1", 6), ("2", 1)] {
         let node = node("external_script @/external\nexternal_pre_script @/pre\n");
         fs::write(node.path("external.start"), code).unwrap();
-        assert_eq!((node.status("start"), node.status("monitor")), (ocf, 7));
+        let (status, why) = node.run("start");
+        assert!(
+            why.contains(&format!("/external start exited with status {code}; see ")),
+            "{why}"
+        );
+        assert_eq!((status, node.status("monitor")), (ocf, 7));
         assert!(
             node.read("steps")
                 .ends_with("external stop failure\npre stop failure\n")

@@ -59,12 +59,18 @@ fn power_cut(lab: &Lab, owner: &str, package: &str, address: &str) {
 
 #[test]
 fn guide_leads_to_services_that_survive_a_power_cut() {
+    if !testkit::has_program("nginx") || !testkit::has_program("curl") {
+        return;
+    }
     let Some(lab) = Lab::rebooting(&["n1:machine", "n2:machine", "n3:machine"]) else {
         return;
     };
     lab.ok("n1", "printf '#!/bin/sh\\necho lab\\n' >/root/ask; chmod 755 /root/ask");
     type_in(&lab, "The cluster");
 
+    // The lab hides the logs of its machine, and the directory with them.
+    refused(&lab, "cmdeploypkg web --unit nginx", "unit nginx failed to start");
+    lab.ok("n1", "cexec mkdir -p /var/log/nginx /var/lib/nginx");
     lab.ok("n3", "systemctl enable nginx");
     refused(&lab, "cmdeploypkg web --unit nginx", "n3: the unit nginx is enabled");
     refused(&lab, "cmdeploypkg web --command /no/such", "/no/such: No such file");
@@ -113,5 +119,20 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
     assert_eq!(processes(), after);
 
     power_cut(&lab, "n1", "app", "10.78.2.101:8080");
-    lab.ok("n2", "grep 'external.sh: starting app' /var/adm/cmcluster/log/app.log");
+
+    // A package that waits for a resource.
+    let gated = "cd /root; printf '%s\\n' 'package_name gated' 'node_name *' 'generic_resource_name paths' \
+        'generic_resource_evaluation_type before_package_start' 'generic_resource_up_criteria >=2' >gated; \
+        cmapplyconf -f -P gated && cmmodpkg -e gated";
+    lab.ok("n3", gated);
+    lab.ok("n2", "cmsetresource -r paths 1");
+    lab.ok("n3", "cmsetresource -r paths 10");
+    lab.wait("n3", "cmviewcl -p gated | grep -E 'up +running +enabled +n3'");
+    lab.ok("n3", "cmsetresource -r paths 0");
+    lab.wait("n3", "cmviewcl -p gated | grep -E 'gated +down'");
+
+    lab.ok(
+        "n2",
+        "cmhaltnode -f && grep 'external.sh: stopping app: user_halt' /var/adm/cmcluster/log/app.log",
+    );
 }

@@ -43,6 +43,28 @@ pub(super) fn named_by(script: &Path) -> BTreeSet<String> {
     texts.iter().flat_map(|text| words(text)).filter_map(name).collect()
 }
 
+/// The end of a log.
+fn tail(log: &Path) -> String {
+    let length = fs::metadata(log).map_or(0, |file| file.len());
+    read_from(log, length.saturating_sub(MAX_BYTES))
+}
+
+/// The first error that the template has logged since the last start or halt began.
+pub(super) fn first_error(log: &Path) -> Option<String> {
+    let text = tail(log);
+    let begun = text
+        .rfind("\": Starting package at ")
+        .max(text.rfind("\": Halting package at "))?;
+    let error = text[begun..].lines().find_map(|line| line.split_once("\": ERROR: "))?.1;
+    Some(
+        error
+            .trim_end_matches("; undoing the start")
+            .chars()
+            .take(200)
+            .collect(),
+    )
+}
+
 /// What a script has logged, in the words of Serviceguard's template and of ours.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Logged {
@@ -59,8 +81,7 @@ impl Logged {
 
     /// Since the last start of the package.
     pub fn since_last_start(log: &Path) -> Logged {
-        let length = fs::metadata(log).map_or(0, |file| file.len());
-        let text = read_from(log, length.saturating_sub(MAX_BYTES));
+        let text = tail(log);
         let last = text.rsplit_once("\": Starting package at ");
         Logged::parse(last.map_or("", |(_, last)| last))
     }

@@ -16,7 +16,7 @@ use super::running::{Running, Selection};
 use super::script::{self, HaltReason, ScriptEnd, Verb};
 use super::settings::Settings;
 use super::state::{FAILURE, Phase, Record, SELECTION, StateDir};
-use super::{address, report, resources, settings, supervisor, tool};
+use super::{address, evidence, report, resources, settings, supervisor, tool};
 use crate::model::Part;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
@@ -438,7 +438,16 @@ impl Agent {
 
     fn ended(&self, script: &str, code: i32) -> String {
         let log = self.parameters.log.display();
-        format!("the {script} script exited with status {code}; see {log}")
+        // The administrator of a modular package has written no control script, so its status says little.
+        match self
+            .parameters
+            .modular
+            .then(|| evidence::first_error(&self.parameters.log))
+            .flatten()
+        {
+            Some(error) => format!("{error}; see {log}"),
+            None => format!("the {script} script exited with status {code}; see {log}"),
+        }
     }
 
     /// Kills the services that a script has not halted, and ends their supervisor.
