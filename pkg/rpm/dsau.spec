@@ -139,6 +139,7 @@ exit 0
 /opt/dsau/doc
 %config(noreplace) /etc/cmcluster.conf
 %dir /etc/cmcluster
+/etc/cmcluster/scripts
 %dir /etc/rc.config.d
 %config(noreplace) /etc/rc.config.d/cfservd
 %config(noreplace) /etc/rc.config.d/cfexecd

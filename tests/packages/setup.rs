@@ -11,7 +11,9 @@ fn files(root: &Path) -> Vec<String> {
                   find . -type f ! -name installed-by-dsau-setup -exec sha256sum {} +; \
                   find var -type d -printf '%p %m\\n'";
     let text = run(Command::new("sh").args(["-c", script]).current_dir(root));
-    let mut lines: Vec<String> = text.lines().map(String::from).collect();
+    // `make install` generates this copy of a manual page with mandoc, which `dsau setup` does not require.
+    let lines = text.lines().filter(|line| !line.contains("/doc/cfengine/reference.md"));
+    let mut lines: Vec<String> = lines.map(String::from).collect();
     lines.sort();
     lines
 }

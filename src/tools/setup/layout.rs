@@ -111,6 +111,10 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
     if paths.at("/sbin").is_dir() && !paths.at("/sbin").is_symlink() {
         entries.push(Entry::link("/sbin/init.d", "../usr/sbin/init.d"));
     }
+    entries.push(Entry::link(
+        "/etc/cmcluster/scripts/mscripts/utils.sh",
+        "../../../../opt/dsau/libexec/package_utils.sh",
+    ));
     entries.push(Entry::link("/opt/dsau/doc/cfengine", "../share/doc/cfengine"));
     for name in ["cfagent", "cfexecd", "cfkey", "cfrun", "cfservd", "cfshow"] {
         let path = format!("/var/opt/dsau/cfengine/bin/{name}");
