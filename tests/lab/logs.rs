@@ -101,9 +101,12 @@ fn rsyslog_receives_and_forwards(lab: &Lab) {
         template(name=\"t\" type=\"string\" string=\"%hostname% %syslogseverity-text% %app-name% %msg%\\n\")\n\
         action(type=\"omfile\" file=\"/var/log/store\" template=\"t\")\n";
     lab.write("web", "/etc/rsyslog.conf", store);
-    lab.ok("web", "systemctl start rsyslog");
+    lab.ok("web", "systemctl enable --now rsyslog");
     lab.ok("log", "cp /opt/dsau/share/doc/logging/*.conf /etc/rsyslog.d; sed -i s/logstore.example.com/web/ /etc/rsyslog.d/forward.conf");
-    lab.ok("log", "ip addr add 10.78.9.9/16 dev eth0; systemctl start rsyslog");
+    lab.ok(
+        "log",
+        "ip addr add 10.78.9.9/16 dev eth0; systemctl enable --now rsyslog",
+    );
     lab.wait("log", "logger -n 10.78.9.9 --rfc3164 -p local0.err -t link port 7 is down; clog -w 10.78.9.9 -p err -t link -g '^port 7'");
     lab.wait(
         "web",

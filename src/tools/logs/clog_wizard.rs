@@ -117,9 +117,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 }
 
 fn expand(list: &str) -> Result<Vec<Host>, ListError> {
-    Ok(hosts::expand_with(list, &mut SystemSources::default())?
-        .into_iter()
-        .collect())
+    let mut sources = SystemSources::default();
+    let hosts = hosts::expand_with(list, &mut sources)?;
+    sources.report_notes(TOOL.name);
+    Ok(hosts.into_iter().collect())
 }
 
 fn failed(error: &SetupError) -> Fail {

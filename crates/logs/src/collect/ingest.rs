@@ -4,13 +4,14 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use bstr::ByteSlice;
+use dsau_base::hosts::short_name;
 use jiff::{SignedDuration, Timestamp};
 
 use super::sequence::{self, Sequence, Verdict};
 use crate::Error;
 use crate::export::{Entry, Field};
 use crate::record;
-use crate::store::{Gap, HostEntry, OWN_LOG, Writer, day_of, first_label, is_valid_name};
+use crate::store::{Gap, HostEntry, OWN_LOG, Writer, day_of, is_valid_name};
 
 /// Devices that get a directory below one relay. Further ones stay in the relay's log.
 const MAX_DEVICES: usize = 1000;
@@ -39,7 +40,7 @@ impl<'a> Ingest<'a> {
         }
     }
 
-    /// `collected`: the first labels of all collected hosts, which no device may have. `Break`: commit and connect again.
+    /// `collected`: the short names of all collected hosts, which no device may have. `Break`: commit and connect again.
     pub fn add(
         &mut self,
         entry: &Entry,
@@ -109,7 +110,7 @@ impl<'a> Ingest<'a> {
         let logs = &self.writer.state.logs;
         // The device's directory is next to the relay's own files.
         let is_file = name == "state" || [".new", ".log", ".gz"].iter().any(|end| name.ends_with(end));
-        let is_free = is_valid_name(&name) && !is_file && !collected.contains(first_label(&name));
+        let is_free = is_valid_name(&name) && !is_file && !collected.contains(short_name(&name));
         (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
     }
 }

@@ -11,11 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use dsau_base::hosts::short_name;
 use jiff::Timestamp;
 
 use crate::Error;
 use crate::settings::Settings;
-use crate::store::{HostEntry, Store, expiry, first_label};
+use crate::store::{HostEntry, Store, expiry};
 use connection::Connection;
 
 pub(crate) use ingest::DAY_SECONDS;
@@ -26,7 +27,7 @@ const COMPRESSION_INTERVAL: Duration = Duration::from_secs(600);
 /// What the main thread tells the threads of the hosts.
 #[derive(Debug, Default)]
 struct Control {
-    /// The first labels of all hosts.
+    /// The short names of all hosts.
     collected: HashSet<String>,
     paused: HashSet<String>,
 }
@@ -100,7 +101,7 @@ impl Collector {
                 let labels = self
                     .hosts
                     .iter()
-                    .map(|host| first_label(&host.name).to_ascii_lowercase());
+                    .map(|host| short_name(&host.name).to_ascii_lowercase());
                 *shared.control.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Control {
                     collected: labels.collect(),
                     paused: paused.clone(),

@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use dsau_base::hosts::Host;
+use dsau_base::hosts::{Host, short_name};
 use dsau_base::text::same_host;
 use dsau_fanout::ssh;
 use dsau_fanout::ssh::known_hosts::{HostConfig, PublicKey};
 use dsau_wizard::{RemoteError, ScriptCall, ScriptOutput, run_with_input};
 
 use super::{HostError, SetupError, Wizard};
-use crate::store::{HostEntry, first_label};
+use crate::store::HostEntry;
 
 const PROGRAM: &str = "/opt/dsau/libexec/clog_host";
 const REMOTE_COMMAND: &str = "exec /opt/dsau/libexec/clog_host \"$@\"";
@@ -20,13 +20,13 @@ const NOT_FOUND: i32 = 127;
 /// The name of this system, without its domain.
 pub(super) fn own_name() -> String {
     let name = nix::unistd::gethostname().unwrap_or_default();
-    first_label(&name.to_string_lossy()).to_ascii_lowercase()
+    short_name(&name.to_string_lossy()).to_ascii_lowercase()
 }
 
 pub(super) fn is_own(name: &str) -> bool {
     let own = own_name();
     let is_full_name = || dsau_base::sys::names::canonical_name(&own).is_some_and(|full| same_host(&full, name));
-    same_host(name, &own) || (same_host(first_label(name), &own) && is_full_name())
+    same_host(name, &own) || (same_host(short_name(name), &own) && is_full_name())
 }
 
 /// Runs a local program that must succeed.

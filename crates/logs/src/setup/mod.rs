@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dsau_base::diag::Exit;
-use dsau_base::hosts::{self, Host};
+use dsau_base::hosts::{self, Host, short_name};
 use dsau_base::rcconf;
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
@@ -27,7 +27,7 @@ use jiff::Timestamp;
 use crate::Error;
 use crate::query::check;
 use crate::settings::{RC_FILE, Settings};
-use crate::store::{HostEntry, Store, first_label, is_valid_name};
+use crate::store::{HostEntry, Store, is_valid_name};
 
 pub use error::{HostError, SetupError};
 pub use package::Storage;
@@ -166,7 +166,7 @@ impl Wizard<'_> {
             // The same host with and without its domain keeps its first name.
             let is_same = |known: &&mut HostEntry| {
                 known.name == entry.name
-                    || (known.key == entry.key && first_label(&known.name) == first_label(&entry.name))
+                    || (known.key == entry.key && short_name(&known.name) == short_name(&entry.name))
             };
             match list.iter_mut().find(is_same) {
                 Some(known) => {
@@ -306,7 +306,7 @@ impl Wizard<'_> {
 
 /// The entry with this name, or else the only one that differs just in having or lacking a domain.
 fn find(list: &[HostEntry], name: &str) -> Option<usize> {
-    let is_similar = |known: &str| same_host(first_label(known), name) || same_host(known, first_label(name));
+    let is_similar = |known: &str| hosts::spelled_alike(known, name);
     let mut similar = (0..list.len()).filter(|index| is_similar(&list[*index].name));
     let exact = list.iter().position(|known| same_host(&known.name, name));
     exact.or_else(|| similar.next().filter(|_| similar.next().is_none()))

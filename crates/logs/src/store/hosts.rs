@@ -27,14 +27,6 @@ pub fn is_valid_name(name: &str) -> bool {
     name.bytes().all(allowed) && Host::named(name).is_ok()
 }
 
-/// A name without its domain; an address as it is.
-pub fn first_label(name: &str) -> &str {
-    match name.split_once('.') {
-        Some((label, _)) if name.parse::<std::net::IpAddr>().is_err() => label,
-        _ => name,
-    }
-}
-
 fn parse(line: &str) -> Result<HostEntry, &'static str> {
     let mut words = line.split_whitespace();
     let name = words.next().filter(|name| is_valid_name(name));

@@ -25,7 +25,7 @@ use nix::unistd::{Group, User};
 use crate::Error;
 use crate::error::optional;
 
-pub use hosts::{HostEntry, first_label, is_valid_name};
+pub use hosts::{HostEntry, is_valid_name};
 pub use state::{Gap, OWN_LOG, Position, State};
 pub use writer::Writer;
 
