@@ -75,7 +75,7 @@ impl Snapshot {
                     .filter_map(|own| self.by_address.get(&own.address));
                 named(&|name| name.eq_ignore_ascii_case(&host.full))
                     .or_else(|| single(at_own_address.flatten()))
-                    .or_else(|| named(&|name| name == "localhost"))
+                    .or_else(|| named(&is_localhost))
                     .or_else(|| {
                         named(&|name| {
                             name.split('.')
@@ -87,6 +87,10 @@ impl Snapshot {
             Client::Unknown => None,
         }
     }
+}
+
+pub(super) fn is_localhost(name: &str) -> bool {
+    matches!(name, "localhost" | "127.0.0.1" | "::1")
 }
 
 /// The revision of one client, for one connection or run.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bstr::ByteSlice;
 
+use super::catalog::is_localhost;
 use super::frozen::directories;
 use super::targets::{ACTIVE_LOCK, Identity, Target, Targets, now};
 use super::view::{class_name, host_classes};
@@ -237,7 +238,13 @@ impl<'a> Staging<'a> {
         };
         let mut names: Vec<String> = list.into_iter().map(|host| host.name).collect();
         let own = HostFacts::detect();
-        let is_own = |name: &&String| host_classes(name)[1] == class_name(own.short.as_bytes());
+        let is_own = |name: &&String| {
+            let is_own_address = own
+                .interfaces
+                .iter()
+                .any(|interface| name.parse() == Ok(interface.address));
+            is_own_address || is_localhost(name) || host_classes(name)[1] == class_name(own.short.as_bytes())
+        };
         if !names.iter().any(|name| is_own(&name)) {
             // Under the name that cfrun has given it.
             names.push(self.targets.identities.keys().find(is_own).unwrap_or(&own.full).clone());

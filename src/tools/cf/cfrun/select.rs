@@ -60,6 +60,7 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
     if !lists.is_empty() {
         let text = lists.join(",");
         let named = named(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
+        source.report_notes("cfrun");
         keep_named(&mut selection, &named, file);
     }
     Ok(selection)
