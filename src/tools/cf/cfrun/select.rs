@@ -58,6 +58,8 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
         }
     }
     if !lists.is_empty() {
+        // Each word was expanded once already.
+        source.notes.clear();
         let text = lists.join(",");
         let named = named(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
         source.report_notes("cfrun");
