@@ -6,8 +6,10 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages};
+use dsau_cluster::control::{ControlError, Packages, running_on};
 use dsau_cluster::model::{PackageConfig, PackageType};
+use dsau_cluster::node::protocol::Request;
+use dsau_cluster::package::NodeRequest;
 
 /// See cmrunpkg(8).
 pub static TOOL: Tool = Tool {
@@ -25,6 +27,12 @@ struct Options {
     /// Let the failover policy select the node
     #[arg(short = 'a', conflicts_with = "nodes")]
     automatic: bool,
+    /// In maintenance mode: start the modules only up to this one
+    #[arg(short = 'm', value_name = "MODULE", conflicts_with = "test")]
+    last_module: Option<String>,
+    /// In maintenance mode: skip this module
+    #[arg(short = 'e', value_name = "MODULE", conflicts_with = "test")]
+    excluded: Vec<String>,
     /// Also print the log file of each package, and whether its switching is disabled
     #[arg(short)]
     verbose: bool,
@@ -60,6 +68,53 @@ fn choose_nodes(
     }])
 }
 
+/// Checks that `-m` and `-e` name modules of a package in maintenance mode.
+fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Options) -> Result<(), Fail> {
+    let (name, modules) = (&package.name, package.operation_modules());
+    for module in options.last_module.iter().chain(&options.excluded) {
+        if !package.is_modular() {
+            return Err(Fail::new(
+                Exit::Failed,
+                format!("package {name} is not a modular package"),
+            ));
+        }
+        if !modules.contains(module) {
+            let fail = Fail::new(Exit::Failed, format!("package {name} has no module {module}"));
+            return Err(fail.hint(format!("its modules are {}", modules.join(", "))));
+        }
+        let mode = running.maintenance_mode(package)?;
+        mode.ok_or_else(|| ControlError::NotInMaintenance(name.to_string()))?;
+    }
+    Ok(())
+}
+
+/// Starts a package; in maintenance mode, the selected modules, even if others are up already.
+fn run(
+    site: &Site,
+    running: &Packages<'_>,
+    package: &PackageConfig,
+    node: &str,
+    options: &Options,
+) -> Result<(), ControlError> {
+    let partial = options.last_module.is_some() || !options.excluded.is_empty();
+    let was_partial = match running.maintenance_mode(package)? {
+        Some((only, was_partial)) if only == node && (partial || was_partial) => was_partial,
+        _ => return running.run(package, node),
+    };
+    let is_up = !running_on(&running.engine.state()?, &package.name).is_empty();
+    if is_up && !was_partial {
+        return running.run(package, node);
+    }
+    let action = NodeRequest::Partial {
+        package: package.name.to_string(),
+        up_to: options.last_module.clone(),
+        exclude: options.excluded.clone(),
+    };
+    site.connect_all(&[node])?.tell_all(&Request::Package { action })?;
+    running.set_partial(package, node, partial)?;
+    if is_up { Ok(()) } else { running.run(package, node) }
+}
+
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
@@ -74,6 +129,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let member = site.running_member()?;
     let running = site.running_packages(&member);
+    packages
+        .iter()
+        .try_for_each(|package| check_modules(&running, package, &options))?;
     let predict = || {
         Prediction::of(&site, &member, |_, copy| {
             let run = |package: &&PackageConfig| match choose_nodes(&site, copy, package, &options) {
@@ -94,7 +152,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let name = &package.name;
         for node in &choose_nodes(&site, &running, package, &options)? {
             super::print(&format!("Running package {name} on node {node}"));
-            match running.run(package, node) {
+            match run(&site, &running, package, node, &options) {
                 Ok(()) => super::print(&format!("Successfully started package {name} on node {node}")),
                 Err(error) => {
                     failed = true;

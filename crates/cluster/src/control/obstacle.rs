@@ -61,7 +61,8 @@ impl ClusterView<'_> {
         };
         let mut subnets = package.subnets.iter();
         let subnet = subnets.find(|subnet| subnet_attributes(self.cluster, subnet).iter().any(lost));
-        subnet.map(|subnet| format!("{node} has lost the subnet {subnet}"))
+        let subnet = subnet.map(|subnet| format!("{node} has lost the subnet {subnet}"));
+        subnet.or_else(|| package.unmet_resource(|name| self.state.attribute(node, name)))
     }
 
     /// Whether Pacemaker has a node to fence, or a package other than `except` to halt or start. It may err towards true.

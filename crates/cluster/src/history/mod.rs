@@ -16,6 +16,8 @@ mod cause;
 mod event;
 mod recorder;
 mod store;
+#[cfg(test)]
+mod tests;
 mod trap;
 mod view;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::control::running_on;
 use crate::engine::{EngineState, Votes, attributes};
 use crate::model::{
-    ClusterConfig, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, Node, PackageConfig, PackageType,
-    Subnet,
+    ClusterConfig, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, GenericResource, Node,
+    PackageConfig, PackageType, Subnet,
 };
 use crate::node::protocol::InterfaceInfo;
 use crate::package::{ServiceState, ServiceStatus};
@@ -107,6 +107,8 @@ pub struct PackageDetail {
     pub services: Vec<ServiceDetail>,
     /// SUBNET, and its status on each node of the package.
     pub subnets: Vec<(String, BTreeMap<String, &'static str>)>,
+    /// generic_resource_name, and its status on each node of the package.
+    pub resources: Vec<(String, BTreeMap<String, &'static str>)>,
     /// DEPENDENCY_NAME
     pub dependencies: Vec<DependencyDetail>,
     /// The nodes it may run on, the primary first.
@@ -290,6 +292,15 @@ fn package_detail(
         let on = |node: &PackageNode| (node.name.clone(), subnet_status(cluster, subnet, state, &node.name));
         (subnet.to_string(), nodes.iter().map(on).collect())
     };
+    let resource = |resource: &GenericResource| {
+        let attribute = GenericResource::attribute(&resource.name);
+        let on = |node: &PackageNode| {
+            let value = state.and_then(|state| state.attribute(&node.name, &attribute));
+            let status = value.map_or("unknown", |value| if resource.is_up(value) { "up" } else { "down" });
+            (node.name.clone(), status)
+        };
+        (resource.name.to_string(), nodes.iter().map(on).collect())
+    };
     PackageDetail {
         kind: match package.kind {
             PackageType::Failover => "failover",
@@ -316,6 +327,7 @@ fn package_detail(
         log: package.log_file().display().to_string(),
         services: services.collect(),
         subnets: package.subnets.iter().map(|s| subnet(&s.value)).collect(),
+        resources: package.resources().map(|one| resource(one)).collect(),
         dependencies: package
             .dependencies
             .iter()

@@ -160,8 +160,10 @@ fn package_lines(out: &mut Lines, package: &PackageStatus, details: &Details) {
             out.say("status", if node.current { package.status } else { "down" });
             out.say("switching", enabled(node.switching));
             out.say("order", index + 1);
-            for (subnet, status) in &detail.subnets {
-                out.within("subnet", subnet, |out| {
+            let subnets = detail.subnets.iter().map(|subnet| ("subnet", subnet));
+            let resources = detail.resources.iter().map(|resource| ("generic_resource", resource));
+            for (kind, (name, status)) in subnets.chain(resources) {
+                out.within(kind, name, |out| {
                     out.say("status", status.get(&node.name).copied().unwrap_or("unknown"));
                 });
             }

@@ -2,6 +2,7 @@
 //! its width, and three more follow, at the end of a line too. With details it is that of `-v`, which adds sections below nodes
 //! and packages.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::detail::{Details, NodeDetail, PackageDetail, Quorum};
@@ -112,7 +113,7 @@ fn package_sections(out: &mut String, package: &PackageStatus, detail: &PackageD
         "\n      Policy_Parameters:\n      POLICY_NAME     CONFIGURED_VALUE\n      Failover        {}\n      Failback        {}\n",
         detail.failover, detail.failback
     );
-    if !detail.services.is_empty() || !detail.subnets.is_empty() {
+    if !detail.services.is_empty() || monitored(detail).next().is_some() {
         out.push_str("\n      Script_Parameters:\n");
         match package.nodes.first() {
             Some(owner) => items_of_running(out, owner, detail),
@@ -148,6 +149,12 @@ fn package_sections(out: &mut String, package: &PackageStatus, detail: &PackageD
     }
 }
 
+/// The subnets and generic resources of a package, each with its word in the column ITEM.
+fn monitored(detail: &PackageDetail) -> impl Iterator<Item = (&str, &(String, BTreeMap<String, &'static str>))> {
+    let subnets = detail.subnets.iter().map(|subnet| ("Subnet", subnet));
+    subnets.chain(detail.resources.iter().map(|resource| ("Generic Resource", resource)))
+}
+
 fn items_of_running(out: &mut String, owner: &str, detail: &PackageDetail) {
     let mut row = |item: &str, status: &str, max: &str, restarts: &str, name: &str| {
         let _ = writeln!(out, "      {item:<8}   {status:<6}   {max:>12}  {restarts:>8}   {name}");
@@ -163,14 +170,8 @@ fn items_of_running(out: &mut String, owner: &str, detail: &PackageDetail) {
             &service.name,
         );
     }
-    for (subnet, status) in &detail.subnets {
-        row(
-            "Subnet",
-            status.get(owner).copied().unwrap_or("unknown"),
-            "0",
-            "0",
-            subnet,
-        );
+    for (item, (subnet, status)) in monitored(detail) {
+        row(item, status.get(owner).copied().unwrap_or("unknown"), "0", "0", subnet);
     }
 }
 
@@ -184,9 +185,9 @@ fn items_of_unowned(out: &mut String, detail: &PackageDetail) {
         row("Service", service.status, "", &service.name);
     }
     for node in &detail.nodes {
-        for (subnet, status) in &detail.subnets {
+        for (item, (subnet, status)) in monitored(detail) {
             row(
-                "Subnet",
+                item,
                 status.get(&node.name).copied().unwrap_or("unknown"),
                 &node.name,
                 subnet,

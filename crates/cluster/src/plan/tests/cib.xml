@@ -221,6 +221,12 @@
       <rsc_location id="sg-fence-n1-1-elsewhere" rsc="sg-fence-n1-1" node="n1" score="-1000"/>
       <rsc_location id="sg-fence-n2-1-elsewhere" rsc="sg-fence-n2-1" node="n2" score="-1000"/>
       <rsc_location id="sg-fence-n3-1-elsewhere" rsc="sg-fence-n3-1" node="n3" score="-1000"/>
+      <rsc_location id="sg-halted-nodes" rsc-pattern=".*" resource-discovery="never">
+        <rule id="sg-halted-nodes-rule" score="-1" boolean-op="and">
+          <expression id="sg-halted-nodes-sg-left" attribute="sg-left" operation="defined"/>
+          <expression id="sg-halted-nodes-sg-halted" attribute="sg-halted" operation="not_defined"/>
+        </rule>
+      </rsc_location>
       <rsc_location id="sg-web-at-n2" rsc="web" node="n2" score="1000"/>
       <rsc_location id="sg-web-at-n1" rsc="web" node="n1" score="900"/>
       <rsc_location id="sg-web-at-n3" rsc="web" node="n3" score="899"/>
