@@ -82,7 +82,10 @@ impl Votes {
 
     /// The next change that makes the count right, if any. `leaving`: a node that is being halted.
     fn next_change(&self, state: &EngineState, leaving: Option<&str>) -> Option<VoteChange> {
-        if !self.quorate || self.two_node {
+        // While Corosync waits for the quorum server after a split, the total is already that of this side, but the list of members
+        // and the quorum are the old ones. A node that is cut off would make itself a majority.
+        let is_changing = self.members.iter().map(|(_, votes)| votes).sum::<u32>() > self.total;
+        if !self.quorate || self.two_node || is_changing {
             return None;
         }
         let unit = self
@@ -99,8 +102,7 @@ impl Votes {
                 (node.online || node.unclean || node.expected_up) && leaving != Some(node.name.as_str())
             })
         };
-        // It may still run somewhere: until it is fenced it counts. While Corosync waits for the quorum server, it has dropped the
-        // node but still reports the old quorum, and for Pacemaker the node is still online.
+        // It may still run somewhere: until it is fenced it counts, also before Pacemaker has noticed the loss.
         let lost = state
             .nodes
             .iter()
@@ -378,6 +380,8 @@ mod tests {
     fn node_that_is_cut_off_does_not_make_itself_a_majority() {
         let mut cluster = Cluster::new(2, 2, 1);
         // The quorum server has not answered yet, and Pacemaker has not heard of the change.
+        cluster.votes.total = 3;
+        assert_eq!(cluster.votes.next_change(&cluster.state, None), None);
         cluster.votes.members.truncate(1);
         cluster.count(false);
         cluster.adjust(None);
