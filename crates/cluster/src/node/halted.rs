@@ -129,7 +129,12 @@ mod tests {
             nodes: nodes.map(node).collect(),
             attributes: told
                 .iter()
-                .map(|(node, text)| (((*node).to_string(), ATTRIBUTE.to_string()), (*text).to_string()))
+                .map(|(node, text)| {
+                    (
+                        ((*node).to_string(), attributes::HALTED_NODES.to_string()),
+                        (*text).to_string(),
+                    )
+                })
                 .collect(),
             ..EngineState::default()
         }
