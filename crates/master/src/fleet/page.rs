@@ -32,7 +32,14 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         let count = hosts.iter().filter(|host| host.state == *state).count();
         (count > 0).then(|| json!({"state": self::state(*state), "count": count}))
     };
-    let problems = problems(hosts.iter().copied(), failure);
+    let mut problems = problems(hosts.iter().copied(), failure);
+    // Many silent hosts matter more than one that fails.
+    problems.sort_by_key(|problem| {
+        (
+            problem.state > HostState::Silent,
+            std::cmp::Reverse(problem.hosts.len()),
+        )
+    });
     let problems: Vec<Value> = problems
         .iter()
         .map(|problem| {
@@ -137,7 +144,7 @@ fn push(push: &Push) -> Value {
         "restores": push.restores,
         "path": push.changes.first().map(|(_, path)| path),
         "more": (push.changes.len() + push.left_out).saturating_sub(1),
-        "outcome": push.outcome,
+        "outcome": push.outcome.replace(", 0 failed", "").replace(", 0 unreachable", ""),
     })
 }
 

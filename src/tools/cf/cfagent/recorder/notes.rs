@@ -63,7 +63,8 @@ impl Notes {
     }
 
     pub fn finding(&mut self, finding: &Finding) {
-        let rule = finding.rule.as_ref().map(|(file, line)| self.place(file, *line));
+        let rule = finding.rule.as_ref().filter(|_| !finding.action.is_empty());
+        let rule = rule.map(|(file, line)| self.place(file, *line));
         let note = |text: &str, output: &[String]| {
             let promise = format!("{} {}", finding.action, finding.object);
             let note = PromiseNote::new(rule.clone().unwrap_or_default(), promise.trim_start(), text);
@@ -177,6 +178,8 @@ impl Notes {
             self.report.add_failure(note);
         }
         let report = &mut self.report;
+        let is_failing = |object: &str| !object.is_empty() && report.failures.iter().any(|note| note.object == object);
+        report.owed.retain(|owed| !is_failing(&owed.object));
         report.sources = Some(self.results.sources.values().flatten().cloned().collect());
         report.classes.sort();
         report.classes.dedup();
