@@ -37,10 +37,10 @@ pub(super) fn timeouts(cluster: &ClusterConfig) -> Vec<(&'static str, String)> {
     let Ok(Some(timeouts)) = watchdog_timeouts(cluster) else {
         return Vec::new();
     };
-    let longest = timeouts.end();
+    let wait = watchdog::quorum_delay(cluster) + 2 * timeouts.end();
     vec![
-        ("stonith-watchdog-timeout", format!("{}s", 2 * longest)),
-        ("stonith-timeout", format!("{}s", (3 * longest).max(60))),
+        ("stonith-watchdog-timeout", format!("{wait}s")),
+        ("stonith-timeout", format!("{}s", (wait * 3 / 2).max(60))),
     ]
 }
 

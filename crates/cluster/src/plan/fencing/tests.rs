@@ -53,9 +53,9 @@ fn survivors_outwait_the_watchdog_and_the_quorum_server() {
     let longer = format!("{WATCHDOG} FENCE_PARAMETER watchdog_timeout=60\n");
     for (nodes, fencing, rest, timeouts, wait) in [
         (3, WATCHDOG, "", 5..=5, "10s"),
-        (2, WATCHDOG, SERVER, 36..=36, "72s"),
-        (2, WATCHDOG, "QS_HOST qs\nMEMBER_TIMEOUT 4400000\n", 15..=15, "30s"),
-        (2, &longer, SERVER, 36..=60, "120s"),
+        (2, WATCHDOG, SERVER, 36..=36, "103s"),
+        (2, WATCHDOG, "QS_HOST qs\nMEMBER_TIMEOUT 4400000\n", 15..=15, "40s"),
+        (2, &longer, SERVER, 36..=60, "151s"),
     ] {
         let cluster = cluster(nodes, fencing, rest);
         assert_eq!(watchdog_timeouts(&cluster), Ok(Some(timeouts)));

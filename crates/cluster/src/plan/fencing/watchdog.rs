@@ -43,6 +43,13 @@ pub fn is_watchdog(device: &FenceDevice) -> bool {
     device.agent.rsplit('/').next() == Some(AGENT)
 }
 
+/// The seconds for which a node that is cut off may keep its quorum, waiting for the quorum server. Its watchdog timeout
+/// begins only then.
+pub(super) fn quorum_delay(cluster: &ClusterConfig) -> u64 {
+    let server = cluster.quorum_server.as_ref();
+    server.map_or(0, |server| sync_timeout(cluster, server).as_secs())
+}
+
 /// The values of `SBD_WATCHDOG_TIMEOUT` that are safe, in seconds; `None` if the cluster is not fenced by watchdogs.
 ///
 /// # Errors
@@ -51,17 +58,15 @@ pub fn watchdog_timeouts(cluster: &ClusterConfig) -> Result<Option<RangeInclusiv
     if !cluster.nodes.iter().flat_map(|node| &node.fencing).any(is_watchdog) {
         return Ok(None);
     }
-    // A node that is cut off keeps its quorum while it waits for the server. The others wait twice the timeout, which covers
-    // that wait and the timeout itself.
-    let server = cluster.quorum_server.as_ref();
-    let shortest = server.map_or(0, |server| sync_timeout(cluster, server).as_secs()) + MARGIN;
+    // A shorter timeout could reset the surviving node as well, while it waits for the quorum server.
+    let shortest = quorum_delay(cluster) + MARGIN;
     let mut longest = shortest;
     for node in &cluster.nodes {
         let device = match node.fencing.as_slice() {
             [device] if is_watchdog(device) && node.lock_lun.is_none() => device,
             _ => return Err(error(node, &node.name.pos, Problem::Mixed)),
         };
-        if cluster.nodes.len() == 2 && server.is_none() {
+        if cluster.nodes.len() == 2 && cluster.quorum_server.is_none() {
             return Err(error(node, &device.agent.pos, Problem::TwoNodes));
         }
         for (name, value) in &device.parameters {
