@@ -260,10 +260,12 @@ impl PushLog {
         Ok(None)
     }
 
-    /// The tree of a push without the list of clients, which a rollback leaves alone.
+    /// The tree of a push without what a rollback leaves alone: the list of clients, and the settings of the site.
     fn without_clients(&self, number: u64) -> io::Result<TreeState> {
         let mut tree = self.tree_at(number)?;
         tree.objects.remove(&key_of(CLIENTS));
+        // If they cannot be kept, `restore` reports it.
+        let _ = keep_site(&mut tree, &self.tree.join("inputs"), &self.contents);
         Ok(tree)
     }
 

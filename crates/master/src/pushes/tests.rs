@@ -148,6 +148,17 @@ fn rollback_keeps_the_name_of_the_master() {
 }
 
 #[test]
+fn conversion_is_not_a_step_of_a_rollback() {
+    let site = Site::new();
+    for (motd, master) in [("good", "127.0.0.1"), ("bad", "127.0.0.1"), ("bad", "127.0.0.2")] {
+        site.write("motd", motd);
+        site.write("inputs/update.conf", &format!("control: policyhost = ( {master} )\n"));
+        site.record();
+    }
+    assert_eq!(site.master.push_log().unwrap().before_last(true).unwrap(), Some(1));
+}
+
+#[test]
 fn histories_of_members_are_merged() {
     let site = Site::new();
     let state = site.master.paths().state();
