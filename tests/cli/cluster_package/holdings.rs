@@ -104,6 +104,26 @@ fn mounts_below_are_released_but_not_their_originals() {
 }
 
 #[test]
+fn file_system_under_that_of_the_package_stays() {
+    let script = r#"
+        mount -t tmpfs none a
+        control "echo 'Jun 15 04:52:12 - Node \"n1\": Mounting $disk at $R/a'; mount $disk $R/a" :
+        $agent start; $agent stop
+        released; mountpoint a"#;
+    scenario(&Node::new(), script);
+}
+
+#[test]
+fn address_of_another_package_is_refused() {
+    let script = r#"
+        template "IP[0]=192.0.2.7; SUBNET[0]=192.0.2.0"
+        $agent start
+        OCF_RESKEY_package=second not $agent start
+        has_address 192.0.2.7"#;
+    scenario(&Node::new(), script);
+}
+
+#[test]
 fn lazy_unmount_is_not_a_release() {
     let script = r#"
         control "mount $disk $R/a" "umount -l $R/a || :"

@@ -11,6 +11,7 @@ use ipnetwork::IpNetwork;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
+use super::state::StateDir;
 use super::tool::{self, ToolError};
 use crate::configuration::Configuration;
 use dsau_base::sys::neighbour::{self, Ethernet};
@@ -254,6 +255,12 @@ pub(super) fn relocatable(paths: &Paths) -> BTreeMap<IpAddr, String> {
     entries.filter_map(read).collect()
 }
 
+/// Whether the owner of an address is another package than this one, and is up here.
+fn is_of_other(paths: &Paths, owner: &str, package: &str) -> bool {
+    let is_up = || matches!(StateDir::new(paths, owner).read(), Ok(Some(_)));
+    !package.is_empty() && !owner.is_empty() && owner != package && is_up()
+}
+
 /// What a marker says. Older ones have the first line only.
 struct Marked<'a> {
     package: &'a str,
@@ -319,7 +326,7 @@ pub fn add(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<Int
         return Err(AddressError::Heartbeat(ip));
     }
     let owner = relocatable(paths).remove(&ip).unwrap_or_default();
-    if here && !package.is_empty() && !owner.is_empty() && owner != package {
+    if here && is_of_other(paths, &owner, package) {
         return Err(AddressError::OtherPackage { ip, package: owner });
     }
     if let (false, IpAddr::V4(ip), Some(ethernet)) = (here, ip, interface.ethernet)
@@ -361,7 +368,7 @@ pub fn remove(paths: &Paths, ip: IpAddr, subnet: &str, package: &str) -> Result<
     };
     match relocatable(paths).get(&ip) {
         None if is_here(ip)? => Err(AddressError::Heartbeat(ip)),
-        Some(owner) if !package.is_empty() && !owner.is_empty() && owner != package => Err(not_configured()),
+        Some(owner) if is_of_other(paths, owner, package) => Err(not_configured()),
         _ => release(paths, ip)?.ok_or_else(not_configured),
     }
 }

@@ -69,6 +69,8 @@ pub(super) fn first_error(log: &Path) -> Option<String> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Logged {
     pub mount_points: BTreeSet<String>,
+    /// Those of them where the script found its file system mounted already.
+    pub adopted: BTreeSet<String>,
     /// In the order of activation; DRBD resources as `drbd:NAME`.
     pub volume_groups: Vec<String>,
 }
@@ -102,7 +104,9 @@ impl Logged {
             {
                 // The mount table has the path without symbolic links.
                 let point = fs::canonicalize(point).unwrap_or_else(|_| point.into());
-                logged.mount_points.insert(point.to_string_lossy().into_owned());
+                let point = point.to_string_lossy().into_owned();
+                logged.adopted.extend(mounting.is_none().then(|| point.clone()));
+                logged.mount_points.insert(point);
             } else if let Some(rest) = message.strip_prefix("Activating volume group ") {
                 let name = rest.split(' ').next().unwrap_or_default().trim_end_matches('.');
                 logged.volume_groups.push(name.trim_start_matches("/dev/").to_string());

@@ -136,9 +136,10 @@ impl StartRecord {
         let logged = Logged::since_last_start(log);
         let named = evidence::named_by(script);
         let automatic = automatic(paths);
+        let table = mounts::table();
         let claim = |mount: Mount| {
             let new = mount.is_disk() && disks.was_mounted(&mount.device) == Some(false);
-            if logged.mount_points.contains(&mount.point) {
+            if logged.mount_points.contains(&mount.point) && mounts::is_topmost(&table, &mount) {
                 Some((mount, Claim::Logged))
             } else {
                 let own = new && named.contains(&mount.point) && !automatic.contains(&mount.point);
@@ -149,7 +150,7 @@ impl StartRecord {
         let unowned = relocatable.filter(|(ip, owner)| owner.is_empty() && named.contains(&ip.to_string()));
         StartRecord {
             baseline: None,
-            mounts: mounts::table().into_iter().filter_map(claim).collect(),
+            mounts: table.iter().cloned().filter_map(claim).collect(),
             addresses: unowned.map(|(ip, _)| ip).collect(),
             volume_groups: logged.volume_groups,
             disks,
@@ -198,10 +199,13 @@ impl StartRecord {
         let logged = Logged::since(&before.log, before.log_length);
         let (table, automatic) = (mounts::table(), automatic(paths));
         self.mounts.retain(|(mount, _)| table.contains(mount));
-        for mount in table {
-            let claim = if logged.mount_points.contains(&mount.point) {
+        for mount in &table {
+            // What was there before, perhaps at the same mount point, is the package's only if the script has recognized it.
+            let is_new = !before.mounts.contains(mount);
+            let is_adopted = logged.adopted.contains(&mount.point) && mounts::is_topmost(&table, mount);
+            let claim = if is_adopted || (is_new && logged.mount_points.contains(&mount.point)) {
                 Claim::Logged
-            } else if before.mounts.contains(&mount) || automatic.contains(&mount.point) {
+            } else if !is_new || automatic.contains(&mount.point) {
                 continue;
             } else if before.named.contains(&mount.point) {
                 Claim::Named
@@ -214,7 +218,7 @@ impl StartRecord {
             } else {
                 continue;
             };
-            self.mounts.push((mount, claim));
+            self.mounts.push((mount.clone(), claim));
         }
         let now = address::all();
         self.addresses.retain(|ip| now.contains(ip));

@@ -78,6 +78,11 @@ pub(super) fn children<'a>(table: &'a [Mount], mount: &Mount) -> Vec<&'a Mount> 
     table.iter().rev().filter(below).collect()
 }
 
+/// Whether no other mount is on top of this one.
+pub(super) fn is_topmost(table: &[Mount], mount: &Mount) -> bool {
+    !children(table, mount).iter().any(|child| child.point == mount.point)
+}
+
 /// The mount points that the system mounts by itself, from the text of fstab(5).
 pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
     let point = |line: &str| {
