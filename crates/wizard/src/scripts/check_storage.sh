@@ -11,7 +11,8 @@ if is_checked group; then
     case $group in
     '') ;;
     drbd:*)
-        resource=$(drbdadm dump "${group#drbd:}" 2>/dev/null) || no "there is no DRBD resource ${group#drbd:}"
+        resource=$(drbdadm dump "${group#drbd:}" 2>&1) ||
+            no "drbdadm cannot read the resource ${group#drbd:}: $(echo "$resource" | head -n 1)"
         echo "$resource" | grep -Eq 'fencing +resource-and-stonith|quorum +(majority|all|[1-9])' ||
             no "DRBD would make an old copy of ${group#drbd:} primary: set 'fencing resource-and-stonith', as cluster.md shows"
         ;;
