@@ -7,7 +7,7 @@ use support::lab_site::{FILES, INPUTS};
 const PREPARE: &str = r#"
 set -e
 golden() { install -D -m 644 /dev/stdin "/root/golden/$1"; }
-echo everywhere | install -D -m 644 /dev/stdin "$FILES/all/etc/site.conf"
+echo everywhere | golden all/etc/site.conf
 echo welcome | golden etc/motd
 { cat /etc/hosts; echo '192.0.2.9 golden'; } | golden etc/hosts
 echo one | golden opt/site/one
@@ -18,7 +18,7 @@ ssh-keygen -q -t ed25519 -N '' -f /root/deploy
 golden home/deploy/.ssh/authorized_keys </root/deploy.pub
 echo '#!/bin/sh' | golden etc/cmcluster/web/web.sh
 echo 'master root' | golden etc/cmcluster/cmclnodelist
-mkdir -p /var/tmp/systemd-private-old/tmp /var/tmp/old
+mkdir -p /var/log/nginx /var/tmp/systemd-private-old/tmp /var/tmp/old
 touch /var/tmp/old/file
 touch -d '30 days ago' /var/tmp/old/file /var/tmp/old /var/tmp/systemd-private-old/tmp /var/tmp/systemd-private-old
 "#;
@@ -34,7 +34,7 @@ const RESULTS: [&str; 15] = [
     "ssh -i /root/deploy -o BatchMode=yes -o StrictHostKeyChecking=accept-new deploy@localhost true",
     "grep cfexecd /var/spool/cron/crontabs/root",
     "test -d /var/opt/site/current/",
-    "grep '^search lab.example.com' /etc/resolv.conf",
+    "grep '^domain lab.example.com' /etc/resolv.conf",
     "test -d /var/tmp/systemd-private-old/tmp && test ! -e /var/tmp/old/file",
     "systemctl is-active cron",
     "test -x /etc/cmcluster/web/web.sh && test -e /etc/cmcluster/cmclnodelist && test -d /csync",
@@ -46,6 +46,9 @@ const RESULTS: [&str; 15] = [
 fn enable(lab: &Lab, names: &[&str]) {
     let options: String = names.iter().map(|name| format!(" --enable '{name}'")).collect();
     let output = lab.ok("master", &format!("csync_wizard{options}"));
+    if names.contains(&"files") {
+        lab.ok("master", &format!("cp -a /root/golden/all {FILES}"));
+    }
     let request = format!("Create {FILES}/");
     for line in output.lines().filter_map(|line| line.strip_prefix(&request)) {
         let file = line.split(' ').next().unwrap();
@@ -59,7 +62,7 @@ fn converges(lab: &Lab, what: &str) {
     let push = lab.sh("master", "cfrun --exit-status");
     let output = push.all().to_lowercase();
     assert!(
-        push.code == 0 && !output.contains("warning") && !output.contains("hint:") && !output.contains("no host has"),
+        push.code == 0 && !output.contains("warning") && !output.contains("[golden-directory]"),
         "{what}: {}",
         push.all()
     );
@@ -78,7 +81,7 @@ fn examples_work_alone_and_together() {
     lab.ok("master", "systemctl stop pacemaker corosync cron");
     lab.write("master", "/root/answers", "ACTION=master\n");
     lab.ok("master", "csync_wizard -f /root/answers");
-    lab.ok("master", &format!("FILES={FILES}\n{PREPARE}"));
+    lab.ok("master", PREPARE);
     let adapt = "s/node1 node2/master node2/; s,IPRange(192.0.2.0/24),IPRange(10.78.0.0/16),; s/192.0.2.53/10.78.0.1/; /198.51.100.53/d";
     lab.ok(
         "master",
@@ -93,7 +96,7 @@ fn examples_work_alone_and_together() {
         converges(&lab, name);
         lab.ok(
             "master",
-            &format!("csync_wizard --disable '{name}'; cd {FILES}; rm -rf etc home opt"),
+            &format!("csync_wizard --disable '{name}'; cd {FILES}; rm -rf all etc home opt"),
         );
     }
     enable(&lab, &names);
