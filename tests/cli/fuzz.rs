@@ -267,3 +267,21 @@ proptest! {
         bodies::protocol::manifest(&[&[known], &bytes[..]].concat());
     }
 }
+
+proptest! {
+    #[test]
+    fn generated_journal_streams_hold(parts in prop::collection::vec(journal_part(), 0..30)) {
+        bodies::logs::journal(&parts.concat());
+    }
+}
+
+/// A field name, a length, a line end or arbitrary bytes.
+fn journal_part() -> impl Strategy<Value = Vec<u8>> {
+    prop_oneof![
+        "\n(MESSAGE|SYSLOG_IDENTIFIER|_PID|_SYSTEMD_UNIT|PRIORITY|_UID=0\nCLOG_PACKAGE)[=\n]"
+            .prop_map(String::into_bytes),
+        (0..20u64).prop_map(|length| length.to_le_bytes().to_vec()),
+        "[\n\n\\\\nx1 :\\[\u{1b}\u{9b}\u{202e}]{1,3}|\n\n".prop_map(String::into_bytes),
+        prop::collection::vec(any::<u8>(), 0..6),
+    ]
+}
