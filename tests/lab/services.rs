@@ -70,12 +70,7 @@ fn sshd_and_nginx_survive_bad_changes() {
     // Valid, but sshd exits on the reload.
     sshd("ListenAddress 192.0.2.1");
     site(&lab, "200 one");
-    agent(
-        &lab,
-        "",
-        1,
-        &["Cannot bind any address", "reverted /etc/ssh/sshd_config.d/site.conf"],
-    );
+    agent(&lab, "", 1, &["Cannot bind any address", "Started service sshd"]);
     lab.ok("host", "systemctl is-active ssh");
 
     // A power cut between the change and the reload: sshd does not start with this file.

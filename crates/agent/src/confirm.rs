@@ -383,7 +383,7 @@ fn revert(paths: &Paths, journal: &Journal, pending: Pending) -> io::Result<Expi
         if let Some((running, enabled)) = before.or_else(|| status().map(|status| (status.running, status.enabled))) {
             (spec.running, spec.enabled) = (running, enabled.unwrap_or(spec.enabled));
         }
-        if let Err(failure) = services::activate(&spec, paths, change, &mut |_| (), &mut Vec::new()) {
+        if let Err(failure) = services::activate(&spec, paths, (change, false), &mut |_| (), &mut Vec::new()) {
             problems.push(format!("service {}: {failure}", spec.name));
             let mut watch = Watch::open(&state, &key, scope);
             watch.lock()?;

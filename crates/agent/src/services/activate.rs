@@ -107,7 +107,7 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
 pub fn activate(
     spec: &Spec,
     paths: &Paths,
-    change: Option<Change>,
+    (change, has_new_files): (Option<Change>, bool),
     begin: &mut dyn FnMut(Status),
     done: &mut Vec<Step>,
 ) -> Result<(), Failure> {
@@ -132,7 +132,11 @@ pub fn activate(
         };
     }
     let steps = plan(spec, status, change);
-    if change.is_some() || steps.contains(&Step::Start) {
+    // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
+    if has_new_files || (change.is_some() && status.running) {
+        if !spec.validate.is_empty() {
+            manager.prepare_validation();
+        }
         for command in &spec.validate {
             check::shell(command.as_str(), spec.timeout).map_err(Failure::Validate)?;
         }

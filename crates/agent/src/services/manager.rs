@@ -54,6 +54,9 @@ pub trait Manager {
         Ok(())
     }
 
+    /// Creates what the manager would provide at a start, and a validator may need.
+    fn prepare_validation(&self) {}
+
     /// What the service has logged since the manager was created.
     fn log(&self) -> Vec<String> {
         Vec::new()

@@ -1,12 +1,16 @@
 //! A service under systemd, through systemctl(1).
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 use std::time::Duration;
 
 use super::manager::{Manager, Status, Step};
 use super::spec::Spec;
 use crate::check::{self, Failed};
 
-const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,UnitFileState,CanReload,NeedDaemonReload";
+const PROPERTIES: &str =
+    "--property=Id,LoadState,ActiveState,UnitFileState,CanReload,NeedDaemonReload,RuntimeDirectory";
 
 pub struct Systemd {
     candidates: Vec<String>,
@@ -27,6 +31,8 @@ struct Unit {
     file_state: String,
     can_reload: bool,
     is_stale: bool,
+    /// Below /run, separated by spaces.
+    runtime_dirs: String,
 }
 
 impl Unit {
@@ -60,6 +66,7 @@ fn parse(lines: &[String]) -> Vec<Unit> {
             "UnitFileState" => unit.file_state = value.into(),
             "CanReload" => unit.can_reload = value == "yes",
             "NeedDaemonReload" => unit.is_stale = value == "yes",
+            "RuntimeDirectory" => unit.runtime_dirs = value.into(),
             _ => {}
         }
     }
@@ -181,6 +188,17 @@ impl Manager for Systemd {
     fn reload_units(&mut self) -> Result<(), Failed> {
         self.has_new_units = true;
         self.systemctl("daemon-reload", &[]).map(drop)
+    }
+
+    /// `sshd -t` fails without /run/sshd, which exists only while the service runs. At the start systemd sets owner and mode.
+    fn prepare_validation(&self) {
+        for name in self.service.runtime_dirs.split_whitespace() {
+            // If this fails and matters, the validator says so.
+            let _ = DirBuilder::new()
+                .recursive(true)
+                .mode(0o755)
+                .create(Path::new("/run").join(name));
+        }
     }
 
     fn log(&self) -> Vec<String> {

@@ -134,7 +134,7 @@ impl Promise<'_, '_> {
             return Ok(outcome);
         }
         let change = self.change_of(&changed).max(owed);
-        let failure = match self.activate(change) {
+        let failure = match self.activate(change, !changed.is_empty()) {
             Err(failure) if failure.blames_files() => failure,
             // The files wait for the service.
             Err(Failure::NotInstalled) if !self.spec.optional && change != Some(Change::Unit) => {
@@ -185,7 +185,7 @@ impl Promise<'_, '_> {
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
         let recorded = self.watch.update(|record| record.owed = owed);
-        let result = self.activate(owed);
+        let result = self.activate(owed, false);
         if let Err(failure) = &result {
             let text = format_args!("Service {name} also fails with its previous files: {failure}");
             self.run.effects.report.error(text);
@@ -222,7 +222,7 @@ impl Promise<'_, '_> {
         }
     }
 
-    fn activate(&mut self, change: Option<Change>) -> Result<Outcome, Failure> {
+    fn activate(&mut self, change: Option<Change>, has_new_files: bool) -> Result<Outcome, Failure> {
         let (spec, effects) = (self.spec, &mut self.run.effects);
         let mut begin = |status| {
             if let Err(error) = effects.state.trial.note_status(spec, status) {
@@ -230,7 +230,13 @@ impl Promise<'_, '_> {
             }
         };
         let mut done = Vec::new();
-        let result = services::activate(spec, self.run.query.paths, change, &mut begin, &mut done);
+        let result = services::activate(
+            spec,
+            self.run.query.paths,
+            (change, has_new_files),
+            &mut begin,
+            &mut done,
+        );
         let outcome = self.report_steps(&done);
         result.map(|()| outcome)
     }
