@@ -251,6 +251,11 @@ fn start_watchdog(program: &[BString]) -> io::Result<()> {
     process::run(&command, &mut |_| ()).map(drop)
 }
 
+/// Whether this host has been served a revision.
+pub(crate) fn has_revision(state: &Path) -> bool {
+    state.join(APPLIED).exists()
+}
+
 /// Starts a watchdog if a confirmation is pending. Several of them do no harm.
 pub fn resume(state: &Path, program: &[BString]) -> Result<(), ConfirmError> {
     if state.join(STATE).exists() {

@@ -113,6 +113,15 @@ fn dropped_files_are_removed_within_the_safeguards() {
 }
 
 #[test]
+fn no_lock_skips_a_new_revision() {
+    let client = staged("control: IfElapsed = ( 60 )");
+    assert_ran(&client.run(&[]), 0, "");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    push(&client, None, || assert_ran(&client.run(&[]), 0, ""));
+    assert_eq!(client.read("etc/a.conf"), "new\n");
+}
+
+#[test]
 fn confirmed_revision_stays() {
     let client = staged(SERVICE);
     golden(&client, "master_files/all/a.conf", Some("new\n"));

@@ -7,6 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use super::Schedule;
 use crate::action::{Action, Promises};
+use crate::confirm;
 use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, seconds};
 use crate::history;
 use crate::job::Job;
@@ -70,6 +71,7 @@ impl Schedule {
             if let Some(elapsed) = run.effects.state.elapsed(&key, now)
                 && elapsed < minutes
                 && !(run.query.options.pushed && self.is_due_when_pushed(run, action, job))
+                && !copies_revision(run, job)
             {
                 let object = RunState::shown(action.operator, job);
                 let text = format!("Nothing promised for [{object}] ({elapsed}/{minutes} minutes elapsed)");
@@ -150,6 +152,13 @@ impl Schedule {
             .or_else(|| query.get("IfElapsed").and_then(minutes))
             .unwrap_or(1)
     }
+}
+
+/// Under staging no lock skips a copy from a server: policy and files must come from the same revision.
+fn copies_revision(run: &Run<'_>, job: &Job) -> bool {
+    job.rule.section == Section::Copy
+        && job.rule.attrs.get("server").is_some()
+        && confirm::has_revision(&run.query.paths.state())
 }
 
 /// Tells the services that this run does not show what the promise would change.
