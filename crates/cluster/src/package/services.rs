@@ -189,7 +189,7 @@ impl Services {
     fn start_again(&self, name: &str, command: &ServiceCommand, status: ExitStatus, started: Instant) -> Option<Child> {
         // A shell gives the signal that has ended its command as 128 and its number.
         let how = match (status.code(), status.signal()) {
-            (Some(code), _) if code <= 128 => format!("exited with status {code}"),
+            (Some(code), _) if !(129..=192).contains(&code) => format!("exited with status {code}"),
             (Some(code), _) => format!("was killed by signal {}", code - 128),
             (None, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
         };
