@@ -1,4 +1,4 @@
-//! `editfiles`: edits text files. The commands are described in share/doc/cfengine/reference.md, section 10.
+//! `editfiles`: edits text files. The commands are described in cfagent.conf(5).
 //!
 //! The engine turns content and commands into new content, and reaches the machine only through [`EditWorld`].
 //!
