@@ -400,7 +400,7 @@ mod tests {
         let failure = send(&server, "c1.example.com", &mail("x")).unwrap_err();
         assert_eq!(
             failure.why,
-            "it answers MAIL FROM:<cfengine@c1.example.com> with '550 not here'"
+            "reply to MAIL FROM:<cfengine@c1.example.com>: '550 not here'"
         );
         assert_eq!(failure.again, None);
         assert_eq!(heard.join().unwrap().len(), 2);
@@ -410,7 +410,7 @@ mod tests {
     fn refused_recipient_does_not_stop_the_others() {
         let (server, heard) = relay("RCPT TO:<root");
         let failure = send(&server, "c1", &mail("x")).unwrap_err();
-        assert_eq!(failure.why, "it answers RCPT TO:<root@example.com> with '550 not here'");
+        assert_eq!(failure.why, "reply to RCPT TO:<root@example.com>: '550 not here'");
         assert_eq!(failure.again, None);
         assert!(heard.join().unwrap().contains(&"x".to_string()));
     }
