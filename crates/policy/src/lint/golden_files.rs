@@ -353,7 +353,7 @@ mod tests {
         let policy = format!("{POLICY}editfiles:\n {{ /etc/motd\n  AppendIfNoSuchLine \"a\"\n }}\n");
         let found = findings(&policy, &[("all/etc/motd", 0o644, "")]);
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].contains("put back from M/all/etc/motd"), "{found:?}");
+        assert!(found[0].contains("restored from M/all/etc/motd"), "{found:?}");
     }
 
     #[test]

@@ -304,7 +304,7 @@ static WARNINGS: &[(&str, &str, &str)] = &[
     (
         "disable:\n  /x rotate=100000\n",
         "2:6: rotate value looks silly",
-        "disable:\n  /x rotate=1000\n",
+        "disable:\n  /x rotate=999\n",
     ),
     (
         "files:\n  /x mode = 644\n",
