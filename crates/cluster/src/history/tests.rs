@@ -18,7 +18,7 @@ struct Cluster {
 impl Cluster {
     fn new(package: &str) -> Cluster {
         let node = |number| format!("NODE_NAME n{number}\nNETWORK_INTERFACE e\nHEARTBEAT_IP 10.0.0.{number}\n");
-        let cluster = format!("CLUSTER_NAME c\n{}{}", node(1), node(2));
+        let cluster = format!("CLUSTER_NAME c\nQS_HOST qs\n{}{}", node(1), node(2));
         let package = format!("PACKAGE_NAME web\nNODE_NAME n2\nNODE_NAME n1\nRUN_SCRIPT /s\nHALT_SCRIPT /s\n{package}");
         let online = |name: &str| EngineNode {
             name: name.into(),
