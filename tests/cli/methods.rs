@@ -194,7 +194,7 @@ fn a_method_that_cannot_be_trusted_or_understood_is_a_promise_not_kept() {
         ("Echo(x) action=cf.echo owner=no_such_user", "Unknown user no_such_user"),
         (
             "Echo(x) action=cf.echo chroot=/no/such/root",
-            "The owner, group, root or directory of the method",
+            "Cannot set the owner, group, root or directory of the method",
         ),
     ] {
         failed(&call(rule), why);

@@ -37,6 +37,14 @@ pub(super) enum Installer {
 }
 
 impl Installer {
+    /// Whether it is a site's own program, which may install software without the package database.
+    pub fn is_site_script(&self) -> bool {
+        const MANAGERS: [&str; 7] = ["apt", "dpkg", "dnf", "yum", "zypper", "rpm", "emerge"];
+        let Installer::Policy(command) = self else { return false };
+        let mut names = command.split(|byte| b"/ \t'\";&|".contains(byte));
+        !names.any(|name| MANAGERS.iter().any(|manager| name.starts_with_str(manager)))
+    }
+
     /// The program whose package lists and interrupted work are repaired for this command.
     pub fn tool(&self, manager: Manager) -> Option<Tool> {
         match self {

@@ -192,6 +192,14 @@ impl Pending {
         })
     }
 
+    /// Whether the exit status decides: a site's script was to install a package, in any version.
+    fn relies_on_status(&self, run: &Run<'_>, database: &Database) -> bool {
+        let installer = database.manager.installer(&run.query, Operation::Install);
+        self.rule.action == rule::PackageAction::Install
+            && self.rule.target().is_none()
+            && installer.is_ok_and(|installer| installer.is_site_script())
+    }
+
     /// The outcome after a call that may have failed.
     fn conclude(
         &self,
@@ -200,6 +208,11 @@ impl Pending {
         failure: Option<PackageError>,
     ) -> Result<Outcome, PackageError> {
         match (self.verify(database), failure) {
+            (Err(error @ PackageError::Unmet { .. }), None) if self.relies_on_status(run, database) => {
+                let text = format!("Warning: package {}: {error}", self.rule.name);
+                run.effects.report.say(Level::Silent, text);
+                Ok(Outcome::Repaired)
+            }
             (outcome, None) => outcome,
             (Ok(Outcome::Repaired), Some(error)) => {
                 let text = format!("Package {} is as required, although {error}", self.rule.name);
