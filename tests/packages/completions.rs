@@ -126,7 +126,7 @@ fn unknown_shell_or_tool_is_an_error() {
             &["--completion", "tcsh", "cexec"][..],
             "[possible values: bash, zsh, fish]",
         ),
-        (&["--completion", "bash", "frobnicate"], "there is no tool 'frobnicate'"),
+        (&["--completion", "bash", "frobnicate"], "unknown tool 'frobnicate'"),
         (&["--completion", "bash"], "required arguments were not provided"),
         (&["--completion", "bash", "cexec", "ccp"], "--completion takes one tool"),
     ] {
