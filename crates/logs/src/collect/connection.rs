@@ -28,6 +28,10 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// A host may exceed its rate by this much traffic at once.
 const BURST: Duration = Duration::from_secs(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
+/// ssh keeps the memory in which it buffered a backlog, up to 3 MiB. It is replaced when a backlog of this size has been over for
+/// this long.
+const BACKLOG_BYTES: usize = 256 << 10;
+const BACKLOG_SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Bytes of ssh's standard error that are kept.
 const MAX_MESSAGES: usize = 4096;
 
@@ -68,6 +72,8 @@ pub(super) struct Connection<'a> {
     failure: Option<String>,
     /// When the bytes stored so far are within the rate limit.
     within_rate: Instant,
+    /// The collector ended the last connection itself, so the host still counts as connected.
+    is_renewal: bool,
 }
 
 impl<'a> Connection<'a> {
@@ -78,6 +84,7 @@ impl<'a> Connection<'a> {
             stop,
             failure: None,
             within_rate: Instant::now(),
+            is_renewal: false,
         }
     }
 
@@ -86,6 +93,7 @@ impl<'a> Connection<'a> {
         while !self.stop.load(Ordering::Relaxed) {
             let start = Instant::now();
             let result = self.fetch();
+            self.is_renewal = result.is_ok();
             if start.elapsed() > MAX_RETRY_DELAY || result.is_ok() {
                 delay = Duration::ZERO;
             }
@@ -128,7 +136,7 @@ impl<'a> Connection<'a> {
         self.check_room()?;
         let mut writer = Writer::open(&self.shared.store.host_dir(&self.host.name))?;
         writer.state.cursor.take_if(|cursor| !sequence::is_valid(cursor));
-        if std::mem::take(&mut writer.state.connected) {
+        if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
             writer.commit()?;
         }
         let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).spawn()?);
@@ -138,6 +146,7 @@ impl<'a> Connection<'a> {
         let (mut ingest, mut parser) = (Ingest::new(self.host, writer), Parser::default());
         let (mut buffer, mut messages) = (vec![0; 32 << 10], Vec::new());
         let (start, mut next_commit, mut is_dirty) = (Instant::now(), Instant::now(), false);
+        let (mut backlog, mut last_backlog) = (0usize, start);
         while !self.stop.load(Ordering::Relaxed) {
             if is_dirty && Instant::now() >= next_commit {
                 ingest.writer.commit()?;
@@ -149,6 +158,9 @@ impl<'a> Connection<'a> {
             }
             if !ingest.writer.state.connected && start.elapsed() > LOGIN_TIMEOUT {
                 return Err(Interruption::Silent);
+            }
+            if backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME {
+                return Ok(ingest.writer.commit()?);
             }
             let until_commit = next_commit.saturating_duration_since(Instant::now());
             let timeout = if is_dirty {
@@ -193,6 +205,9 @@ impl<'a> Connection<'a> {
             }
             // Input that yields no lines counts too; the export format has about four times the bytes of the lines.
             self.throttle(std::mem::take(&mut ingest.written).max(length as u64 / 8));
+            if length == buffer.len() {
+                (backlog, last_backlog) = (backlog.saturating_add(length), Instant::now());
+            }
         }
         ingest.writer.state.connected = false;
         Ok(ingest.writer.commit()?)
