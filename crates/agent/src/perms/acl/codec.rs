@@ -173,13 +173,13 @@ mod tests {
         let [user, group, other] = [USER_OBJ, GROUP_OBJ, OTHER].map(|tag| entry(tag, 6, NOBODY));
         assert!(Acl::decode(&list(&[user.clone(), group.clone(), other.clone()])).is_ok());
         for (bytes, why) in [
-            (vec![], "cut off"),
-            (1u32.to_le_bytes().to_vec(), "unknown kind"),
+            (vec![], "truncated"),
+            (1u32.to_le_bytes().to_vec(), "unknown version"),
             (list(&[user.clone(), other.clone()]), "lacks an entry"),
-            (list(&[group.clone(), user.clone(), other.clone()]), "disorder"),
+            (list(&[group.clone(), user.clone(), other.clone()]), "out of order"),
             (
                 list(&[user.clone(), user.clone(), group.clone(), other.clone()]),
-                "disorder",
+                "out of order",
             ),
             (
                 list(&[user.clone(), entry(USER, 4, 7), group.clone(), other.clone()]),
@@ -191,7 +191,7 @@ mod tests {
             ),
             (
                 list(&[user, group, other, entry(0x40, 4, NOBODY)]),
-                "an entry of an unknown kind",
+                "unknown type of entry",
             ),
         ] {
             let error = Acl::decode(&bytes).unwrap_err();
