@@ -9,6 +9,8 @@ use crate::model::{FailbackPolicy, PackageConfig, PackageType};
 
 /// For how many milliseconds a command explains changes of packages that it does not name.
 const RECENT: u64 = 10 * 60 * 1000;
+/// A start within this many milliseconds of a halt completes a move, whatever other commands ran in between.
+const IMMEDIATE: u64 = 15 * 1000;
 /// Commands whose targets are packages.
 const PACKAGE_COMMANDS: &[&str] = &["cmrunpkg", "cmhaltpkg", "cmmodpkg"];
 /// Commands after which packages may start or move.
@@ -127,7 +129,8 @@ impl Facts<'_> {
             _ if named.is_some() || restarted => started(last.from.as_deref(), by_command()),
             EventKind::StartFailed => moved(previous, automatic(format!("start failed on {previous}")), None),
             EventKind::Halted | EventKind::Lost
-                if general.is_none() && !matches!(last.program(), Some("cmhaltpkg" | "cmhaltcl")) =>
+                if (general.is_none() || self.now.saturating_sub(last.time) < IMMEDIATE)
+                    && !matches!(last.program(), Some("cmhaltpkg" | "cmhaltcl")) =>
             {
                 let recent = self.now.saturating_sub(last.time) < RECENT;
                 moved(previous, cause_of(last), recent.then_some(last.order))
