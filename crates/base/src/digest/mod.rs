@@ -7,7 +7,7 @@ pub mod samples;
 mod text;
 
 pub use chunks::{Chunk, Chunker, MAX_CHUNK, MAX_CHUNKED_SIZE, MAX_FILE_CHUNKS};
-pub use text::{base64, hex};
+pub use text::{base64, from_base64, hex};
 
 /// A BLAKE3 digest.
 pub type Digest = [u8; 32];

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
-use dsau_base::digest::{base64, sha256};
+use dsau_base::digest::{base64, from_base64, sha256};
 
 /// The public key of a host or user.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -25,7 +25,7 @@ impl PublicKey {
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
         let (kind, blob) = (words.next()?, words.next()?);
-        let bytes = decode(blob)?;
+        let bytes = from_base64(blob.as_bytes())?;
         let size = usize::try_from(u32::from_be_bytes(bytes.get(..4)?.try_into().ok()?)).ok()?;
         (bytes.get(4..4 + size)? == kind.as_bytes()).then(|| PublicKey {
             kind: kind.to_string(),
@@ -35,7 +35,7 @@ impl PublicKey {
 
     /// The fingerprint as `ssh-keygen -l` shows it: `SHA256:…`.
     pub fn fingerprint(&self) -> String {
-        let bytes = decode(&self.blob).unwrap_or_default();
+        let bytes = from_base64(self.blob.as_bytes()).unwrap_or_default();
         format!("SHA256:{}", base64(&sha256(&bytes), false))
     }
 
@@ -50,30 +50,6 @@ impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind, self.blob)
     }
-}
-
-fn decode(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim_end_matches('=');
-    let mut bytes = Vec::with_capacity(text.len() * 3 / 4);
-    let (mut word, mut bits) = (0u32, 0);
-    for b in text.bytes() {
-        let value = match b {
-            b'A'..=b'Z' => b - b'A',
-            b'a'..=b'z' => b - b'a' + 26,
-            b'0'..=b'9' => b - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        word = word << 6 | u32::from(value);
-        bits += 6;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((word >> bits) as u8);
-            word &= (1 << bits) - 1;
-        }
-    }
-    Some(bytes)
 }
 
 /// The name of a host in known_hosts: `[name]:port` unless the port is 22.

@@ -28,7 +28,7 @@ impl Key {
         let (Some(kind), Some(coded)) = (fields.next().filter(|kind| is_type(kind)), fields.next()) else {
             return Err(KeyError::Syntax);
         };
-        let data = decode(coded).filter(|data| is_complete(kind, data));
+        let data = dsau_base::digest::from_base64(coded).filter(|data| is_complete(kind, data));
         Ok(Key {
             line: line.into(),
             data: data.ok_or(KeyError::Data)?,
@@ -60,21 +60,6 @@ fn after_options(line: &[u8]) -> &[u8] {
         !quoted && byte.is_ascii_whitespace()
     });
     end.map_or(&[], |end| &line[end..])
-}
-
-/// Base64 (RFC 4648).
-fn decode(text: &[u8]) -> Option<Vec<u8>> {
-    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let (mut bytes, mut bits, mut count) = (Vec::new(), 0_usize, 0);
-    for digit in text.trim_end_with(|c| c == '=') {
-        bits = (bits << 6 | DIGITS.find_byte(*digit)?) & 0xffff;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count) as u8);
-        }
-    }
-    text.len().is_multiple_of(4).then_some(bytes)
 }
 
 /// A key is a sequence of strings, each with its length in front; the first one is the type (RFC 4253, section 6.6).
