@@ -176,6 +176,9 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
+* Fri Dec 25 2026 The dsau developers - 0.3.0-1
+- Staging, services, modular packages, logging. Read /usr/share/doc/dsau/CHANGELOG.md.
+
 * Fri Dec 18 2026 The dsau developers - 0.2.0-1
 - Clusters: the cm commands. What else is new: /usr/share/doc/dsau/CHANGELOG.md.
 

@@ -41,7 +41,7 @@ impl LogServer {
             server.write(&format!("journal/{name}"), "");
         }
         server.write("clog/.clog/hosts", &list);
-        support::write_program(&server.path("ssh"), SSH);
+        support::write_program(server.path("ssh"), SSH);
         server
     }
 

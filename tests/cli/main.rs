@@ -14,7 +14,6 @@ mod cfservd;
 mod cfshow;
 mod change_detection;
 mod chosts;
-mod cluster_commands;
 mod cluster_package;
 mod compared;
 mod confined;

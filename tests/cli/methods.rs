@@ -189,7 +189,10 @@ fn a_method_that_cannot_be_trusted_or_understood_is_a_promise_not_kept() {
             "Echo(x) action=cf.echo returnvars=a,b",
             "it returned 1 variables, but returnvars= names 2",
         ),
-        ("Echo(x) action=cf.echo returnvars=a-b", "invalid name a-b in returnvars="),
+        (
+            "Echo(x) action=cf.echo returnvars=a-b",
+            "invalid name a-b in returnvars=",
+        ),
         ("main(x) action=cf.echo", "the name is reserved for a context"),
         ("Echo(x) action=cf.echo owner=no_such_user", "Unknown user no_such_user"),
         (

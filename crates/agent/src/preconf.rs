@@ -24,7 +24,9 @@ pub fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> bool {
     let shown = script.display();
     let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
     if !ours || meta.mode() & 0o022 != 0 {
-        report.error(format_args!("{shown} is not run: it is owned by another user or writable by others"));
+        report.error(format_args!(
+            "{shown} is not run: it is owned by another user or writable by others"
+        ));
         return true;
     }
     report.verbose(format_args!("Running {shown}"));

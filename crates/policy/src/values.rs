@@ -232,7 +232,10 @@ struct Group {
 fn partition(call: &Call, env: &mut Env) -> Result<Group, String> {
     let args = env.args(call, 4)?;
     if !args[2].eq_ignore_ascii_case(b"random") {
-        return Err(format!("{} supports only the policy 'random', not '{}'", call.name, args[2]));
+        return Err(format!(
+            "{} supports only the policy 'random', not '{}'",
+            call.name, args[2]
+        ));
     }
     let size = number(&args[3], "a partition")?.max(1) as usize;
     let limit = BString::from(MAX_BYTES.to_string());

@@ -205,7 +205,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Err(fail) => return Err(fail),
     };
     if given.traverse_links {
-        let fail = Fail::new(Exit::Code(1), "-l is not supported: it made every recursive rule follow links");
+        let fail = Fail::new(
+            Exit::Code(1),
+            "-l is not supported: it made every recursive rule follow links",
+        );
         return Err(fail.hint("write links=traverse into the rules that need it"));
     }
     if let Some(answered) = super::undo_history::answer(&given.past, given.json, given.dry_run) {

@@ -46,7 +46,11 @@ pub(super) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             let attr = rule.attrs.get("linktype");
             if let Some(attr) = attr.filter(|attr| attr.value.eq_ignore_ascii_case(b"hard")) {
                 let text = "hard links inappropriate for copy".into();
-                report(attr.pos.clone(), text, Some("linktype=copy copies the target of a link"));
+                report(
+                    attr.pos.clone(),
+                    text,
+                    Some("linktype=copy copies the target of a link"),
+                );
             }
         }
         Section::ShellCommands => {

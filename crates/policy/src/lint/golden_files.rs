@@ -142,10 +142,7 @@ impl Check<'_> {
                 Shape::Possible | Shape::Never(_) => true,
             };
             if !file.is_dir {
-                let message = format!(
-                    "{} is outside the class directories: no host gets it",
-                    file.path
-                );
+                let message = format!("{} is outside the class directories: no host gets it", file.path);
                 let hint = format!("files for every host are in {ALL}, with their whole path: {ALL}/etc/motd");
                 self.warn(
                     "golden-directory",

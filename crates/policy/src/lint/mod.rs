@@ -64,10 +64,7 @@ pub type Check = (&'static str, &'static str);
 pub static CHECKS: &[Check] = &[
     ("never-runs", "a predicate that can never be true"),
     ("unknown-class", "a class that is never defined"),
-    (
-        "class-too-late",
-        "a class that is used before it is defined",
-    ),
+    ("class-too-late", "a class that is used before it is defined"),
     ("unused-class", "a class that is defined but never used"),
     ("no-turn", "rules whose action is not in the action sequence"),
     ("unset-variable", "a variable that is used and never set"),
@@ -79,20 +76,11 @@ pub static CHECKS: &[Check] = &[
         "a file that is edited, and put back by a copy in each run",
     ),
     ("made-and-removed", "an object that one rule makes and another removes"),
-    (
-        "shadowed-admit",
-        "an admit rule that an earlier one shadows",
-    ),
-    (
-        "denied-admit",
-        "an admit rule that a deny rule cancels",
-    ),
+    ("shadowed-admit", "an admit rule that an earlier one shadows"),
+    ("denied-admit", "an admit rule that a deny rule cancels"),
     ("open-admit", "everybody may read what only few should"),
     ("world-writable", "a mode that lets everybody write"),
-    (
-        "command-in-tmp",
-        "a command that any user can replace",
-    ),
+    ("command-in-tmp", "a command that any user can replace"),
     (
         "recursive-mode",
         "a rule that gives everything in a directory of the system one mode",

@@ -15,7 +15,10 @@ pub(super) fn variables(run: &mut Run<'_>, values: &[BString]) -> Result<(), Str
     }
     match &mut run.effects.called {
         Some(called) => called.return_variables(values),
-        None => run.query.machine.verbose("ReturnVariables: this policy was not called as a method"),
+        None => run
+            .query
+            .machine
+            .verbose("ReturnVariables: this policy was not called as a method"),
     }
     Ok(())
 }
@@ -35,7 +38,10 @@ pub(super) fn classes(run: &mut Run<'_>, classes: &[BString]) -> Result<(), Stri
                 .return_class(class)
                 .map_err(|why| format!("ReturnClasses: {why}"))?,
             Some(_) => {}
-            None => run.query.machine.verbose("ReturnClasses: this policy was not called as a method"),
+            None => run
+                .query
+                .machine
+                .verbose("ReturnClasses: this policy was not called as a method"),
         }
     }
     Ok(())
