@@ -255,8 +255,8 @@ fn host_is_in_sync_exactly_when_the_definition_holds() {
     model.walk(steps);
     model.remove(2);
     model.check();
-    for number in 0..2 {
-        model.on(CLIENTS[number], "/sbin/init.d/cfservd start");
+    for (number, name) in CLIENTS.iter().enumerate().take(2) {
+        model.on(name, "/sbin/init.d/cfservd start");
         model.hosts[number].is_off = false;
     }
     lab.ok("master", "csync_wizard --enable staging");
