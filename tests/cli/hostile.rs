@@ -220,8 +220,8 @@ fn failed_replacement_does_not_stop_other_files() {
         lab.file(&format!("src/{name}"), "new", 0o644);
         lab.file(&format!("dst/{name}"), "old", 0o644);
     }
-    // rename(2) fails on a mount point.
-    let script = "mount --bind dst/b dst/b; $A -K || :; umount dst/b";
+    // A read-only mount point can be neither replaced nor overwritten.
+    let script = "mount --bind -o ro dst/b dst/b; $A -K || :; umount dst/b";
     let Some(ran) = in_a_namespace(&lab, script) else {
         return;
     };
@@ -311,7 +311,7 @@ fn failed_policy_update_is_rolled_back() {
     for name in ["a", "b"] {
         fs::write(lab.inputs().join(name), "old").unwrap();
     }
-    // rename(2) fails on a mount point.
+    // A read-only mount point can be neither replaced nor overwritten.
     let script = format!("mount --bind {0}/b {0}/b; $A -K", lab.inputs().display());
     let Some(ran) = in_a_namespace(&lab, &script) else {
         return;

@@ -68,7 +68,7 @@ impl Resources {
                 None => {
                     let known: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
                     report.error(format_args!(
-                        "{place}: {} is none of {}",
+                        "{place}: unknown name {}; known: {}",
                         name.as_bstr(),
                         known.join(" ")
                     ));
@@ -130,8 +130,8 @@ mod tests {
             lines.0,
             [
                 "p: /i/cfrc:5: psopts has no effect here: processes are read from the kernel",
-                "p: /i/cfrc:6: mount is none of mountcomm unmountcomm ethernet mountopts fstab maildir netstat pscomm psopts",
-                "p: /i/cfrc:7: a line is written class.name: value",
+                "p: /i/cfrc:6: unknown name mount; known: mountcomm unmountcomm ethernet mountopts fstab maildir netstat pscomm psopts",
+                "p: /i/cfrc:7: expected class.name: value",
             ]
         );
     }

@@ -178,9 +178,9 @@ fn missing_or_changed_content_is_not_restored() {
     let kept = fixture.top.path().join("state/undo/1/1");
     let mut open = fs::OpenOptions::new().append(true).open(&kept).unwrap();
     io::Write::write_all(&mut open, b"!").unwrap();
-    assert!(matches!(fixture.verdicts(1).as_slice(), [Verdict::Lost(why)] if why.contains("written to")));
+    assert!(matches!(fixture.verdicts(1).as_slice(), [Verdict::Lost(why)] if why.contains("modified")));
     fs::remove_file(kept).unwrap();
-    assert!(matches!(fixture.verdicts(1).as_slice(), [Verdict::Lost(why)] if why.contains("gone")));
+    assert!(matches!(fixture.verdicts(1).as_slice(), [Verdict::Lost(why)] if why.contains("missing")));
     let back = fixture.open(1);
     assert!(back.put(back.changes().next().unwrap(), true).is_err());
     assert_eq!(fixture.read("f").as_deref(), Some("new"));
