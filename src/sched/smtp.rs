@@ -85,9 +85,9 @@ pub(super) struct Failure {
 pub(super) fn send(server: &SmtpServer, host: &str, mail: &Mail) -> Result<(), Failure> {
     let mut refused = Vec::new();
     let sent = send_until(server, host, mail, Instant::now() + TOTAL_TIMEOUT, &mut refused);
-    if let Err(why) = sent {
+    if let Err(StepError { why, is_final }) = sent {
         return Err(Failure {
-            again: (!is_final(&why)).then(|| mail.to.clone()),
+            again: (!is_final).then(|| mail.to.clone()),
             why,
         });
     }
@@ -96,20 +96,35 @@ pub(super) fn send(server: &SmtpServer, host: &str, mail: &Mail) -> Result<(), F
     }
     let again: Vec<&str> = refused
         .iter()
-        .filter(|(_, why)| !is_final(why))
+        .filter(|(_, error)| !error.is_final)
         .map(|(to, _)| *to)
         .collect();
     let again = (!again.is_empty()).then(|| again.join(","));
-    let why: Vec<String> = refused.into_iter().map(|(_, why)| why).collect();
+    let why: Vec<String> = refused.into_iter().map(|(_, error)| error.why).collect();
     Err(Failure {
         why: why.join("; "),
         again,
     })
 }
 
-/// Whether the server has answered with a permanent failure, a reply 5yz.
-fn is_final(why: &str) -> bool {
-    why.contains(" with '5") || why.ends_with("is not a valid mail address")
+/// The failure of one step of a session.
+#[derive(Debug)]
+struct StepError {
+    why: String,
+    /// Another attempt cannot succeed: a reply 5yz, or an invalid address.
+    is_final: bool,
+}
+
+impl StepError {
+    fn permanent(why: String) -> StepError {
+        StepError { why, is_final: true }
+    }
+}
+
+impl From<String> for StepError {
+    fn from(why: String) -> StepError {
+        StepError { why, is_final: false }
+    }
 }
 
 /// Sends a message to all recipients that the server accepts; `refused` gets the others, with one clause each.
@@ -118,8 +133,8 @@ fn send_until<'a>(
     host: &str,
     mail: &'a Mail,
     end: Instant,
-    refused: &mut Vec<(&'a str, String)>,
-) -> Result<(), String> {
+    refused: &mut Vec<(&'a str, StepError)>,
+) -> Result<(), StepError> {
     let stream = connect(server, end).map_err(|error| error.to_string())?;
     let reader = stream.try_clone().map_err(|error| error.to_string())?;
     let mut session = SmtpSession {
@@ -130,10 +145,12 @@ fn send_until<'a>(
     };
     session.expect(220, "the greeting")?;
     session.say(&format!("HELO {host}"), 250)?;
-    session.say(&format!("MAIL FROM:<{}>", mailbox(&mail.from)?), 250)?;
+    let from = mailbox(&mail.from).map_err(StepError::permanent)?;
+    session.say(&format!("MAIL FROM:<{from}>"), 250)?;
     let mut accepted = 0;
     for to in mail.to.split(',').filter(|to| !to.trim().is_empty()) {
-        match mailbox(to).and_then(|to| session.say(&format!("RCPT TO:<{to}>"), 250)) {
+        let address = mailbox(to).map_err(StepError::permanent);
+        match address.and_then(|to| session.say(&format!("RCPT TO:<{to}>"), 250)) {
             Ok(()) => accepted += 1,
             Err(why) => refused.push((to, why)),
         }
@@ -190,7 +207,7 @@ impl SmtpSession {
             let piece = &bytes[..bytes.len().min(WRITE_SIZE)];
             let timed = self.stream.set_write_timeout(left);
             match timed.and_then(|()| self.stream.write(piece)) {
-                Ok(0) => return Err("it hung up".to_string()),
+                Ok(0) => return Err("connection closed".to_string()),
                 Ok(count) => bytes = &bytes[count..],
                 Err(error) => timeout_or(error)?,
             }
@@ -221,13 +238,13 @@ impl SmtpSession {
         Ok(line)
     }
 
-    fn say(&mut self, line: &str, wanted: u16) -> Result<(), String> {
+    fn say(&mut self, line: &str, wanted: u16) -> Result<(), StepError> {
         self.write(format!("{line}\r\n").as_bytes())?;
         self.expect(wanted, line)
     }
 
     /// Reads a reply of one or more lines. 251 (will forward) counts as 250.
-    fn expect(&mut self, wanted: u16, to: &str) -> Result<(), String> {
+    fn expect(&mut self, wanted: u16, to: &str) -> Result<(), StepError> {
         let mut left = MAX_REPLY;
         loop {
             let line = self.line(left)?;
@@ -240,7 +257,10 @@ impl SmtpSession {
                 Some(code) if code == wanted || (code == 251 && wanted == 250) => Ok(()),
                 _ => {
                     let said = dsau_base::log::clean(&line.trim_end().to_str_lossy());
-                    Err(format!("reply to {to}: '{said}'"))
+                    Err(StepError {
+                        why: format!("reply to {to}: '{said}'"),
+                        is_final: matches!(code, Some(500..=599)),
+                    })
                 }
             };
         }
@@ -375,7 +395,9 @@ mod tests {
             }
         });
         let end = Instant::now() + Duration::from_millis(300);
-        let why = send_until(&server, "c1", &mail("x"), end, &mut Vec::new()).unwrap_err();
+        let why = send_until(&server, "c1", &mail("x"), end, &mut Vec::new())
+            .unwrap_err()
+            .why;
         assert!(["timed out", "no response"].contains(&why.as_str()), "{why}");
         drip.join().unwrap();
     }

@@ -152,7 +152,7 @@ fn wrong_use_says_what_is_possible() {
         cfshow(&lab, &["-l", option])
             .assert()
             .code(2)
-            .stderr(predicate::str::contains("--json prints one object a line"));
+            .stderr(predicate::str::contains("use --json"));
     }
     cfshow(&lab, &["-l", "-s", "-f", "x"]).assert().code(2);
     cfshow(&lab, &["-l", "-P", "-r", "x"]).assert().code(2);
