@@ -699,8 +699,8 @@ fn connections_are_limited_by_address_and_number() {
         master.host.meets(&host);
         master.connect(&host).map(|_| ()).unwrap_err().to_string()
     };
-    assert!(said("127.0.0.3").contains("does not accept connections from this address"));
-    assert!(said("127.0.0.4").contains("does not accept connections from this address"));
+    assert!(said("127.0.0.3").contains("refuses connections from this address"));
+    assert!(said("127.0.0.4").contains("refuses connections from this address"));
     master.says("127.0.0.3: refused: Denying connection from non-authorized IP (DenyConnectionsFrom)");
     master.says("127.0.0.4: refused: Denying connection from non-authorized IP (AllowConnectionsFrom)");
     // The refused connections may still be closing.

@@ -232,7 +232,8 @@ impl Connection<'_> {
         let (mut greeted, mut recognized) = (None, None);
         let action = self.session.handle(config, now, id, request, &mut |user| {
             greeted = Some(user.to_string());
-            recognized = Some(identify(config, &context.keys, peer, user, key).map_err(Refusal::identity)?);
+            let client = identify(config, &context.keys, peer, user, key);
+            recognized = Some(client.map_err(|error| Refusal::identity(error.to_string()))?);
             Ok(())
         });
         if let Some(recognized) = recognized {

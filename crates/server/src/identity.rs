@@ -22,26 +22,43 @@ pub struct RecognizedClient {
     pub note: Option<String>,
 }
 
-/// Checks that a client's key belongs to this user at this address. The error is for the log only.
+/// Why a key is not accepted. For the log only.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    #[error(transparent)]
+    Store(#[from] KeyError),
+    #[error(
+        "its key {fingerprint} is not the one in {file}; a stored key is never replaced, remove the file if the host has new keys"
+    )]
+    OtherKey { fingerprint: String, file: String },
+    #[error(
+        "its key is known as {user}-{known}.pub, but it comes from {address} and DynamicAddresses does not name that address"
+    )]
+    OtherAddress { user: String, known: IpAddr, address: IpAddr },
+    #[error("its key is unknown, and {0} keys are stored for that address already: no more are accepted on trust")]
+    TooManyKeys(usize),
+    #[error("its key cannot be stored: {0}")]
+    NotStored(KeyError),
+    #[error("its key {fingerprint} is unknown: there is no {file} and TrustKeysFrom does not name that address")]
+    Unknown { fingerprint: String, file: String },
+}
+
+/// Checks that a client's key belongs to this user at this address.
 pub fn identify(
     config: &Config,
     store: &KeyStore,
     peer: &Peer,
     user: &str,
     key: &PublicKey,
-) -> Result<RecognizedClient, String> {
-    let file = store.trusted_file(user, peer.address).map_err(|e| e.to_string())?;
-    let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let stored = store.trusted(user, peer.address).map_err(|e| e.to_string())?;
+) -> Result<RecognizedClient, IdentityError> {
+    let address = peer.address;
+    let file = store.trusted_file(user, address)?;
+    let stored = store.trusted(user, address)?;
     if stored == Some(*key) {
-        return Ok(RecognizedClient {
-            file,
-            address: peer.address,
-            note: None,
-        });
+        return Ok(RecognizedClient { file, address, note: None });
     }
-    let all = store.all_trusted().map_err(|e| e.to_string())?;
-    let here = all.iter().filter(|trusted| trusted.address == peer.address).count();
+    let all = store.all_trusted()?;
+    let here = all.iter().filter(|trusted| trusted.address == address).count();
     let elsewhere = all
         .into_iter()
         .find(|trusted| trusted.user == user && trusted.key == *key);
@@ -49,43 +66,28 @@ pub fn identify(
         && grants(&config.dynamic, peer)
     {
         return Ok(RecognizedClient {
-            file: store.trusted_file(user, trusted.address).map_err(|e| e.to_string())?,
+            file: store.trusted_file(user, trusted.address)?,
             address: trusted.address,
-            note: Some(format!(
-                "dynamic address (DynamicAddresses), key of {}",
-                trusted.address
-            )),
+            note: Some(format!("dynamic address (DynamicAddresses), key of {}", trusted.address)),
         });
     }
+    let fingerprint = key.fingerprint();
+    let file = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     match (stored, elsewhere) {
-        (Some(_), _) => Err(format!(
-            "its key {} is not the one in {name}; a stored key is never replaced, remove the file if the host has new keys",
-            key.fingerprint()
-        )),
-        (None, Some(trusted)) => Err(format!(
-            "its key is known as {user}-{}.pub, but it comes from {} and DynamicAddresses does not name that address",
-            trusted.address, peer.address
-        )),
-        (None, None) if grants(&config.trust, peer) && here >= MAX_KEYS_PER_ADDRESS => Err(format!(
-            "its key is unknown, and {here} keys are stored for that address already: no more are accepted on trust"
-        )),
-        (None, None) if grants(&config.trust, peer) => match store.trust(user, peer.address, key) {
+        (Some(_), _) => Err(IdentityError::OtherKey { fingerprint, file }),
+        (None, Some(trusted)) => Err(IdentityError::OtherAddress { user: user.into(), known: trusted.address, address }),
+        (None, None) if !grants(&config.trust, peer) => Err(IdentityError::Unknown { fingerprint, file }),
+        (None, None) if here >= MAX_KEYS_PER_ADDRESS => Err(IdentityError::TooManyKeys(here)),
+        (None, None) => match store.trust(user, address, key) {
             Ok(file) => Ok(RecognizedClient {
                 file,
-                address: peer.address,
-                note: Some(format!(
-                    "new key {} accepted on trust (TrustKeysFrom)",
-                    key.fingerprint()
-                )),
+                address,
+                note: Some(format!("new key {fingerprint} accepted on trust (TrustKeysFrom)")),
             }),
             // Another connection has stored a key since we looked.
-            Err(KeyError::Exists(_)) => Err(format!("its key is not the one in {name}")),
-            Err(fault) => Err(format!("its key cannot be stored: {fault}")),
+            Err(KeyError::Exists(_)) => Err(IdentityError::OtherKey { fingerprint, file }),
+            Err(error) => Err(IdentityError::NotStored(error)),
         },
-        (None, None) => Err(format!(
-            "its key {} is unknown: there is no {name} and TrustKeysFrom does not name that address",
-            key.fingerprint()
-        )),
     }
 }
 
@@ -116,14 +118,14 @@ mod tests {
         let store = KeyStore::at(dir.path());
         let (config, mine) = (Config::default(), key());
         let (here, there) = (peer("10.0.0.1"), peer("10.0.0.2"));
-        let why = identify(&config, &store, &here, "root", &mine).unwrap_err();
+        let why = identify(&config, &store, &here, "root", &mine).unwrap_err().to_string();
         assert!(why.contains("is unknown"), "{why}");
         store.trust("root", here.address, &mine).unwrap();
         assert!(identify(&config, &store, &here, "root", &mine).is_ok());
         assert!(identify(&config, &store, &here, "mark", &mine).is_err());
-        let why = identify(&config, &store, &there, "root", &mine).unwrap_err();
+        let why = identify(&config, &store, &there, "root", &mine).unwrap_err().to_string();
         assert!(why.contains("known as root-10.0.0.1.pub"), "{why}");
-        let why = identify(&config, &store, &here, "root", &key()).unwrap_err();
+        let why = identify(&config, &store, &here, "root", &key()).unwrap_err().to_string();
         assert!(why.contains("never replaced"), "{why}");
     }
 

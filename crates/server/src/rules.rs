@@ -173,7 +173,7 @@ impl fmt::Display for Decision<'_> {
                     rule.path, rule.place
                 )
             }
-            Decision::Denied(rule) => write!(f, "the deny rule for {} at {} takes it back", rule.path, rule.place),
+            Decision::Denied(rule) => write!(f, "the deny rule for {} at {} denies it", rule.path, rule.place),
         }
     }
 }

@@ -73,12 +73,12 @@ impl Server {
         })
     }
 
-    /// Starts the network process, which accepts connections from now on as `user`. Also returns the parts of its
-    /// sandbox that this kernel lacks, as text for the log. Call it before the first [`Server::accept`] and after
+    /// Starts the network process, which accepts connections from now on as `user`. Logs the parts of its
+    /// sandbox that this kernel lacks. Call it before the first [`Server::accept`] and after
     /// daemon(3): the network process ends with its parent.
-    pub fn separate_privileges(self, user: UnprivilegedUser) -> io::Result<(Self, String)> {
+    pub fn separate_privileges(self, user: UnprivilegedUser) -> io::Result<Self> {
         let Frontend::InProcess(acceptor, serve) = self.frontend else {
-            return Ok((self, String::new()));
+            return Ok(self);
         };
         // The acceptor has no connections yet; only its listener is still needed.
         let listener = acceptor.listener().try_clone()?;
@@ -86,11 +86,13 @@ impl Server {
         let key = self.context.identity.public().ok_or(ErrorKind::InvalidInput)?;
         let max_connections = self.context.config().max_connections;
         let (process, missing) = NetworkProcess::start(user, key, listener, max_connections)?;
-        let server = Server {
+        if !missing.is_empty() {
+            ::log::warn!("the network process is only partly confined: {missing}");
+        }
+        Ok(Server {
             context: self.context,
             frontend: Frontend::NetworkProcess(process, Arc::default()),
-        };
-        Ok((server, missing))
+        })
     }
 
     /// Starts the agent with an option, as for cfrun(8), and does not wait for it.

@@ -80,6 +80,7 @@ impl Running {
             reply(&mut stream),
             Some(Reply::Welcome { features: PLAIN, .. })
         ));
+        assert!(matches!(reply(&mut stream), Some(Reply::Revision(None))));
         stream
     }
 

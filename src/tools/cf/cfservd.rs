@@ -159,15 +159,12 @@ fn separate_privileges(server: Server) -> Result<Server, Fail> {
     let user = UnprivilegedUser::first_of(NETWORK_USERS)
         .ok_or_else(|| failed(format!("there is no user {}", NETWORK_USERS.join(" nor "))))?;
     let fallback = (user.name != NETWORK_USERS[0]).then(|| user.name.clone());
-    let (server, missing) = server.separate_privileges(user).map_err(|e| failed(e.to_string()))?;
+    let server = server.separate_privileges(user).map_err(|e| failed(e.to_string()))?;
     if let Some(name) = fallback {
         info!(
             "there is no user {}: the network process runs as {name}",
             NETWORK_USERS[0]
         );
-    }
-    if !missing.is_empty() {
-        warn!("the network process is confined less than it could be: {missing}");
     }
     Ok(server)
 }

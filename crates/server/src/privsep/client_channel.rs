@@ -174,7 +174,7 @@ impl ProxiedClient {
                     };
                     return verifier
                         .verify(&proof)
-                        .map_err(|why| TlsError::Protocol(format!("the client's key is not proved: {why}")));
+                        .map_err(|why| TlsError::Protocol(format!("invalid proof of the client's key: {why}")));
                 }
                 // The network process has logged why.
                 None => return Err(TlsError::Io(ErrorKind::UnexpectedEof.into())),

@@ -29,6 +29,7 @@ fn pieces(running: &Running, paths: &[&str]) -> Vec<Vec<u8>> {
     let mut stream = running.tls();
     greeting(wire::FEATURES).encode(1, stream.buffer()).unwrap();
     assert!(matches!(reply(&mut stream), Some(Reply::Welcome { .. })));
+    assert!(matches!(reply(&mut stream), Some(Reply::Revision(None))));
     Request::Fetch { root: running.root() }
         .encode(2, stream.buffer())
         .unwrap();
