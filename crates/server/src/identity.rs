@@ -34,7 +34,11 @@ pub enum IdentityError {
     #[error(
         "its key is known as {user}-{known}.pub, but it comes from {address} and DynamicAddresses does not name that address"
     )]
-    OtherAddress { user: String, known: IpAddr, address: IpAddr },
+    OtherAddress {
+        user: String,
+        known: IpAddr,
+        address: IpAddr,
+    },
     #[error("its key is unknown, and {0} keys are stored for that address already: no more are accepted on trust")]
     TooManyKeys(usize),
     #[error("its key cannot be stored: {0}")]
@@ -55,7 +59,11 @@ pub fn identify(
     let file = store.trusted_file(user, address)?;
     let stored = store.trusted(user, address)?;
     if stored == Some(*key) {
-        return Ok(RecognizedClient { file, address, note: None });
+        return Ok(RecognizedClient {
+            file,
+            address,
+            note: None,
+        });
     }
     let all = store.all_trusted()?;
     let here = all.iter().filter(|trusted| trusted.address == address).count();
@@ -68,14 +76,21 @@ pub fn identify(
         return Ok(RecognizedClient {
             file: store.trusted_file(user, trusted.address)?,
             address: trusted.address,
-            note: Some(format!("dynamic address (DynamicAddresses), key of {}", trusted.address)),
+            note: Some(format!(
+                "dynamic address (DynamicAddresses), key of {}",
+                trusted.address
+            )),
         });
     }
     let fingerprint = key.fingerprint();
     let file = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     match (stored, elsewhere) {
         (Some(_), _) => Err(IdentityError::OtherKey { fingerprint, file }),
-        (None, Some(trusted)) => Err(IdentityError::OtherAddress { user: user.into(), known: trusted.address, address }),
+        (None, Some(trusted)) => Err(IdentityError::OtherAddress {
+            user: user.into(),
+            known: trusted.address,
+            address,
+        }),
         (None, None) if !grants(&config.trust, peer) => Err(IdentityError::Unknown { fingerprint, file }),
         (None, None) if here >= MAX_KEYS_PER_ADDRESS => Err(IdentityError::TooManyKeys(here)),
         (None, None) => match store.trust(user, address, key) {
@@ -123,9 +138,13 @@ mod tests {
         store.trust("root", here.address, &mine).unwrap();
         assert!(identify(&config, &store, &here, "root", &mine).is_ok());
         assert!(identify(&config, &store, &here, "mark", &mine).is_err());
-        let why = identify(&config, &store, &there, "root", &mine).unwrap_err().to_string();
+        let why = identify(&config, &store, &there, "root", &mine)
+            .unwrap_err()
+            .to_string();
         assert!(why.contains("known as root-10.0.0.1.pub"), "{why}");
-        let why = identify(&config, &store, &here, "root", &key()).unwrap_err().to_string();
+        let why = identify(&config, &store, &here, "root", &key())
+            .unwrap_err()
+            .to_string();
         assert!(why.contains("never replaced"), "{why}");
     }
 

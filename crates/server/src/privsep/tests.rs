@@ -179,7 +179,10 @@ fn proved_client_gets_granted_paths_only() {
     ours.write_all(&frame(1, &hello())).unwrap();
     let received = read_messages(&mut ours);
     assert!(received.iter().any(|(kind, _)| *kind == MessageKind::Authenticated));
-    assert!(matches!(replies(&received)[..], [Reply::Welcome { .. }, Reply::Revision(None)]));
+    assert!(matches!(
+        replies(&received)[..],
+        [Reply::Welcome { .. }, Reply::Revision(None)]
+    ));
     for (path, granted) in [("srv", true), ("secret", false), ("keys", false), ("", false)] {
         let root = monitor.dir.path().join(path).to_str().unwrap().into();
         let request = Request::Manifest {
