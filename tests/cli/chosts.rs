@@ -70,7 +70,7 @@ fn invalid_lists_are_status_2() {
     assert_eq!((output.status.code(), &output.stdout[..]), (Some(1), &b"n1\n"[..]));
     let said = |args: &[&str]| String::from_utf8(run(args, "").stderr).unwrap();
     assert!(said(&["--autostep", "2", "n1"]).contains("at least 3"));
-    assert!(said(&["--axis", "0", "n1"]).contains("--axis is a list of positions"));
+    assert!(said(&["--axis", "0", "n1"]).contains("--axis must be a list of positions"));
     assert!(said(&["-O", "x", "n1"]).contains("-O needs one %s"));
     assert!(said(&["-I", "3-1", "n1"]).contains("runs backwards"));
     assert!(said(&["--groupsource", "no", "-a"]).contains("there is no group source 'no'"));

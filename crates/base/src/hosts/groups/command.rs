@@ -283,7 +283,7 @@ mod tests {
         let of = "the command of source 's' for the group 'g'";
         assert_eq!(
             map(&source("exit 3"), "g", &cache).unwrap_err(),
-            format!("{of} ends with status 3")
+            format!("{of} exited with status 3")
         );
         assert_eq!(
             map(&source("head -c 17000000 /dev/zero | tr '\\0' x"), "g", &cache).unwrap_err(),
@@ -293,7 +293,7 @@ mod tests {
         slow.timeout = Duration::from_secs(1);
         assert_eq!(
             map(&slow, "g", &cache).unwrap_err(),
-            format!("{of} takes longer than 1 seconds")
+            format!("{of} timed out after 1 seconds")
         );
         assert!(!cache.exists(), "a failure was kept");
     }

@@ -97,7 +97,7 @@ fn group_errors_name_the_place() {
             "x: @y\ny: @x\n",
             "@x",
             "etc/dsau/groups.d/b.groups:1: etc/dsau/groups.d/b.groups:2: '@files:x' includes itself: @files:x -> @files:y \
-             names @files:x",
+             -> @files:x",
         ),
         (
             "\nweb: x\n",

@@ -157,7 +157,7 @@ impl Trust<'_> {
     }
 
     /// Runs the script on hosts. It does nothing in a home directory that has the file `busy.TOKEN`.
-    pub fn there(
+    pub(super) fn there(
         &self,
         hosts: &[Host],
         verb: Verb,
