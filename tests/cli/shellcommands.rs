@@ -108,11 +108,10 @@ fn a_dry_run_runs_only_previews_and_their_lines_may_name_a_level() {
             "cfengine:HOST: loud"
         ]
     );
-    assert!(
-        said.out[3].ends_with(": plain") && said.out.len() == 4,
-        "{:?}",
-        said.out
-    );
+    assert!(said.out[3].ends_with(": plain"), "{:?}", said.out);
+    // The result of a preview decides nothing: the rule behind its class is listed, and not run.
+    let listed = "cfengine:HOST: execute script /bin/echo no (may follow)";
+    assert_eq!(said.out[4..], [listed]);
     assert!(!exists(&fixture.path("made")));
 }
 
