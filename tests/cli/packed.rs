@@ -206,6 +206,7 @@ fn hostile(features: u32, answer: Vec<u8>) -> (Host, u16, Host) {
             program: "test".into(),
         };
         welcome.encode(0, stream.buffer()).unwrap();
+        Reply::Revision(None).encode(0, stream.buffer()).unwrap();
         while let Some((header, _)) = read(&mut stream) {
             if header.id != 0 {
                 stream.send(&answer).unwrap();
