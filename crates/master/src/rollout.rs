@@ -216,12 +216,13 @@ impl Rollout<'_> {
             Progress::Began(host) => observe(Event::Call(Progress::Began(host))),
             Progress::Ended(host, (is_good, result)) => {
                 bad.extend((!is_good).then_some(host));
-                let changes = result
+                // A command that failed has run too.
+                let notes = result
                     .report
                     .iter()
-                    .flat_map(|report| &report.changes)
-                    .map(|note| &note.promise);
-                irreversible.extend(changes.filter(|promise| is_irreversible(promise)).cloned());
+                    .flat_map(|report| report.changes.iter().chain(&report.failures));
+                let promises = notes.map(|note| &note.promise);
+                irreversible.extend(promises.filter(|promise| is_irreversible(promise)).cloned());
                 observe(Event::Call(Progress::Ended(host, result)));
             }
         });
