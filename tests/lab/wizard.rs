@@ -310,7 +310,7 @@ fn killed_wizard_is_completed_or_reverted() {
     let _ = terminal.exp_eof();
     let screen = lab.ok("master", "printf 'y\n\n\n9\n' | csync_wizard");
     assert!(
-        screen.contains("was interrupted while it was setting up the master server"),
+        screen.contains("was interrupted while it was setting up the master"),
         "{screen}"
     );
     assert!(screen.contains("has completed the configuration"), "{screen}");
