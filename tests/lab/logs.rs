@@ -105,12 +105,16 @@ fn rsyslog_receives_and_forwards(lab: &Lab) {
     lab.ok("log", "cp /opt/dsau/share/doc/logging/*.conf /etc/rsyslog.d; sed -i s/logstore.example.com/web/ /etc/rsyslog.d/forward.conf");
     lab.ok(
         "log",
-        "ip addr add 10.78.9.9/16 dev eth0; systemctl enable --now rsyslog",
+        "sed -i 's|^#\\(.*\\)RELAY/DEVICE|\\1log/10.77.0.9|' /etc/rsyslog.d/forward.conf",
     );
-    lab.wait("log", "logger -n 10.78.9.9 --rfc3164 -p local0.err -t link port 7 is down; clog -w 10.78.9.9 -p err -t link -g '^port 7'");
+    lab.ok(
+        "log",
+        "ip addr add 10.77.0.9/32 dev lo; mkdir /var/spool/rsyslog; systemctl enable --now rsyslog",
+    );
+    lab.wait("log", "logger -n 10.77.0.9 --rfc3164 -p local0.err -t link port 7 is down; clog -w 10.77.0.9 -p err -t link -g '^port 7'");
     lab.wait(
         "web",
-        "grep -x '10.78.9.9 err link port 7 is down' /var/log/store && grep -x 'web notice test unseen' /var/log/store",
+        "grep -x '10.77.0.9 err link port 7 is down' /var/log/store && grep -x 'web notice test unseen' /var/log/store",
     );
     lab.ok("log", "systemctl stop rsyslog");
 }
