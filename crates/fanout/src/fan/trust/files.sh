@@ -24,7 +24,7 @@ umask 077
 fail() { echo "$*" >&2; exit 1; }
 cd "${h:-$HOME}" || exit 1
 d=.ssh/dsau a=.ssh/authorized_keys c=.ssh/config
-log=$d/added pins=$d/known_hosts.d/$group conf=$d/config.d/$group
+log=$d/added pins=$d/known_hosts.d/$group conf=$d/config.d/$group hashed=$d/hashed.$group
 include='Include dsau/config.d/*'
 count=0
 
@@ -96,9 +96,14 @@ names() { [ ! -e $conf ] || sed -n 's/^Host //p' $conf | tr ' ' '\n' | sed '/^$/
 configure() {
     learn=
     "${ssh:-ssh}" -G dsau.invalid 2>/dev/null </dev/null | grep -qi '^updatehostkeys \(true\|yes\)$' && learn=1
-    # Hashed lines for other ports of these hosts cannot be found and copied, so ssh keeps reading known_hosts, unless it is large.
-    hashed=$(grep -cs '^|1|' .ssh/known_hosts) also=
-    [ "${hashed:-0}" -eq 0 ] || [ "$hashed" -gt 200 ] || also=' ~/.ssh/known_hosts'
+    # A hashed line does not tell whether it is for another port of these hosts, so all are copied, unless they are many.
+    also=
+    if grep -s '^|1|' .ssh/known_hosts >$d/t.new && [ "$(wc -l <$d/t.new)" -le 200 ]; then
+        cmp -s $d/t.new $hashed || own $hashed
+        also=" ~/$hashed"
+    else
+        rm -f $hashed
+    fi
     sort -u $d/t.names | tr '\n' ' ' | fold -s -w 800 | sed 's/ *$//' | {
         echo "# Written by csshsetup, which takes it away again with --undo."
         while read -r line || [ -n "$line" ]; do
@@ -309,7 +314,7 @@ remove() {
         names | grep -vxF -f $d/t.names >$d/t.went || :
         if [ ! -s $d/t.names ]; then
             count=$((count + $(cat $pins 2>/dev/null | wc -l)))
-            rm -f $conf && rm -f $pins || exit 1
+            rm -f $conf && rm -f $pins $hashed || exit 1
         elif [ -s $d/t.went ]; then
             configure "$(exchanges)"
             look $pins
