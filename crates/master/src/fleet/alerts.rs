@@ -52,6 +52,15 @@ pub fn alert<E>(
     Ok(result)
 }
 
+/// With the output of a program, but without arguments, which a note that has no structured cause may quote.
+fn describe(note: &PromiseNote) -> String {
+    if note.cause.is_empty() {
+        note.public_summary("failed")
+    } else {
+        note.summary()
+    }
+}
+
 fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert> {
     let (mut new, mut recovered, mut still) = (Vec::new(), Vec::new(), Vec::new());
     for host in overview.hosts.iter().filter(|host| host.state != HostState::Unknown) {
@@ -74,7 +83,7 @@ fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert
         return None;
     }
     let mut text = String::new();
-    for problem in problems(new, PromiseNote::summary).iter().take(MAX_CAUSES) {
+    for problem in problems(new, describe).iter().take(MAX_CAUSES) {
         let cause = dsau_base::log::clean(&problem.cause);
         let _ = writeln!(
             text,
