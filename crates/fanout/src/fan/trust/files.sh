@@ -96,9 +96,11 @@ names() { [ ! -e $conf ] || sed -n 's/^Host //p' $conf | tr ' ' '\n' | sed '/^$/
 configure() {
     learn=
     "${ssh:-ssh}" -G dsau.invalid 2>/dev/null </dev/null | grep -qi '^updatehostkeys \(true\|yes\)$' && learn=1
-    # A hashed line does not tell whether it is for another port of these hosts, so all are copied, unless they are many.
+    # A hashed line does not tell whether it is for another port of these hosts, so those with other keys are copied, unless
+    # they are many.
     also=
-    if grep -s '^|1|' .ssh/known_hosts >$d/t.new && [ "$(wc -l <$d/t.new)" -le 200 ]; then
+    cat $pins $d/t.have 2>/dev/null | awk 'NF > 2 { print $3 }' >$d/t.keys
+    if grep -s '^|1|' .ssh/known_hosts | grep -vF -f $d/t.keys >$d/t.new && [ "$(wc -l <$d/t.new)" -le 200 ]; then
         cmp -s $d/t.new $hashed || own $hashed
         also=" ~/$hashed"
     else
