@@ -61,7 +61,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         });
         if let Some(deny) = denied {
             let message = format!(
-                "admit of {} has no effect: deny of {} at {} takes it back",
+                "admit of {} has no effect: deny of {} at {} overrides it",
                 admit.path, deny.path, deny.rule.pos
             );
             found.push((
@@ -83,6 +83,12 @@ pub(super) fn check(lint: &mut Lint<'_>) {
                 message,
                 "name the hosts, or admit only what they need",
             ));
+        }
+    }
+    for deny in &denies {
+        for host in deny.hosts.iter().filter(|host| host.starts_with(b".") && *host != ".*") {
+            let message = format!("{host} denies the whole domain, but cfservd before 0.3 matches no host with it");
+            found.push(("leading-dot", deny, message, "put '*' before the dot"));
         }
     }
     let found: Vec<_> = found

@@ -79,6 +79,7 @@ pub static CHECKS: &[Check] = &[
     ("shadowed-admit", "an admit rule that an earlier one shadows"),
     ("denied-admit", "an admit rule that a deny rule cancels"),
     ("open-admit", "everybody may read what only few should"),
+    ("leading-dot", "a deny rule that older servers ignore"),
     ("world-writable", "a mode that lets everybody write"),
     ("command-in-tmp", "a command that any user can replace"),
     (
