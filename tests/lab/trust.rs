@@ -179,10 +179,10 @@ fn one_password_question_for_all_hosts() {
         "csshsetup --yes-host-keys client[1-3]",
         &[
             (
-                "password of root on 3 hosts, client[1-3] (empty: ask for each host): ",
+                "password of root on 3 hosts, client[1-3] (Enter alone: asked for each): ",
                 PASSWORD,
             ),
-            ("password of root on client3 (empty: skip it): ", "other"),
+            ("password of root on client3 (Enter alone: leave it out): ", "other"),
         ],
     );
     for host in ["client1", "client2", "client3"] {
@@ -211,7 +211,7 @@ fn one_password_question_for_all_hosts() {
     );
     // A wrong password can be typed again.
     lab.ok("master", "csshsetup --undo client1");
-    let again = "refused; password of root on client1 (empty: skip it): ";
+    let again = "refused; password of root on client1 (Enter alone: leave it out): ";
     let ran = typed(
         &lab,
         "csshsetup --yes-host-keys client1",

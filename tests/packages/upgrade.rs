@@ -99,7 +99,7 @@ fail() { echo "FAILED on $(uname -n): $*"; exit 1; }
 # That of the machine that runs the test.
 rm -f /usr/sbin/policy-rc.d
 cd /var/opt/dsau
-kept() { find cfengine/ppkeys cfengine/inputs cfengine_master /etc/rc.config.d -name 'cm*' -o -type f -exec sha256sum {} + 2>/dev/null | sort; }
+kept() { find cfengine/ppkeys cfengine/inputs cfengine_master /etc/rc.config.d -name 'cm*' -o -name clog -o -type f -exec sha256sum {} + 2>/dev/null | sort; }
 kept=$(kept) before=$(cat cfengine/cfservd.pid)
 apt-get install --no-install-recommends -y /root/next.deb </dev/null >/root/said 2>&1 || fail "$(cat /root/said)"
 state=$(dpkg-query -W -f '${db:Status-Status} ${Version}' dsau)
