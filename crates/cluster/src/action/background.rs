@@ -168,7 +168,9 @@ impl<'a> Start<'a> {
         let line = run().map_err(|error| failed(format!("cannot run the start process: {error}")))?;
         let (code, why): Outcome =
             serde_json::from_str(&line).map_err(|_| failed("the start process terminated unexpectedly".into()))?;
-        let known = [Status::Success, Status::Installed, Status::Configured];
+        // OCF_ERR_INSTALLED becomes a generic error: Pacemaker 2.1.5 neither lists such a failed start nor removes it on cleanup,
+        // so the package would never run on this node again.
+        let known = [Status::Success, Status::Configured];
         match known.into_iter().find(|status| *status as u8 == code) {
             Some(Status::Success) => Ok(()),
             Some(status) => Err(Refusal { status, why }),
