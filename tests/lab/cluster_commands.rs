@@ -180,6 +180,28 @@ fn commands_reach_other_nodes() {
 }
 
 #[test]
+fn package_runs_after_its_script_is_restored() {
+    LAB.with(|lab| {
+        lab.ok("n2", "cmhaltpkg app && mv /etc/cmcluster/script /root/");
+        refused(lab, "n2", "cmrunpkg app", "script: No such file");
+        lab.ok("n2", "mv /root/script /etc/cmcluster/ && cmmodpkg -e -n n2 app");
+        lab.ok("n2", "cmrunpkg app && cmhaltpkg app && cmrunpkg -n n1 app");
+        lab.ok("n2", "cmmodpkg -e app");
+        actions(lab, "n1");
+    });
+}
+
+#[test]
+fn heartbeat_is_not_renumbered_while_running() {
+    LAB.with(|lab| {
+        lab.ok("n2", "ip address add 10.79.1.22/16 dev eth1");
+        lab.ok("n1", "sed 's/10.79.1.2$/10.79.1.22/' /root/c.ascii >/root/renumbered");
+        refused(lab, "n1", "cmapplyconf -f -C /root/renumbered", "'cmhaltcl'");
+        lab.ok("n2", "ip address del 10.79.1.22/16 dev eth1");
+    });
+}
+
+#[test]
 fn commands_do_not_kill_their_shell() {
     LAB.with(|lab| {
         lab.ok("n1", "sed '/NODE_NAME n1/d' /root/web.conf >/root/w");

@@ -1,5 +1,6 @@
 //! Putting a new configuration in force: on every node that is up, and in the running cluster, or nowhere.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::check::{CSYNC, is_csync};
@@ -9,7 +10,8 @@ use super::{ClusterNodes, ControlError, Progress, running_on};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, Step};
-use crate::model::PackageConfig;
+use crate::files::heartbeat_links;
+use crate::model::{ClusterConfig, PackageConfig};
 use crate::node::Member;
 use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, Request};
 use crate::plan;
@@ -105,6 +107,12 @@ impl Change {
                 halt: "cmhaltcl".into(),
             });
         }
+        if let Some(address) = changed_heartbeat(&before.cluster, &after.cluster) {
+            return Err(ControlError::MustBeHalted {
+                what: format!("the heartbeat address {address} of the cluster"),
+                halt: "cmhaltcl".into(),
+            });
+        }
         for node in self.removed() {
             if state.node(node).is_some_and(|node| node.online) {
                 let halt = format!("cmhaltnode {node}");
@@ -126,6 +134,17 @@ impl Change {
         }
         Ok(())
     }
+}
+
+/// An address that a node would no longer have on the same link. A running Corosync can add and remove links, but not renumber them.
+fn changed_heartbeat(before: &ClusterConfig, after: &ClusterConfig) -> Option<IpAddr> {
+    let (old_links, new_links) = (heartbeat_links(before).ok()?, heartbeat_links(after).ok()?);
+    old_links.iter().zip(&new_links).find_map(|(old_link, new_link)| {
+        before.nodes.iter().zip(old_link).find_map(|(node, old)| {
+            let position = after.nodes.iter().position(|other| other.name == node.name)?;
+            (new_link.get(position)? != old).then_some(*old)
+        })
+    })
 }
 
 /// Whether Pacemaker would restart a running package for this change, because its agent gets other parameters.
