@@ -92,6 +92,9 @@ bench:
 	benches/converged_run
 	benches/sync
 	benches/scale
+	benches/rollout
+	benches/cluster
+	benches/logs
 
 $(TARGET)/%/dsau $(TARGET)/%/cfservd:
 	@[ -e $@ ] || { echo "make: $@ is not there: run 'make $*' first" >&2; exit 1; }
