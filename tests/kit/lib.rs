@@ -55,13 +55,15 @@ pub fn has_program(name: &str) -> bool {
     found
 }
 
-/// A path in the optional collection of third-party files, which is `$DSAU_SHARED` or `../shared`; skips if it is absent.
+/// A path in the optional collection of third-party files, which is `$DSAU_SHARED` or `../shared`; skips if the collection is absent.
 pub fn corpus(relative: &str) -> Option<PathBuf> {
     let base = env::var_os("DSAU_SHARED").map_or_else(|| project().join("../shared"), PathBuf::from);
-    let path = base.join("corpus").join(relative);
-    if !path.exists() {
+    let corpus = base.join("corpus");
+    if !corpus.exists() {
         skip_optional("needs the optional corpus (DSAU_SHARED)");
         return None;
     }
+    let path = corpus.join(relative);
+    assert!(path.exists(), "{} is not in the corpus", path.display());
     Some(path)
 }

@@ -188,7 +188,7 @@ fn template_and_its_examples_are_valid() {
 
 #[test]
 fn sample_files_are_accepted_and_written_back() {
-    let Some(top) = testkit::corpus("corpus/sg") else {
+    let Some(top) = testkit::corpus("sg") else {
         return;
     };
     let files = [top.clone(), top.join("as-used")]
