@@ -55,6 +55,14 @@ fn power_cut(lab: &Lab, owner: &str, package: &str, address: &str) {
         "n3",
         &format!("cmviewcl -p {package} | grep -E 'up +running +enabled' | grep -v {owner}"),
     );
+    lab.wait(
+        "n3",
+        &format!("cmviewcl --history | grep -w {package} | grep 'node {owner} failed'"),
+    );
+    lab.wait(
+        "n3",
+        &format!("grep '\"{package}\"' /root/traps | grep 'node {owner} failed'"),
+    );
 }
 
 #[test]
@@ -67,6 +75,12 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
     };
     lab.ok("n1", "printf '#!/bin/sh\\necho lab\\n' >/root/ask; chmod 755 /root/ask");
     type_in(&lab, "The cluster");
+    lab.write("n3", "/root/trapd.conf", "authCommunity log public\n");
+    lab.ok(
+        "n3",
+        "systemd-run snmptrapd -f -C -c /root/trapd.conf -m '' -Lf /root/traps 10.78.1.3 && \
+         cexec 'echo SNMP_TRAP_DESTINATIONS=10.78.1.3 >>/etc/rc.config.d/cmcluster'",
+    );
 
     // The lab hides the logs of its machine, and the directory with them.
     refused(&lab, "cmdeploypkg web --unit nginx", "unit nginx failed to start");
