@@ -500,6 +500,23 @@ fn answers_of_another_master_are_refused() {
 }
 
 #[test]
+fn clients_come_from_groups_and_files() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir_all(dir.path().join("etc/dsau/groups.d")).unwrap();
+    fs::write(dir.path().join("etc/dsau/groups.d/a.groups"), "web: op@web1\n").unwrap();
+    fs::write(dir.path().join("hosts"), "web1\nweb[2\n").unwrap();
+    for (list, refusal) in [("@web", "op@web1: the wizard can"), ("^hosts", "invalid entries")] {
+        assert_cmd::Command::new(env!("CARGO_BIN_EXE_csync_wizard"))
+            .env("DSAU_ROOT", dir.path())
+            .current_dir(dir.path())
+            .arg(list)
+            .assert()
+            .code(2)
+            .stderr(predicate::str::contains(refusal));
+    }
+}
+
+#[test]
 fn invalid_answer_file_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("answers");

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 
 use crate::tools::cf::policy_check;
+use crate::tools::fan::targets::SystemSources;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts;
@@ -169,9 +170,9 @@ fn named_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fai
 
 /// The hosts of host lists, as `HOST` or `HOST:PORT`.
 fn expand(lists: &[String]) -> Result<Vec<String>, Fail> {
-    let mut clients = Vec::new();
+    let (mut clients, mut sources) = (Vec::new(), SystemSources::default());
     for list in lists {
-        for host in hosts::expand(list).map_err(|e| Fail::usage(e.to_string()))?.iter() {
+        for host in hosts::expand_with(list, &mut sources).map_err(Fail::usage)?.iter() {
             if host.user.as_ref().is_some_and(|user| user != "root") {
                 return Err(Fail::usage(format!("{host}: the wizard can log in only as root")));
             }
@@ -180,6 +181,10 @@ fn expand(lists: &[String]) -> Result<Vec<String>, Fail> {
                 None => host.name.clone(),
             });
         }
+    }
+    sources.report_notes(TOOL.name);
+    if sources.skipped > 0 {
+        return Err(Fail::usage("the host list has invalid entries; nothing was changed"));
     }
     if clients.is_empty() {
         return Err(Fail::usage("the host list is empty"));
