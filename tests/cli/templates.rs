@@ -203,7 +203,7 @@ fn only_the_master_may_start_cfagent() {
         [
             "policy_server:: /var/opt/dsau/cfengine_master $(domain_list)",
             "policy_server:: /var/opt/dsau/cfengine/bin/cfagent $(fqhost)",
-            "!policy_server.member:: /var/opt/dsau/cfengine/bin/cfagent $(members)",
+            "member:: /var/opt/dsau/cfengine/bin/cfagent $(members)",
             "!policy_server.!member:: /var/opt/dsau/cfengine/bin/cfagent $(domain_list)",
         ]
     );

@@ -94,8 +94,13 @@ fn highly_available_master_is_set_up_or_taken_back() {
     assert_ne!(lab.ok("n1", key), old);
     assert_eq!(lab.ok("n1", key), lab.ok("n3", key));
 
+    // A halt removes the address first, so it can find csync_mon waiting for an answer there.
+    lab.ok("n1", "cmmodnet -r -i 10.78.2.1 10.78.0.0");
+    lab.wait("n1", "ip neighbour show 10.78.2.1 | grep INCOMPLETE");
+    lab.ok("n1", "cmhaltpkg csync && test ! -L /var/opt/dsau/cfengine_master");
+
     // The next master is served without a question, and the wizard works there.
-    lab.ok("n1", "cmhaltpkg csync && cmrunpkg -n n2 csync && cmmodpkg -e csync");
+    lab.ok("n1", "cmrunpkg -n n2 csync && cmmodpkg -e csync");
     fails(&lab, ANSWERS, "the package csync runs on n2, not on this system");
     lab.wait("n2", "test -e /var/opt/dsau/cfengine_master/inputs/cf.main");
     lab.ok("client1", "cfagent --no-splay --no-lock");

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -21,6 +22,7 @@ use dsau_base::sys::Paths;
 use dsau_cluster::package::address;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
+use dsau_transfer::fsx::SourceError;
 use dsau_transfer::keys::{KeyError, KeyStore};
 use dsau_transfer::sync::{self, Options};
 
@@ -30,6 +32,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const KEY_CHECKS: u32 = 10;
 /// Time until a cfservd that did not answer is asked again.
 const RETRY: Duration = Duration::from_secs(1);
+/// The same after a restart.
+const POLL: Duration = Duration::from_millis(200);
 /// How long cfservd may take to answer after a start.
 const START: Duration = Duration::from_secs(10);
 /// How long a transfer may go on when the package halts. SERVICE_HALT_TIMEOUT in csync.conf must be longer.
@@ -45,12 +49,12 @@ pub enum ServiceError {
     #[error("the key of this node is not the one that clients know for {0}")]
     OtherKey(IpAddr),
     /// cfservd does not answer after a restart.
-    #[error("cfservd does not answer at {address}: {why}")]
+    #[error("cfservd does not answer at {address}: {source}")]
     NoAnswer {
         /// The package's address.
         address: IpAddr,
         /// The last error.
-        why: String,
+        source: SourceError,
     },
     /// The own key cannot be read.
     #[error(transparent)]
@@ -195,10 +199,7 @@ impl<'a> MasterService<'a> {
     fn await_address(&self, stop: &Receiver<()>) -> bool {
         let end = Instant::now() + START;
         while !address::is_here(self.address).unwrap_or(true) && Instant::now() < end {
-            if !matches!(
-                stop.recv_timeout(Duration::from_millis(50)),
-                Err(RecvTimeoutError::Timeout)
-            ) {
+            if halts_within(stop, Duration::from_millis(50)) {
                 return false;
             }
         }
@@ -215,25 +216,21 @@ impl<'a> MasterService<'a> {
                 ::log::warn!("cannot import the history of this node: {error}");
             }
         });
-        loop {
+        'watching: loop {
             self.publish_reports(&master);
-            if let Err(why) = self.ping_twice() {
-                ::log::warn!("cfservd does not answer at {} ({why}); restarting it", self.address);
-                local::service(self.paths, "restart")?;
-                self.await_answer()?;
+            if self.check(stop)?.is_break() {
+                break;
             }
             for _ in 0..KEY_CHECKS {
                 self.publish_keys();
-                match stop.recv_timeout(INTERVAL / KEY_CHECKS) {
-                    Err(RecvTimeoutError::Timeout) => {}
-                    Ok(()) | Err(RecvTimeoutError::Disconnected) => {
-                        self.publish_keys();
-                        self.publish_reports(&master);
-                        return Ok(());
-                    }
+                if halts_within(stop, INTERVAL / KEY_CHECKS) {
+                    break 'watching;
                 }
             }
         }
+        self.publish_keys();
+        self.publish_reports(&master);
+        Ok(())
     }
 
     fn publish_keys(&mut self) {
@@ -251,7 +248,7 @@ impl<'a> MasterService<'a> {
         }
     }
 
-    fn ping(&self) -> Result<(), String> {
+    fn ping(&self) -> Result<(), SourceError> {
         let options = Options {
             paths: self.paths.clone(),
             connect: Duration::from_secs(3),
@@ -259,26 +256,34 @@ impl<'a> MasterService<'a> {
             program: "csync_mon".to_string(),
             ..Options::default()
         };
-        sync::ping(&self.address.to_string(), &options).map_err(|error| error.to_string())
+        sync::ping(&self.address.to_string(), &options)
     }
 
-    /// The second time, cfservd may have been restarted by somebody else.
-    fn ping_twice(&self) -> Result<(), String> {
-        self.ping().or_else(|_| {
-            thread::sleep(RETRY);
-            self.ping()
-        })
-    }
-
-    fn await_answer(&self) -> Result<(), ServiceError> {
-        let end = Instant::now() + START;
-        while let Err(why) = self.ping() {
-            if Instant::now() > end {
-                let address = self.address;
-                return Err(ServiceError::NoAnswer { address, why });
+    /// Restarts a cfservd that does not answer. A halt removes the address before it stops this service, so every wait here must
+    /// end with the halt: a service that is killed after its timeout leaves the link behind.
+    fn check(&self, stop: &Receiver<()>) -> Result<ControlFlow<()>, ServiceError> {
+        let address = self.address;
+        let mut failures = 0;
+        let mut deadline = None;
+        while let Err(source) = self.ping() {
+            failures += 1;
+            // After the first failure somebody else may be restarting cfservd.
+            if halts_within(stop, if failures == 1 { RETRY } else { POLL }) {
+                return Ok(ControlFlow::Break(()));
             }
-            thread::sleep(Duration::from_millis(200));
+            if failures == 2 {
+                ::log::warn!("cfservd does not answer at {address} ({source}); restarting it");
+                local::service(self.paths, "restart")?;
+                deadline = Some(Instant::now() + START);
+            } else if deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                return Err(ServiceError::NoAnswer { address, source });
+            }
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
+}
+
+/// Waits for the halt of the package, at most for `time`.
+fn halts_within(stop: &Receiver<()>, time: Duration) -> bool {
+    stop.recv_timeout(time) != Err(RecvTimeoutError::Timeout)
 }
