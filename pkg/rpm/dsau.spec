@@ -102,7 +102,7 @@ exit 0
 if [ "$1" -eq 0 ]; then
     # A package of the cluster cannot be halted without these programs, and would start nowhere else.
     if [ -e /etc/cmcluster/cmclconfig ] && pgrep --ns $$ --nslist pid -u root -x pacemakerd >/dev/null && ! /opt/dsau/sbin/cmhaltnode -f; then
-        echo "dsau is not removed: this node of the cluster did not halt, see above." >&2
+        echo "dsau was not removed: this cluster node did not halt; see above." >&2
         exit 1
     fi
     if [ -d /run/systemd/system ]; then

@@ -36,7 +36,7 @@ pub enum SchedError {
     #[error(transparent)]
     Busy(#[from] RunLockError),
     /// No agent was found.
-    #[error("there is no agent: neither {} nor {} can be run", .0.display(), .1.display())]
+    #[error("cannot find the agent: neither {} nor {} is executable", .0.display(), .1.display())]
     NoAgent(PathBuf, PathBuf),
     /// Other users could have replaced the agent.
     #[error("{} is not run: {why}", .path.display())]

@@ -46,7 +46,7 @@ pub fn agent(paths: &Paths) -> Result<PathBuf, SchedError> {
             return Err(untrusted("owned by another user"));
         }
         if meta.mode() & 0o022 != 0 {
-            return Err(untrusted("others may write to it"));
+            return Err(untrusted("writable by other users"));
         }
         return Ok(path.clone());
     }
@@ -76,7 +76,7 @@ impl AgentRun {
             command.env.push(("LD_LIBRARY_PATH".into(), path.clone()));
         }
         if let Some(pid) = self.ended {
-            let told = format!("cfexecd: the run of process {pid} took more than ten minutes and was ended");
+            let told = format!("cfexecd: the run of process {pid} took more than ten minutes and was terminated");
             record.line(told.as_bytes()).map_err(SchedError::file(&record.file))?;
         }
         let mut lost = None;

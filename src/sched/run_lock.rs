@@ -24,7 +24,7 @@ const EXPIRE_AFTER: i64 = 10 * 60;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunLockError {
     /// Another run is active.
-    #[error("another run (process {pid}) has been going on for {seconds} s")]
+    #[error("another run (process {pid}) has been active for {seconds} s")]
     Running {
         /// Its process.
         pid: i32,
@@ -32,7 +32,7 @@ pub enum RunLockError {
         seconds: i64,
     },
     /// The last run started this many seconds ago.
-    #[error("the last run began {0} s ago; there is at most one in five minutes")]
+    #[error("the last run began {0} s ago; runs must be at least five minutes apart")]
     TooSoon(i64),
 }
 

@@ -180,7 +180,7 @@ fn foreign_acl_is_noted_and_invalid_one_refused() {
         said.out
     );
     for (rule, why) in [
-        ("acl=nothing", "acl=nothing: there is no such access list in acl:"),
+        ("acl=nothing", "acl=nothing: not defined in the acl: section"),
         ("acl=odd", "acl odd: user:8:q: permissions are letters of rwx"),
     ] {
         let odd = "acl:\n { odd\n  user:8:q\n }\n";

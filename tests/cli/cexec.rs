@@ -562,7 +562,7 @@ fn retry_of_a_script_needs_its_variables() {
     assert!(!String::from_utf8_lossy(&list.stdout).contains("secret"));
     let output = run(&hosts, &["--retry", "failed"]);
     assert_eq!(output.status.code(), Some(3));
-    assert!(err(&output).contains("give it again with --env A="), "{}", err(&output));
+    assert!(err(&output).contains("supply it again with --env A="), "{}", err(&output));
     let output = run(&hosts, &["--retry", "failed", "--report", "1", "--env", "A=new"]);
     assert_eq!(
         (out(&output), output.status.code()),

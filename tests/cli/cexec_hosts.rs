@@ -75,7 +75,7 @@ fn exclusion_that_matches_nobody_is_told() {
     for (list, exclusion, told, served) in [
         ("n[1-2]", "n3", "-x n3: no such host is in the list", 2),
         ("n[1-2]", "n2,m[1-9]", "-x m[1-9]: no such host", 1),
-        ("n[1-2].x.org", "n1", "-x n1 leaves out n1.x.org", 1),
+        ("n[1-2].x.org", "n1", "-x n1 excludes n1.x.org", 1),
         ("joe@n[1-2]", "n1", "", 1),
         ("n[1-2]:22", "N1.", "", 1),
         ("n[1-2]", "/9/", "-x /9/: no such host", 2),

@@ -79,7 +79,7 @@ fn a_second_run_within_five_minutes_is_left_out_unless_told_otherwise() {
     host.cfexecd(&["-F"])
         .assert()
         .success()
-        .stderr(predicate::str::contains("at most one in five minutes"));
+        .stderr(predicate::str::contains("at least five minutes apart"));
     assert_eq!(host.outputs().len(), 1);
     std::thread::sleep(Duration::from_millis(1100)); // files are named by the second
     host.cfexecd(&["-F", "--no-lock"]).assert().success();
@@ -129,7 +129,7 @@ fn an_agent_that_others_can_change_is_not_run() {
     host.cfexecd(&["-F"])
         .assert()
         .code(1)
-        .stderr(predicate::str::contains("others may write to it"));
+        .stderr(predicate::str::contains("writable by other users"));
     assert!(!host.work("bin/cfagent.was.run").exists());
 }
 
@@ -190,7 +190,7 @@ fn one_daemon_a_host() {
     host.cfexecd(&["-g"])
         .assert()
         .code(1)
-        .stderr(predicate::str::contains("cfexecd runs already"));
+        .stderr(predicate::str::contains("cfexecd is already running"));
 }
 
 /// A program in the background, ended with the test.
@@ -276,7 +276,7 @@ fn a_run_whose_time_is_up_is_ended_by_the_next_which_says_so() {
     let newest = fs::read_to_string(host.work("outputs/previous")).unwrap();
     assert_eq!(
         newest,
-        format!("cfexecd: the run of process {pid} took more than ten minutes and was ended\nsecond\n")
+        format!("cfexecd: the run of process {pid} took more than ten minutes and was terminated\nsecond\n")
     );
 }
 

@@ -122,7 +122,7 @@ fn hosts_that_fail_are_named_with_the_reason_and_the_others_still_run() {
     let agent = predicate::str::contains("agent: --no-splay --inform");
     cfrun(&caller).assert().code(0).stderr(all()).stdout(agent);
     cfrun(&caller).arg("--exit-status").assert().code(1).stderr(all());
-    unwilling.says("AllowUsers does not name");
+    unwilling.says("is not in AllowUsers");
     // A host that is named is the only one called.
     cfrun(&caller)
         .args(["--exit-status", "127.0.0.1"])
@@ -197,7 +197,7 @@ fn what_stands_in_the_way_of_a_run_is_said() {
     cfrun(&caller).args(["--", "-v", "--", "linux", "--"]).assert().code(2);
     for option in ["-f/tmp/x", "-qf", "--fil=/tmp/x", "--undo", "--force-undo"] {
         let refused = cfrun(&caller).args(["--", option]).assert().code(2);
-        let named = format!("{option} cannot be given to agents from outside");
+        let named = format!("{option} cannot be passed to remote agents");
         refused.stderr(predicate::str::contains(named));
     }
     hosts(&caller, "127.0.0.1\n");
@@ -316,7 +316,7 @@ fn push_that_would_lock_the_master_out_is_refused() {
         (
             "cfservd.conf",
             server("AllowUsers = ( nobody )"),
-            "AllowUsers does not name",
+            "is not in AllowUsers",
         ),
         (
             "cfservd.conf",
@@ -358,5 +358,5 @@ fn write_users(master: &Master, users: &str) {
     let file = master.host.work("inputs/cfservd.conf");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replace("( nobody )", &format!("( {users} )"))).unwrap();
-    master.says("read again");
+    master.says("reloaded the policy");
 }

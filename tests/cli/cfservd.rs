@@ -149,11 +149,11 @@ fn unknown_key_is_refused() {
     let error = master.connect(&stranger).map(|_| ()).unwrap_err();
     assert!(
         matches!(&error, SourceError::Authentication(text)
-        if text.contains("the key of this host is not accepted")),
+        if text.contains("this host's key is not accepted")),
         "{error}"
     );
     master.says("127.0.0.9: refused: its key SHA256:");
-    master.says("there is no root-127.0.0.9.pub and TrustKeysFrom does not name that address");
+    master.says("there is no root-127.0.0.9.pub and that address is not in TrustKeysFrom");
     assert!(!master.host.work("ppkeys/root-127.0.0.9.pub").exists());
 }
 
@@ -188,7 +188,7 @@ fn changed_server_key_is_refused_despite_trustkey() {
         if text.contains("The public key of 127.0.0.1=127.0.0.1 is not the trusted one")),
         "{error}"
     );
-    master.says("127.0.0.2: hung up: it does not accept the key of this server");
+    master.says("127.0.0.2: disconnected: it does not accept this server's key");
     assert_eq!(fs::read_to_string(&file).unwrap(), other.key().pem());
 }
 
@@ -375,7 +375,7 @@ fn host_without_admit_rule_gets_nothing() {
     let root = master.host.root.path().join("srv");
     let mut remote = master.connect(&other).unwrap();
     refused(remote.manifest(&root, &all()));
-    master.says("does not name this host");
+    master.says("does not list this host");
     master.says("cfservd.conf:4:4");
 }
 
@@ -501,8 +501,8 @@ fn cfrun_request_starts_permitted_agent() {
         .unwrap()
         .name;
     for (users, hosts, why) in [
-        ("nobody", "127.0.0.2", "AllowUsers does not name"),
-        (me.as_str(), "127.0.0.3", "does not name this host"),
+        ("nobody", "127.0.0.2", "is not in AllowUsers"),
+        (me.as_str(), "127.0.0.3", "does not list this host"),
         (me.as_str(), "127.0.0.2", ""),
     ] {
         let (server, client) = (Host::new(SERVER), Host::new("127.0.0.2"));
@@ -553,15 +553,15 @@ fn broken_policy_keeps_the_old_one() {
         "admit:\n   $ROOT/srv *\ndeny:\n   $ROOT/srv/secret $(nosuch)\n",
     );
     master.says("cfservd.conf:4:");
-    master.says("the policy has errors: keeping the one of ");
+    master.says("the policy has errors: keeping the one loaded on ");
     assert!(look().is_ok());
     write_policy(&master.host, "admit:\n   $ROOT/srv 127.0.0.5\n");
     master.signal("-HUP");
-    master.says("the policy was read again");
+    master.says("reloaded the policy");
     refused(look());
     fs::remove_file(master.host.work("inputs/cfservd.conf")).unwrap();
     master.signal("-HUP");
-    master.says("is gone: keeping the policy of");
+    master.says("no longer exists: keeping the policy loaded on");
     refused(look());
 }
 
@@ -576,10 +576,10 @@ fn start_with_broken_policy_uses_last_good_one() {
     let host = std::mem::replace(&mut master.host, Host::new("127.0.0.9"));
     let master = Master::boot(host);
     master.says("cfservd.conf:2:");
-    master.says("the policy has errors: keeping the one of ");
+    master.says("the policy has errors: keeping the one loaded on ");
     assert!(master.connect(&client).unwrap().manifest(&root, &all()).is_ok());
     write_policy(&master.host, "admit:\n   $ROOT/srv 127.0.0.5\n");
-    master.says("the policy was read again");
+    master.says("reloaded the policy");
     refused(master.connect(&client).unwrap().manifest(&root, &all()));
 }
 
@@ -612,10 +612,9 @@ fn policy_errors_prevent_start() {
         "control:\n  TrustKeysFrom = ( ip-address/series )\nadmit:\n   /srv 300.1.1.1\n",
     );
     let file = host.work("inputs/cfservd.conf");
-    let why =
-        "is neither a host name, nor a domain such as *.example.org, nor a range of addresses: it matches no host";
+    let why = "expected a host name, a domain such as *.example.org, or an address range; it matches no host";
     run(&["-p"]).success().stderr(format!(
-        "cfservd: {0}:2:21: TrustKeysFrom: 'ip-address/series' {why}\ncfservd: {0}:4:9: not a host: '300.1.1.1' {why}\n",
+        "cfservd: {0}:2:21: TrustKeysFrom: invalid host 'ip-address/series': {why}\ncfservd: {0}:4:9: admit: invalid host '300.1.1.1': {why}\n",
         file.display()
     ));
     write_policy(&host, "admit:\n   /srv 10.1.\n");
@@ -643,7 +642,7 @@ fn second_server_on_host_is_refused() {
         .arg("-F")
         .assert()
         .code(1)
-        .stderr(format!("cfservd: cfservd runs already: process {}\n", pid.trim()));
+        .stderr(format!("cfservd: cfservd is already running: process {}\n", pid.trim()));
     master.signal("-TERM");
     assert!(master.child.0.wait().unwrap().success());
     master.says("Received signal 15 (SIGTERM) while doing [cfservd]");
@@ -683,8 +682,8 @@ fn oversized_frame_ends_one_connection() {
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
     let text = String::from_utf8_lossy(&answer);
-    assert!(text.contains("over the limit"), "{text}");
-    master.says("refused: broken protocol: a frame of 2147483647 is over the limit of 65536");
+    assert!(text.contains("exceeds the limit"), "{text}");
+    master.says("refused: protocol error: a frame of 2147483647 exceeds the limit of 65536");
     assert!(remote.manifest(&master.host.root.path().join("srv"), &all()).is_ok());
 }
 
@@ -870,14 +869,14 @@ fn descriptor_limit_is_raised_or_warned_about() {
     let (_, hard) = nix::sys::resource::getrlimit(nix::sys::resource::Resource::RLIMIT_NOFILE).unwrap();
     let (master, soft) = start("-S -n 512", "150");
     assert!(soft >= hard.min(8192), "{soft} of {hard}");
-    assert!(!master.log().contains("open files, "), "{}", master.log());
+    assert!(!master.log().contains("open file limit ("), "{}", master.log());
     let (master, soft) = start("-n 512", "150");
     assert_eq!(soft, 512);
-    let told = "the limit of open files, 512, is enough for about 106 clients at once, and MaxConnections is 150";
+    let told = "the open file limit (512) allows about 106 concurrent clients, but MaxConnections is 150";
     assert!(master.log().contains(told), "{}", master.log());
     // A new policy may need more descriptors.
     let (master, _) = start("-n 512", "50");
-    assert!(!master.log().contains("open files, "), "{}", master.log());
+    assert!(!master.log().contains("open file limit ("), "{}", master.log());
     write_policy(
         &master.host,
         "control:\n MaxConnections = ( 150 )\nadmit:\n   /srv 10.1.\n",

@@ -342,7 +342,7 @@ fn sync_is_off_rename_or_full_and_anything_else_is_told() {
         let said = site.run_with(&format!(" Sync = ( {word} )\n"));
         assert_eq!((said.status, said.counts.repaired), (0, 1), "{:#?}", said.lines);
         assert_eq!(seen(&site.here("")), seen(&site.there("")));
-        let sentence = "Sync is off, rename or full, not often: it is rename";
+        let sentence = "Sync must be off, rename or full, not often; using rename";
         let count = said.lines.iter().filter(|line| line.contains(sentence)).count();
         assert_eq!((count, said.lines.len()), (told, told), "{:#?}", said.lines);
     }
@@ -375,7 +375,7 @@ fn a_transfer_that_failed_is_a_failed_promise_is_said_and_counts() {
         let told = said
             .lines
             .iter()
-            .filter(|line| line.contains("d/g") && line.contains("the old file stays"));
+            .filter(|line| line.contains("d/g") && line.contains("the old file is unchanged"));
         assert_eq!(told.count(), 1, "{:#?}", said.lines);
     }
     assert_eq!(fs::read(site.here("f")).unwrap(), b"changed\n");

@@ -63,7 +63,7 @@ fn invalid_lists_are_status_2() {
     };
     assert_eq!(
         said(&["n1", "-x", "a,b!"]),
-        "chosts: --exclude: nothing follows the '!'\n    a,b!\n       ^\n"
+        "chosts: --exclude: missing operand after '!'\n    a,b!\n       ^\n"
     );
     // Of what others maintain the rest can be used.
     let output = run(&["-"], "n1\nn[2\n");
@@ -71,7 +71,7 @@ fn invalid_lists_are_status_2() {
     let said = |args: &[&str]| String::from_utf8(run(args, "").stderr).unwrap();
     assert!(said(&["--autostep", "2", "n1"]).contains("at least 3"));
     assert!(said(&["--axis", "0", "n1"]).contains("--axis must be a list of positions"));
-    assert!(said(&["-O", "x", "n1"]).contains("-O needs one %s"));
+    assert!(said(&["-O", "x", "n1"]).contains("-O must contain one %s"));
     assert!(said(&["-I", "3-1", "n1"]).contains("runs backwards"));
     assert!(said(&["--groupsource", "no", "-a"]).contains("there is no group source 'no'"));
 }

@@ -414,7 +414,7 @@ fn service_that_cannot_run_fails_the_start() {
     node.script("control", &control);
     assert_eq!(
         node.run("start"),
-        (1, "failed while the package started: service mon".to_string())
+        (1, "failed during package startup: service mon".to_string())
     );
     assert_eq!(node.status("stop"), 0);
     assert!(!node.told_of_failure(), "the start itself says it");
@@ -464,10 +464,7 @@ fn stubborn_service_is_killed_after_its_halt_timeout() {
     let started = Instant::now();
     assert_eq!(node.status("stop"), 0);
     assert!(!alive(service) && started.elapsed() >= Duration::from_secs(1));
-    assert!(
-        node.log()
-            .contains("Service mon did not end within 1 seconds and is killed")
-    );
+    assert!(node.log().contains("Service mon did not stop within 1 s; killing it"));
 }
 
 #[test]

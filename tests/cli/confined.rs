@@ -247,7 +247,7 @@ fn killed_network_process_is_restarted() {
             .unwrap()
             .success()
     );
-    master.says("the network process ended (signal: 9 (SIGKILL)): it is started again in");
+    master.says("the network process exited (signal: 9 (SIGKILL)); restarting it in");
     // New connections wait in the backlog of the listener.
     assert_eq!(names(&master, &client), ["", "one"]);
     master.says("the network process was restarted");
@@ -294,7 +294,7 @@ fn new_policy_applies_in_both_processes() {
     master.host.write("other/two", "two\n");
     fs::write(master.host.work("inputs/cfservd.conf"), text).unwrap();
     master.signal("-HUP");
-    master.says("the policy was read again");
+    master.says("reloaded the policy");
     let mut held = call(&master, &client);
     let root = master.host.root.path().join("srv");
     assert!(held.manifest(&root, &Select::default()).is_err());
@@ -316,7 +316,7 @@ fn network_process_explains_manual_start() {
     assert_eq!(out.status.code(), Some(2));
     let said = String::from_utf8(out.stderr).unwrap();
     assert!(
-        said.contains("this is how cfservd starts the process that talks to the network"),
+        said.contains("cfservd uses this option internally to start its network process"),
         "{said}"
     );
 }

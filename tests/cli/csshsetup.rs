@@ -125,7 +125,7 @@ fn each_host_that_fails_is_named_with_its_reason_and_the_others_are_set_up() {
     );
     assert!(text(&output.stdout).ends_with("new1: set up\n"));
     let output = run(&hosts, &["--fingerprint", "SHA256:wrong", "new2"]);
-    assert!(text(&output.stderr).contains("new2: it presents no host key with a given fingerprint"));
+    assert!(text(&output.stderr).contains("new2: none of its host keys matches the given fingerprints"));
 }
 
 #[test]
@@ -378,7 +378,7 @@ fn check_names_the_cause_of_each_host_and_changes_nothing() {
     let output = run(&hosts, &["--check", "n1", "nix1"]);
     let said = text(&output.stdout);
     assert!(
-        said.starts_with("n1: works: ") && said.contains("nix1: does not work: the name nix1 has no address: "),
+        said.starts_with("n1: works: ") && said.contains("nix1: does not work: cannot resolve nix1: "),
         "{said}"
     );
     assert_eq!(run(&hosts, &["--check", "n1"]).status.code(), Some(0));

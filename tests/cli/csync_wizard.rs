@@ -211,7 +211,7 @@ fn unreachable_client_is_refused_with_a_hint() {
         "{screen}"
     );
     assert!(screen.contains("m cannot be a client: m.example.com is the master server itself."));
-    assert!(screen.contains("-x cannot be a client: '-x' is not a host name."));
+    assert!(screen.contains("-x cannot be a client: '-x' is not a valid host name."));
     assert_eq!(before, site.state());
 }
 
@@ -399,7 +399,7 @@ fn new_keys_are_for_all_or_none() {
     site.dead.lock().unwrap().insert("c2".to_string());
     let (exit, screen) = site.menu("\n4\ny\n\n9\n");
     assert_eq!(exit, Exit::Unreachable);
-    assert!(screen.contains("c2.example.com cannot take part:"), "{screen}");
+    assert!(screen.contains("c2.example.com cannot be updated:"), "{screen}");
     assert!(words(&screen).contains("so no key was changed"), "{screen}");
     assert_eq!(old, all());
 
@@ -527,7 +527,7 @@ fn invalid_answer_file_is_refused() {
         .arg(&file)
         .assert()
         .code(3)
-        .stderr(predicate::str::ends_with("answers:2: no setting is named CLEINT\n"));
+        .stderr(predicate::str::ends_with("answers:2: unknown setting CLEINT\n"));
     assert_cmd::Command::new(env!("CARGO_BIN_EXE_csync_wizard"))
         .env("DSAU_ROOT", dir.path())
         .args(["-f", "/nowhere"])
@@ -562,7 +562,7 @@ fn options_have_their_documented_status() {
     assert_eq!(run(&["--backups"]), (0, String::new()));
     assert_eq!(
         run(&["--retry"]),
-        (0, "All clients that were named are configured.\n".to_string())
+        (0, "All requested clients are configured.\n".to_string())
     );
     for args in [&["--undo"][..], &["--undo=newest"], &["--undo=v_20260101000000"]] {
         let (code, said) = run(args);

@@ -173,10 +173,7 @@ fn a_value_that_means_nothing_is_told_with_its_place() {
         &format!("{ONE} {{ @T@/f\n Umask \"9z\"\n AppendIfNoSuchLine \"b\"\n }}\n"),
     );
     let text = format!("{}{}", said.out.join("\n"), said.err);
-    assert!(
-        text.contains("p.cf:5:2: Umask cannot be \"9z\"") || text.contains("Umask"),
-        "{text}"
-    );
+    assert!(text.contains("p.cf:5:2: invalid value for Umask: \"9z\""), "{text}");
     assert_eq!(said.status, 1);
     assert_eq!(fixture.read("f"), "a\n");
     assert!(!exists(&fixture.path("f.cfsaved")));

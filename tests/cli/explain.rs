@@ -28,7 +28,7 @@ fn a_path_is_told_with_its_rules_in_order_and_which_has_the_last_word() {
     let file = fixture.path("d/a").to_str().unwrap().to_string();
     let said = fixture.run(&["--explain", &file], POLICY);
     let told = lines(&said.out);
-    assert!(told[0].starts_with("8:5 has the last word, after copy at"), "{told:?}");
+    assert!(told[0].starts_with("8:5 takes precedence over copy at"), "{told:?}");
     assert_eq!(
         told[1..],
         [
@@ -70,7 +70,11 @@ fn a_class_is_told_with_its_definers_and_the_rules_it_guards() {
     fixture.manage("db-1.example.com\n");
     for class in ["db_1", "db_1_example_com"] {
         let said = fixture.run(&["--explain", class], POLICY);
-        assert!(said.has("the name of db-1.example.com sets it there"), "{:?}", said.out);
+        assert!(
+            said.has("it is defined on db-1.example.com by its host name"),
+            "{:?}",
+            said.out
+        );
         assert_eq!(said.status, 0);
     }
 }

@@ -129,7 +129,7 @@ fn client_that_may_not_connect_is_shown_as_refused() {
             format!("{policy}\ncontrol:\n DenyConnectionsFrom = ( 127.0.0.2 )\n"),
         )
         .unwrap();
-        master.says("read again");
+        master.says("reloaded the policy");
         client
     });
 }

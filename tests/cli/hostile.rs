@@ -74,7 +74,12 @@ fn users_link_is_not_followed_to_foreign_files() {
         assert_eq!(what(&lab.w().join("etc/shadow")), (0, 0o600), "{rule}");
         assert_eq!(lab.read("etc/shadow"), "secret", "{rule}");
         assert_eq!(fs::read_dir(lab.w().join("etc")).unwrap().count(), 1, "{rule}");
-        assert!(ran.out.contains("not followed"), "{rule}: {} {}", ran.out, ran.err);
+        assert!(
+            ran.out.contains("refusing to follow"),
+            "{rule}: {} {}",
+            ran.out,
+            ran.err
+        );
     }
 }
 
@@ -233,7 +238,10 @@ fn failed_replacement_does_not_stop_other_files() {
     for (name, content) in [("a", "new"), ("b", "old"), ("c", "new"), ("d", "new"), ("e", "new")] {
         assert_eq!(lab.read(&format!("dst/{name}")), content, "{name}: {said}");
     }
-    assert!(said.contains("dst/b") && said.contains("the old file stays"), "{said}");
+    assert!(
+        said.contains("dst/b") && said.contains("the old file is unchanged"),
+        "{said}"
+    );
     assert!(
         !fs::read_dir(lab.w().join("dst")).unwrap().any(|e| e
             .unwrap()

@@ -28,9 +28,9 @@ fn each_finding_is_a_line_with_its_place_and_the_name_of_the_check() {
     assert_eq!(
         lines,
         [
-            "4:3: note: nothing uses the variable 'idle' [unused-variable]",
+            "4:3: note: unused variable 'idle' [unused-variable]",
             "6:3: undefined class 'Mondy' [unknown-class]",
-            "7:12: mode=666 lets everybody write T/x [world-writable]",
+            "7:12: mode=666 makes T/x world-writable [world-writable]",
         ]
     );
     assert!(said.has("  hint: did you mean 'Monday'?"));

@@ -203,12 +203,15 @@ fn a_method_that_cannot_be_trusted_or_understood_is_a_promise_not_kept() {
         failed(&call(rule), why);
     }
     fs::set_permissions(fixture.path("modules/cf.echo"), fs::Permissions::from_mode(0o622)).unwrap();
-    failed(&call("Echo(x) action=cf.echo"), "others own it or may write it");
+    failed(
+        &call("Echo(x) action=cf.echo"),
+        "it is owned by another user or writable by others",
+    );
     fs::set_permissions(fixture.path("modules/cf.echo"), fs::Permissions::from_mode(0o600)).unwrap();
     fs::set_permissions(fixture.path("modules"), fs::Permissions::from_mode(0o777)).unwrap();
     failed(
         &call("Echo(x) action=cf.echo"),
-        "others own its directory or may write it",
+        "its directory is owned by another user or writable by others",
     );
 }
 
@@ -223,7 +226,7 @@ fn rooms_that_are_not_private_are_told_or_not_used() {
     assert!(said.out[0].contains("UNTRUSTED: directory ") && said.out[0].ends_with("(mode 755) was not private!"));
     assert_eq!((said.status, said.out.len()), (0, 2), "{:#?}", said.out);
     fs::set_permissions(&room, fs::Permissions::from_mode(0o777)).unwrap();
-    failed(&run(), "was not private! Others may put calls of methods there");
+    failed(&run(), "was not private! Other users can place method calls there");
 }
 
 #[test]
@@ -327,7 +330,7 @@ fn only_a_call_that_lies_there_whole_is_carried_out() {
     fs::create_dir_all(&room).unwrap();
     fs::set_permissions(&room, fs::Permissions::from_mode(0o700)).unwrap();
     let said = fixture.run(&["-Z", "0123456789abcdef0123456789abcdef"], "");
-    failed(&said, "there is no call 0123456789abcdef0123456789abcdef of a method");
+    failed(&said, "method call 0123456789abcdef0123456789abcdef not found");
     failed(
         &fixture.run(&["-Z", "../x"], ""),
         "-Z requires the digest of a call, 32 hexadecimal digits",

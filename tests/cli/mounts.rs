@@ -104,7 +104,7 @@ fn what_cannot_be_is_told_with_its_place_and_the_rest_is_done() {
     let said = fixture.run(&["--exit-status"], policy);
     let at = |line: u32| format!("cfengine:HOST: TOP/inputs/p.cf:{line}: ");
     for line in [
-        at(4) + "TOP/etc/fstab has other:/x on T/a already: dax:/a was not added",
+        at(4) + "TOP/etc/fstab already has other:/x on T/a: dax:/a was not added",
         at(5) + "/nonsense is not of the form host:/path",
         at(6) + "relative is not an absolute path; cannot mount dax:/c there",
     ] {
@@ -246,7 +246,7 @@ fn a_server_that_never_answers_holds_up_a_run_for_its_time_limit_only() {
     let said = fixture.run(&["--exit-status"], &policy);
     let text = said.out.join("\n");
     assert!(
-        text.contains("Not everything was mounted: T/mounter -a timed out after 3 s"),
+        text.contains("Some file systems were not mounted: T/mounter -a timed out after 3 s"),
         "{text}"
     );
     assert!(
@@ -270,7 +270,7 @@ fn what_is_mounted_in_place_of_ours_is_told_and_left_alone() {
     let Some(said) = fixture.apart("-m", script, &[], policy) else {
         return;
     };
-    let line = "cfengine:HOST: somebody is mounted on T/s, where dax:/s should be: left alone";
+    let line = "cfengine:HOST: somebody is mounted on T/s, where dax:/s is expected; skipped";
     assert_eq!(said.out, [line, line, "1"]);
 }
 
@@ -364,8 +364,7 @@ fn linkchildren_finds_the_directory_on_a_binary_server() {
             fixture.path("dax/local/lib/emacs/a.el")
         );
     }
-    let wanted =
-        "cfengine:HOST: TOP/inputs/p.cf:11: no file system of a binary server has the children of T/usr/local/lib/perl";
+    let wanted = "cfengine:HOST: TOP/inputs/p.cf:11: no binary server provides the directory T/usr/local/lib/perl";
     assert!(said.has(wanted), "{:?}", said.out);
     assert_eq!(fixture.run(&["-I"], &policy).out, [wanted]);
 }

@@ -87,7 +87,7 @@ fn what_the_network_cannot_be_is_told_with_its_place_and_nothing_is_changed() {
         said.out
     );
     let text = said.out.join("\n");
-    assert!(text.contains("p.cf:8: the default route stays as it was: "), "{text}");
+    assert!(text.contains("p.cf:8: the default route is unchanged: "), "{text}");
     assert!(
         text.contains("10.9.0.5/24 brd 10.9.0.255\n10.9.0.6/24 brd 10.9.0.255\ndefault via 10.9.0.1"),
         "{text}"
@@ -168,7 +168,7 @@ fn a_client_mounts_its_spool_from_the_mail_server_but_hides_no_mail() {
     let said = fixture.run(&["-I", "--exit-status"], policy);
     let text = said.out.join("\n");
     assert!(
-        text.contains("p.cf:5: T/spool holds mail of this machine, which post:/var/spool/mail would hide"),
+        text.contains("p.cf:5: T/spool contains local mail, which post:/var/spool/mail would hide"),
         "{text}"
     );
     assert_eq!((said.status, said.out.len()), (1, 1));
@@ -186,7 +186,7 @@ fn a_wrong_time_zone_is_told_with_the_place_of_the_setting() {
         line.contains("TOP/inputs/p.cf:3: the time zone of this machine is UTC"),
         "{line}"
     );
-    assert!(line.ends_with(", none of MET CET"), "{line}");
+    assert!(line.ends_with(", expected one of MET CET"), "{line}");
     let said = fixture.run(&[], "control:\n actionsequence = ( checktimezone )\n");
     assert_eq!(
         said.out,

@@ -239,7 +239,7 @@ fn invalid_or_unrequested_packing_is_refused() {
     let size = good.len();
     let twice = frame(&good, size, 0);
     let long = [&good[..], &[0, 0, 0, 9, 0x89, 0, 0, 0, 1]].concat();
-    let broken = "a packed piece has no valid value";
+    let broken = "invalid value for a packed piece";
     let unknown = "frame type 0x92 is not known here";
     let three = wire::FEATURES & !wire::PACKED;
     for (control, features, answer, why) in [
@@ -267,7 +267,7 @@ fn invalid_or_unrequested_packing_is_refused() {
             ON,
             wire::FEATURES,
             vec![0, 2, 0, 1, 0x92, 0, 0, 0, 0],
-            "over the limit of 131072",
+            "exceeds the limit of 131072",
         ),
         // Not requested, or not offered by the server.
         (OFF, wire::FEATURES, frame(&good, size, 0), unknown),
@@ -310,7 +310,7 @@ fn unknown_compress_value_is_an_error() {
                 .unwrap();
             let said = [ran.stdout, ran.stderr].concat();
             let said = String::from_utf8_lossy(&said);
-            let sentence = format!("Compress is auto, on or off, not {word}");
+            let sentence = format!("Compress must be auto, on or off, not {word}");
             assert!(said.contains(&sentence) && said.contains("p.cf:3:2"), "{said}");
             assert!(said.contains(hint), "{said}");
             assert!(!ran.status.success(), "{said}");

@@ -73,7 +73,7 @@ fn a_state_function_that_is_wrong_is_told_with_its_place() {
         ("SetState(a,-5,Reset)", "SetState: -5 minutes is not between 0 and"),
         (
             "ShowState(incoming.nfs)",
-            "ShowState: incoming.nfs is not measured; users, rootprocs,",
+            "ShowState: unknown measure incoming.nfs; available: users, rootprocs,",
         ),
         ("FriendStatus(often)", "FriendStatus: 'often' is not a number"),
     ] {
@@ -190,7 +190,7 @@ fn friends_that_are_away_for_long_and_longer_than_usual_are_told() {
     );
     assert_eq!(
         lab.run(&["-K"]).out,
-        "Host srv (10.0.0.1) did not answer us for 30.00 hours, usually 1.00 +/- 0.00"
+        "Host srv (10.0.0.1) has not responded for 30.00 hours, usually 1.00 +/- 0.00"
     );
 }
 

@@ -329,7 +329,7 @@ fn a_dry_run_sends_nothing_and_says_what_would_be_sent() {
     pair.a(&PLAIN);
     pair.a(&dry)
         .says("The answer of b.lab to method Echo(hello) is to be fetched");
-    pair.b(&dry).says("Method Echo(hello) is to be carried out for a.lab");
+    pair.b(&dry).says("Method Echo(hello) would be executed for a.lab");
     assert!(!exists(&pair.b.host.work("rpc_out")) && pair.ran().is_empty());
     // It was not taken for carried out.
     pair.b(&PLAIN).is_silent();
@@ -445,7 +445,7 @@ fn an_answer_gives_no_more_than_was_asked_for_and_its_text_is_only_text() {
         .says("method Echo: answer from b.lab rejected: it is too large");
     fs::write(&reply, edited).unwrap();
     let said = pair.a(&How { verbose: true, ..PLAIN });
-    said.says("Class evil of method Echo was not asked for");
+    said.says("Class evil of method Echo was not requested");
     let wrong = ["WRONG", "hidden", "evil: evil"];
     let told = |line: &&String| {
         wrong
@@ -485,7 +485,7 @@ fn what_goes_wrong_there_or_on_the_way_is_a_promise_not_kept_that_says_what() {
         admitted.replace("rpc_out", "elsewhere"),
     )
     .unwrap();
-    pair.b.says("read again");
+    pair.b.says("reloaded the policy");
     let said = pair.a(&PLAIN);
     said.says("method Echo: b.lab does not admit this host: ");
     assert_eq!((said.status, pair.left(&pair.a).len()), (1, 1), "the call still waits");

@@ -53,7 +53,7 @@ fn a_command_that_takes_too_long_is_ended_with_its_children() {
         &policy(" \"/bin/sleep 3000; /bin/echo late\" timeout=1 elsedefine=bad\n bad::\n \"/bin/echo bad\"\n"),
     );
     assert!(
-        said.has("cfengine:HOST: Shellcommand /bin/sleep 3000; /bin/echo late was ended: it took more than 1 s"),
+        said.has("cfengine:HOST: Shellcommand /bin/sleep 3000; /bin/echo late timed out after 1 s"),
         "{:?}",
         said.out
     );

@@ -165,7 +165,7 @@ fn a_message_reaches_wall_as_it_is_from_words_or_from_standard_input() {
     command.assert().success();
     assert_eq!(told("n1"), "two\nlines\n");
     let (_, err, status) = run(&hosts, "cwall", &["-w", "n1", " "]);
-    assert!(err.starts_with("cwall: there is no message\n"), "{err}");
+    assert!(err.starts_with("cwall: no message given\n"), "{err}");
     assert_eq!(status, Some(2));
 }
 

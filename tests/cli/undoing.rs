@@ -151,7 +151,7 @@ fn a_run_that_changes_nothing_and_a_dry_run_leave_no_record() {
     assert_eq!(lab.run(&["-K"]).status, 0);
     assert_eq!((lab.read("edited").as_str(), count()), ("drifted\nnew line\n", 1));
     lab.policy("cfagent.conf", &off.replace("( 0 )", "( never )"));
-    assert!(lab.run(&["-K"]).out.contains("UndoDays is a number, not never"));
+    assert!(lab.run(&["-K"]).out.contains("UndoDays must be a number, not never"));
 }
 
 #[test]
@@ -167,9 +167,9 @@ fn what_somebody_changed_since_is_named_and_nothing_is_undone_unless_it_is_force
     assert_eq!(refused.status, 1);
     for line in [
         "cfagent: W/edited was changed since: its content was changed",
-        "cfagent: W/mode was changed since: its mode is 664, and the run left 600",
+        "cfagent: W/mode was changed since: its mode is 664, but the run set 600",
         "cfagent: W/link was changed since: it is gone",
-        "cfagent: run 1 is not undone: nothing was changed",
+        "cfagent: run 1 was not undone: nothing was changed",
     ] {
         assert!(refused.err.lines().any(|said| said == line), "{line}:\n{}", refused.err);
     }
@@ -200,7 +200,7 @@ fn a_backup_that_is_missing_is_told_and_the_rest_comes_back_when_it_is_forced() 
     fs::remove_file(undo_dir(&lab).join("1/1")).unwrap();
     let refused = lab.run(&["--undo", "1"]);
     assert_eq!(refused.status, 1);
-    let why = "W/a cannot be put back: the saved copy is missing";
+    let why = "W/a cannot be restored: the saved copy is missing";
     assert!(refused.err.contains(why), "{}", refused.err);
     assert_eq!((lab.read("a").as_str(), lab.read("b").as_str()), ("a\nx\n", "b\nx\n"));
     let forced = lab.run(&["--undo", "1", "--force-undo"]);

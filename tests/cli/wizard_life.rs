@@ -47,7 +47,7 @@ fn an_undo_puts_back_the_newest_backup_and_a_second_one_takes_that_back() {
     assert!(site.runs("c2"));
     let (_, screen) = site.silent(|wizard| wizard.retry());
     assert!(
-        screen.contains("All clients that were named are configured."),
+        screen.contains("All requested clients are configured."),
         "{screen}"
     );
 }
@@ -317,11 +317,11 @@ fn remove_handles_dead_hosts_and_lists_leftovers() {
     assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
     let (alive, dead) = screen.split_once("Left on c2.example.com:").unwrap();
     assert!(
-        alive.contains("    /etc/motd\n") && !alive.contains("keeps applying"),
+        alive.contains("    /etc/motd\n") && !alive.contains("keep applying"),
         "{screen}"
     );
     for text in [
-        "keeps applying",
+        "keep applying",
         "    /etc/cron.d/job\n",
         "master_files/c2\n",
         "cf.groups:2: web = ( c2 c20 )",

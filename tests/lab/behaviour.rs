@@ -235,7 +235,7 @@ fn stdin_pipe_never_blocks() {
         assert_eq!(ran.out, "client1: client1\ntyped\n", "{}", ran.err);
         let ran = lab.sh("master", "cexec hostname");
         assert_eq!(ran.out, "master: master\n", "{}", ran.err);
-        assert!(ran.err.contains("no hosts are named: this machine only"), "{}", ran.err);
+        assert!(ran.err.contains("no hosts given: using this machine only"), "{}", ran.err);
         lab.ok("master", "head -c 3000000 /dev/urandom >/root/noise");
         let sum = lab.ok("master", "md5sum </root/noise");
         for way in WAYS {

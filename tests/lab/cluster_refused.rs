@@ -51,9 +51,13 @@ const MISTAKES: [(&str, &str, &str); 26] = [
         "10.78.1.77 is not an address of eth0 on node n2",
     ),
     ("C", "0,/eth1/s//eth7/", "node n1 has no interface eth7"),
-    ("C", "s/^NODE_NAME *n3/NODE_NAME n2/", "the node 'n2' is given twice"),
+    (
+        "C",
+        "s/^NODE_NAME *n3/NODE_NAME n2/",
+        "the node 'n2' is already specified",
+    ),
     ("C", "s/^NODE_NAME *n3/NODE_NAME n9/", "cannot reach node n9: "),
-    ("C", "1,/^NODE_NAME/s/^NODE_NAME.*//", "needs a NODE_NAME before it"),
+    ("C", "1,/^NODE_NAME/s/^NODE_NAME.*//", "must follow a NODE_NAME"),
     (
         "C",
         "s/^CLUSTER_NAME.*/&\\nQS_HOST qs.example.com/",
@@ -62,7 +66,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "C",
         "s/^CLUSTER_NAME.*/&\\nQS_HOST 10.78.1.4/",
-        "the quorum server 10.78.1.4 does not answer at port 5403",
+        "the quorum server 10.78.1.4 is not responding on port 5403",
     ),
     (
         "C",
@@ -79,9 +83,9 @@ const MISTAKES: [(&str, &str, &str); 26] = [
         "s/^CLUSTER_NAME.*/CLUSTER_NAME other/",
         "cannot change the name of the cluster",
     ),
-    ("C", "d", "there is no CLUSTER_NAME"),
-    ("C", "s/^CLUSTER_NAME.*/&\\x00/", "this is not a text file"),
-    ("P", "s/^RUN_SCRIPT .*//", "there is no RUN_SCRIPT"),
+    ("C", "d", "CLUSTER_NAME is missing"),
+    ("C", "s/^CLUSTER_NAME.*/&\\x00/", "not a UTF-8 text file"),
+    ("P", "s/^RUN_SCRIPT .*//", "RUN_SCRIPT is missing"),
     (
         "P",
         "s,web.sh,wep.sh,",
@@ -105,7 +109,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "P",
         "s/TIMEOUT 60/TIMEOUT 77/",
-        "cannot change package web while it runs",
+        "cannot change package web while it is running",
     ),
     (
         "P",
@@ -121,7 +125,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "P",
         "$a DEPENDENCY_NAME d\\nDEPENDENCY_CONDITION db = UP\\nDEPENDENCY_LOCATION SAME_NODE",
-        "there is no package 'db' to depend on",
+        "dependency on unknown package 'db'",
     ),
 ];
 

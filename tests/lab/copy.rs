@@ -226,7 +226,7 @@ fn tree_copy_survives_a_lost_relay() {
     let ran = lab.sh("master", line);
     assert_eq!(ran.code, 0, "{}", ran.all());
     assert!(
-        ran.err.contains("ccp: client1: could not pass it on to all"),
+        ran.err.contains("ccp: client1: could not relay to all of its hosts"),
         "{}",
         ran.err
     );

@@ -47,11 +47,7 @@ fn csshsetup_is_idempotent() {
     let wrong = "SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
     let ran = lab.sh("master", &format!("{ASK} csshsetup --fingerprint {wrong} client1"));
     assert_eq!(ran.code, 1);
-    assert!(
-        ran.all().contains("no host key with a given fingerprint"),
-        "{}",
-        ran.all()
-    );
+    assert!(ran.all().contains("none of its host keys matches"), "{}", ran.all());
 
     let ran = lab.sh(
         "master",
@@ -409,7 +405,10 @@ fn idle_connection_is_closed() {
     assert_eq!(lab.ok("master", "ls /run/dsau/ssh"), "");
     let (ran, _) = cexec(&lab, "--mux -w client1 true");
     assert!(
-        ran.code == 2 && ran.err.contains("/run/dsau/ssh: not a directory of this user's own"),
+        ran.code == 2
+            && ran
+                .err
+                .contains("/run/dsau/ssh: must be a directory owned by this user"),
         "{}",
         ran.all()
     );

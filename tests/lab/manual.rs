@@ -263,7 +263,7 @@ fn cfexecd_follows_schedule_and_mails() {
         "{mail}"
     );
     // One daemon per host. SIGTERM ends it, and the line of cron finds that the last run was recent.
-    assert!(lab.sh("client1", "cfexecd").err.contains("runs already"));
+    assert!(lab.sh("client1", "cfexecd").err.contains("is already running"));
     assert!(lab.sh("client1", "cfexecd -F").err.contains("five minutes"));
     lab.ok("client1", "kill $(cat /var/opt/dsau/cfengine/cfexecd.pid)");
     lab.wait(

@@ -71,7 +71,7 @@ pub fn named(ran: &Ran, tool: &str, limit: &str) {
     let ways = ["no answer in time: ", "cannot connect: "];
     assert!(ways.iter().any(|cause| down.starts_with(cause)), "{}", ran.err);
     assert!(
-        ran.err.contains("\n  hint: set up the trust with 'csshsetup HOST'\n"),
+        ran.err.contains("\n  hint: set up ssh trust with 'csshsetup HOST'\n"),
         "{}",
         ran.err
     );

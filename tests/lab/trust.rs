@@ -389,7 +389,7 @@ fn check_names_the_reason_and_changes_nothing() {
         "client5: does not work: 10.78.1.6 port 22 does not answer: ",
         "client6: does not work: on the host, our key is not in .ssh/authorized_keys",
         "client7: does not work: its host key is not known here; it presents ssh-ed25519 SHA256:",
-        "nowhere: does not work: the name nowhere has no address: ",
+        "nowhere: does not work: cannot resolve nowhere: ",
         "key exchange ",
         "status 1",
     ] {

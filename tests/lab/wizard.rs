@@ -220,7 +220,7 @@ fn key_renewal_is_all_or_nothing() {
     let ran = lab.sh("master", "csync_wizard -f /root/keys");
     assert_eq!(ran.code, 4, "{screen}{}", ran.all());
     assert!(
-        ran.out.contains(&format!("client2.{DOMAIN} cannot take part")),
+        ran.out.contains(&format!("client2.{DOMAIN} cannot be updated")),
         "{}",
         ran.all()
     );

@@ -106,7 +106,7 @@ state=$(dpkg-query -W -f '${db:Status-Status} ${Version}' dsau)
 [ "$state" = "installed VERSION-1" ] || fail "$state"
 [ "$(kept)" = "$kept" ] || fail "keys, policy or settings changed"
 [ -z "$(find /etc -name '*.dpkg-*')" ] || fail "files wait for an answer"
-/sbin/init.d/cfservd status >/dev/null || fail "cfservd does not run"
+/sbin/init.d/cfservd status >/dev/null || fail "cfservd is not running"
 [ "$(cat cfengine/cfservd.pid)" != "$before" ] || fail "the old program still runs"
 case $(uname -n) in
 master*) echo upgraded >>cfengine_master/master_files/etc/motd ;;

@@ -60,7 +60,7 @@ pub fn all_classes(run: &mut Run<'_>) -> BString {
         return classes;
     }
     run.effects.report.error(format_args!(
-        "CFALLCLASSES is left empty: the names of all classes take {} bytes, and no more than {VALUE_LIMIT} fit",
+        "CFALLCLASSES is left empty: the class names need {} bytes, but the limit is {VALUE_LIMIT}",
         classes.len()
     ));
     BString::default()
@@ -75,7 +75,7 @@ pub fn number(query: &Query<'_>, job: &Job, name: &str, radix: u32) -> Result<Op
         .to_str()
         .ok()
         .and_then(|text| u32::from_str_radix(text.trim(), radix).ok());
-    value.map(Some).ok_or_else(|| format!("{name} cannot be {text}"))
+    value.map(Some).ok_or_else(|| format!("invalid value for {name}: {text}"))
 }
 
 #[cfg(test)]

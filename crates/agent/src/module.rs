@@ -20,7 +20,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
     }
     let classes = all_classes(run);
     match run.query.machine.run_module(name, args, classes.as_bstr()) {
-        None => run.effects.report.verbose(format_args!("There is no module {name}")),
+        None => run.effects.report.verbose(format_args!("Module {name} not found")),
         Some(Err(error)) => run
             .effects
             .report

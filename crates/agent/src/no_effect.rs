@@ -45,7 +45,7 @@ const ONE_PLACE: &str = "locks and logs are in the state directory";
 
 static TABLE: &[IgnoredFeature] = &[
     section(Section::Scli, "there is no SNMP interpreter"),
-    attribute("findertype", "file types exist only on the Macintosh"),
+    attribute("findertype", "file types exist only on classic Mac OS"),
     attribute("flags", "only BSD has such flags"),
     attribute(
         "expireafter",
@@ -63,7 +63,7 @@ static TABLE: &[IgnoredFeature] = &[
     variable("LockDirectory", ONE_PLACE),
     variable("LogDirectory", ONE_PLACE),
     variable("MaxCfengines", "only one agent runs at a time"),
-    variable("SkipIdentify", "a client is known by its key"),
+    variable("SkipIdentify", "clients are identified by their keys"),
 ];
 
 pub fn report(run: &mut Run<'_>) {

@@ -370,7 +370,7 @@ impl<'a> AgentRun<'a> {
         check_access(&mut parts.report, &program.context)?;
         if !options.if_class.is_empty() && !options.if_class.iter().any(|class| program.context.has(class)) {
             let classes = bstr::join(" ", &options.if_class);
-            let text = format!("nothing relevant to do here: no class of {} holds", classes.as_bstr());
+            let text = format!("nothing relevant to do here: none of the classes {} is defined", classes.as_bstr());
             parts.report.say(Level::Silent, text);
             self.not_concerned = true;
             return Ok(());
@@ -424,7 +424,7 @@ impl<'a> AgentRun<'a> {
             let here = std::path::Path::new(".").join(super::job::BytesPath::as_path(entry));
             hint = here
                 .is_file()
-                .then(|| format!("for the one in this directory write ./{entry}"));
+                .then(|| format!("to use the one in this directory, write ./{entry}"));
         }
         let message = format!("there is no policy file {entry}{place}, so nothing was {done}");
         parts.report.complain(&format!("{prefix}: {message}"));

@@ -98,7 +98,7 @@ impl RunState {
                     }
                 }
                 Err(error) => report.error(format_args!(
-                    "Cannot read the locks of promises in {}: {error}",
+                    "Cannot read the promise locks in {}: {error}",
                     store.dir().display()
                 )),
             }
@@ -183,7 +183,7 @@ impl RunState {
             Ok(None) => {}
             Ok(Some(damage)) => report.error(damage),
             Err(error) => report.error(format_args!(
-                "Cannot write the locks of promises in {}: {error}",
+                "Cannot write the promise locks in {}: {error}",
                 store.dir().display()
             )),
         }

@@ -50,7 +50,7 @@ pub enum AppliedError {
         why: String,
     },
     /// It was written by a later version.
-    #[error("{path} has format {format}, written by a later version of dsau; this one reads up to {FORMAT}", path = .path.display())]
+    #[error("{path} has format {format}, written by a later version of dsau; this version supports formats up to {FORMAT}", path = .path.display())]
     Later {
         /// The file.
         path: PathBuf,

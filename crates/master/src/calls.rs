@@ -117,7 +117,7 @@ impl Run<'_> {
                 let thread = thread::Builder::new().stack_size(THREAD_STACK);
                 if let Err(error) = thread.spawn_scoped(scope, worker.clone()) {
                     // Fewer threads only take longer. Without any, this thread does the work.
-                    ::log::info!("only {started} hosts are called at once: {error}");
+                    ::log::info!("calling only {started} hosts at once: {error}");
                     if started == 0 {
                         worker();
                     }
@@ -243,7 +243,7 @@ impl Run<'_> {
             }
         });
         if dropped > 0 {
-            lines.push(format!("... {dropped} more lines are left out").into());
+            lines.push(format!("... {dropped} more lines omitted").into());
         }
         result.ran = remote.take_ran();
         result.report = remote.take_report().and_then(|report| RunReport::decode(&report));

@@ -38,7 +38,7 @@ pub enum NotMaster {
     /// A member of the cluster that does not run the package now.
     #[error("the package csync is not running on this node")]
     Standby,
-    #[error("permission denied for the files of the master")]
+    #[error("cannot access the master's files: permission denied")]
     NoAccess,
 }
 

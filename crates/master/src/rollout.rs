@@ -109,7 +109,7 @@ pub struct Rollout<'a> {
 /// Why a rollout could not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum RolloutError {
-    #[error("no client answers, so the revision cannot be tried")]
+    #[error("no client is responding, so the revision cannot be tested")]
     NoHost,
     #[error(transparent)]
     Staging(#[from] StagingError),

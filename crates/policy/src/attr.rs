@@ -312,7 +312,7 @@ pub(super) fn hint(section: Section, written: &[u8]) -> Option<String> {
     match written.to_ascii_lowercase().as_slice() {
         b"deadlinks" => return Some("use 'nofile=' instead".into()),
         b"log" => return Some("use 'syslog=' instead".into()),
-        b"secure" => return Some("there is no such attribute; 'encrypt=' is the nearest".into()),
+        b"secure" => return Some("no such attribute; did you mean 'encrypt='?".into()),
         _ => {}
     }
     let names = names(section);

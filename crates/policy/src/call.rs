@@ -18,7 +18,7 @@ pub(super) fn read(cursor: &mut Cursor) -> Option<Result<Call, String>> {
     let start = cursor.at + len;
     cursor.at = start;
     let Some(inside) = inside_len(cursor) else {
-        return Some(Err(format!("the bracket of {}( is never closed", name.as_bstr())));
+        return Some(Err(format!("missing ')' after {}(", name.as_bstr())));
     };
     let text = &cursor.bytes()[start..start + inside];
     cursor.at = start + inside + 1;

@@ -129,7 +129,7 @@ fn compare(call: &Call, env: &mut Env, wanted: std::cmp::Ordering) -> Result<boo
 
 pub(super) fn prep_module(call: &Call, env: &mut Env) -> Result<bool, String> {
     if call.args.is_empty() || call.args.len() > 2 {
-        return Err("PrepModule takes a module and a text of arguments".into());
+        return Err("PrepModule takes a module name and an argument string".into());
     }
     let name = env.expand(&call.args[0]);
     let args = call.args.get(1).map(|args| env.expand(args)).unwrap_or_default();

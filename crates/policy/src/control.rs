@@ -47,7 +47,7 @@ impl Evaluation<'_> {
     /// `ChecksumDatabase` ends a run before it begins. With `-p` it is only a warning, as in cfengine 2.
     fn deprecated(&mut self, pos: Pos) {
         let message = "ChecksumDatabase variable is deprecated - comment it out";
-        let hint = "the digests of files are kept in the state directory";
+        let hint = "file digests are stored in the state directory";
         if self.any_section {
             self.warn_with(pos, message, Some(hint.into()))
         } else {
@@ -64,7 +64,7 @@ impl Evaluation<'_> {
             let hint = did_you_mean(word, words);
             self.error(
                 pos.clone(),
-                format!("Compress is auto, on or off, not {word}"),
+                format!("Compress must be auto, on or off, not {word}"),
                 hint.as_deref(),
             );
         }
@@ -231,7 +231,7 @@ impl Evaluation<'_> {
             text.contains_str(&reference)
         });
         if itself && !self.program.context.is_set(name) && own != Some("split") {
-            let message = format!("the value of '{name}' names '{name}' itself, which is not set");
+            let message = format!("the value of '{name}' refers to '{name}' itself, which is not set");
             self.error(pos.clone(), message, None);
             return None;
         }
@@ -265,7 +265,7 @@ impl Evaluation<'_> {
         self.program.held += text.len();
         if self.program.held > MAX_VALUE_BYTES {
             let message = format!(
-                "the variables of this policy hold more than {} MiB",
+                "the variables of this policy exceed {} MiB",
                 MAX_VALUE_BYTES >> 20
             );
             return self.error(pos, message, None);
@@ -311,7 +311,7 @@ impl Evaluation<'_> {
         let name = &call.name;
         match functions::find(name) {
             Some(FunctionKind::Value(_)) if call.negated => {
-                let message = format!("{name} gives a value; '!' is for class functions");
+                let message = format!("{name} returns a value; '!' applies only to class functions");
                 self.error(call.pos.clone(), message, None);
                 return None;
             }
@@ -322,7 +322,7 @@ impl Evaluation<'_> {
             Some(FunctionKind::Class(work)) => {
                 let holds = self.call(&call.pos, |env| work(call, env))? != call.negated;
                 let hint = format!("'classes: {variable} = ( {name}(...) )' sets a class");
-                let text = format!("{name} in control: sets the variable {variable} to {holds}, and no class");
+                let text = format!("{name} in control: sets the variable {variable} to {holds}; it does not define a class");
                 self.warn_with(call.pos.clone(), text, Some(hint));
                 return Some(Some(holds.to_string().into()));
             }

@@ -80,7 +80,7 @@ impl Compiled {
                 .size_limit(SIZE_LIMIT)
                 .build()
                 .map_err(|error| match error {
-                    regex::Error::CompiledTooBig(_) => "it is too big".to_string(),
+                    regex::Error::CompiledTooBig(_) => "it is too large".to_string(),
                     other => last_line(&other.to_string()).to_string(),
                 })
         };
@@ -429,7 +429,7 @@ mod tests {
         assert!(why("*a").ends_with("nothing to repeat before *"));
         assert!(why("a\\").ends_with("it ends in a backslash"));
         assert!(why("[[:nope:]]").ends_with("unknown character class [:nope:]"));
-        assert!(why("((a{999}){999}){999}").ends_with("it is too big"));
+        assert!(why("((a{999}){999}){999}").ends_with("it is too large"));
     }
 
     #[test]

@@ -259,7 +259,7 @@ impl<'a> Evaluation<'a> {
                             ..
                         }) => members.push((word, pos)),
                         _ => {
-                            let hint = "an access rule begins with an absolute path, the hosts follow it";
+                            let hint = "an access rule is an absolute path followed by hosts";
                             let message = format!("Missing absolute path to a directory before {word}");
                             let error = check::error(self.source, pos, message, Some(hint));
                             self.refuse(class, vec![error]);

@@ -87,7 +87,7 @@ impl Evaluation<'_> {
     fn is_torn(&mut self, word: &BString, next: Option<&Value>, pos: &Pos) -> bool {
         let name = word.trim_start_with(|c| c == '!');
         if functions::find(name).is_some() && matches!(next, Some(Value::Word(next, _)) if next.starts_with(b"(")) {
-            let message = format!("no space is allowed between {} and its bracket", name.as_bstr());
+            let message = format!("no space is allowed between {} and '('", name.as_bstr());
             self.error(pos.clone(), message, None);
             return true;
         }
@@ -100,8 +100,8 @@ impl Evaluation<'_> {
             _ => false,
         };
         if begins || ends {
-            let message = format!("a blank ends a member, and '{word}' is only a part of a class expression");
-            self.error(pos.clone(), message, Some("write it without blanks: 'linux.!debian'"));
+            let message = format!("members are separated by spaces, and '{word}' is an incomplete class expression");
+            self.error(pos.clone(), message, Some("write it without spaces: 'linux.!debian'"));
         }
         begins || ends
     }

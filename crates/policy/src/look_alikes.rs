@@ -30,7 +30,7 @@ pub(super) fn source(file: &Arc<str>, bytes: Vec<u8>) -> Result<(Source, Vec<Pol
     let source = Source::new(Arc::clone(file), cleaner.out);
     let mut errors = Vec::new();
     for (at, message) in cleaner.quotes.into_iter().take(100) {
-        let hint = Some("write the plain quote \" instead".to_string());
+        let hint = Some("use a plain quote (\") instead".to_string());
         errors.push(source.error_at(source.pos(at), message).with_hint(hint));
     }
     Ok((source, errors))
@@ -118,7 +118,7 @@ impl Cleaner {
     fn quote(&mut self, rest: &[u8], len: usize, name: &str) -> usize {
         self.pad();
         self.quotes
-            .push((self.out.len(), format!("syntax error: {name} does not quote a text")));
+            .push((self.out.len(), format!("syntax error: {name} is not a valid quote character")));
         self.out.resize(self.out.len() + len - 1, b' ');
         self.out.push(b'"');
         let line = &rest[..rest.find_byte(b'\n').unwrap_or(rest.len())];

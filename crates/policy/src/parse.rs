@@ -304,8 +304,8 @@ impl<'a> Parser<'a> {
                     // The text ended at the opening quote of the next one: `"/bin/a` newline `"/bin/b"`.
                     self.cursor.at = start;
                     self.cursor.skip_line();
-                    let hint = Some("it would end in the middle of a later line".into());
-                    self.error(pos, "syntax error: unterminated quoted text", hint);
+                    let hint = Some("the next quote is in the middle of a later line".into());
+                    self.error(pos, "syntax error: unterminated string", hint);
                     return None;
                 }
                 if self.spans_lines.is_none() && text.contains(&b'\n') {
@@ -316,8 +316,8 @@ impl<'a> Parser<'a> {
             Quoted::Open => {
                 let hint = self
                     .spans_lines
-                    .map(|line| format!("the text that begins in line {line} spans lines; is its quote missing?"));
-                self.error(pos, "syntax error: unterminated quoted text", hint);
+                    .map(|line| format!("the string that starts on line {line} spans several lines; is its closing quote missing?"));
+                self.error(pos, "syntax error: unterminated string", hint);
                 None
             }
         }

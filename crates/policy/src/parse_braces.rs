@@ -60,7 +60,7 @@ impl<'a> Parser<'a> {
             // A list follows, so this is a name with a character that names do not have.
             let name: BString = run[..whole].into();
             let bad = name[len..].chars().next().unwrap_or_default();
-            let message = format!("syntax error: a name has letters, digits and '_', and '{name}' has '{bad}'");
+            let message = format!("syntax error: invalid character '{bad}' in name '{name}' (expected letters, digits and '_')");
             let hint = format!("did you mean '{}'?", super::canonify(&name));
             self.error(pos, message, Some(hint));
             self.cursor.at += whole;
@@ -78,7 +78,7 @@ impl<'a> Parser<'a> {
         let message = if word.ends_with(b":") {
             format!("There seems to be an action or class syntax error: {word}")
         } else if len > 0 && line.trim_start().starts_with(b"=") {
-            format!("syntax error: the value of '{word}' must be in brackets")
+            format!("syntax error: the value of '{word}' must be in parentheses")
         } else {
             format!("syntax error: '{word}' is not an assignment")
         };
@@ -173,7 +173,7 @@ impl<'a> Parser<'a> {
     }
 
     fn unclosed(&mut self, open: &Pos, name: &BString) {
-        let text = format!("syntax error: the bracket of '{name} = (' is never closed");
+        let text = format!("syntax error: missing ')' after '{name} = ('");
         self.error(open.clone(), text, Some("')' closes a list".into()));
     }
 
@@ -208,7 +208,7 @@ impl<'a> Parser<'a> {
             let what = if section == Section::EditFiles { "file" } else { "name" };
             self.error(
                 open,
-                format!("syntax error: the braces do not begin with a {what}"),
+                format!("syntax error: expected a {what} after the opening brace"),
                 None,
             );
             self.cursor.skip_line();
@@ -267,7 +267,7 @@ impl<'a> Parser<'a> {
         }
         self.error(
             open.clone(),
-            "syntax error: the brace is never closed",
+            "syntax error: missing closing brace",
             Some("'}' closes it".into()),
         );
         false
@@ -377,7 +377,7 @@ impl<'a> Parser<'a> {
             let pos = self.pos();
             if self.cursor.peek().is_some_and(is_quote) {
                 let _ = self.quoted();
-                self.error(pos, "syntax error: a quoted text without a name before it", None);
+                self.error(pos, "syntax error: expected a name before the quoted string", None);
                 continue;
             }
             let word = self.brace_word();

@@ -19,7 +19,7 @@ impl Parser<'_> {
             match (&mut self.rule, attr) {
                 (Some(rule), Some(attr)) => rule.attrs.0.push(attr),
                 (None, Some(_)) if !self.muted => {
-                    self.error(pos, "an attribute without an object before it", None);
+                    self.error(pos, "expected an object before the attribute", None);
                     self.muted = true;
                 }
                 (_, None) if muted && self.muted => self.out.errors.truncate(before),
@@ -89,7 +89,7 @@ impl Parser<'_> {
         };
         match &mut self.rule {
             Some(rule) => rule.body = Body::Restart(command),
-            None => self.error(pos, "restart without a process expression before it", None),
+            None => self.error(pos, "expected a process expression before restart", None),
         }
     }
 

@@ -155,7 +155,7 @@ pub fn load(
                 if bytes.len() > MAX_FILE_SIZE || sum > MAX_TOTAL_SIZE {
                     errors.push(file_error(
                         &name,
-                        "the policy is too large (32 MiB a file, 512 MiB in all)",
+                        "the policy is too large (32 MiB per file, 512 MiB in total)",
                     ));
                     break;
                 }
@@ -233,7 +233,7 @@ pub fn load(
     }
     if unlikely > 0 {
         world.verbose(&format!(
-            "{unlikely} rules are kept though nothing known so far makes their class true"
+            "{unlikely} rules are kept although their classes are not defined yet"
         ));
     }
     if !errors.is_empty() {

@@ -67,7 +67,7 @@ pub enum ConnectionRefusal {
 /// Why a user may not start the agent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AgentRefusal {
-    #[error("AllowUsers does not name {0}")]
+    #[error("user {0} is not in AllowUsers")]
     User(String),
     #[error("no cfrunCommand with an absolute path is defined")]
     NoCommand,
@@ -258,7 +258,7 @@ impl ConfigReader<'_> {
             let text = text.unwrap_or_default();
             self.error(
                 self.place_of("Compress"),
-                format!("Compress is auto, on or off, not {text}"),
+                format!("Compress must be auto, on or off, not {text}"),
             );
         }
         word != Some(Compress::Off)
@@ -308,7 +308,7 @@ impl ConfigReader<'_> {
             Err(error) => {
                 match list {
                     ListKind::Grants => {
-                        let message = format!("{what}: {error}: it matches no host");
+                        let message = format!("{what}: {error}; it matches no host");
                         self.warnings.push(policy_error(pos.clone(), message));
                     }
                     ListKind::Forbids => self.error(pos.clone(), format!("{what}: {error}")),
@@ -332,11 +332,11 @@ impl ConfigReader<'_> {
             if let Body::Members(members) = &rule.body {
                 for (word, pos) in members {
                     let word = self.context.expand(word.as_ref());
-                    hosts.extend(self.patterns(word.as_ref(), pos, "not a host", list));
+                    hosts.extend(self.patterns(word.as_ref(), pos, section.name(), list));
                 }
             }
             if hosts.is_empty() && list == ListKind::Forbids {
-                let message = format!("no host follows {}, so nobody is denied anything", rule.promiser);
+                let message = format!("no hosts are listed for {}, so the rule denies nothing", rule.promiser);
                 self.warnings.push(policy_error(rule.pos.clone(), message));
             }
             let mut root = Vec::new();
@@ -350,7 +350,7 @@ impl ConfigReader<'_> {
                     longer => BString::from(longer.trim_end_with(|c| c == '/')),
                 };
                 if !path.starts_with(b"/") || path.split_str("/").any(|part| part == b"..") {
-                    self.error(rule.pos.clone(), format!("{path} is not an absolute path without '..'"));
+                    self.error(rule.pos.clone(), format!("{path} must be an absolute path without '..'"));
                     continue;
                 }
                 if list == ListKind::Forbids && path.find_byteset("*?").is_some() {
@@ -458,7 +458,7 @@ mod tests {
     fn unknown_word_in_deny_list_is_an_error() {
         let errors = read("deny:\n /srv/files $(nosuch)\n").unwrap_err();
         assert!(
-            errors[0].contains("cfservd.conf:2:13: not a host: '$(nosuch)'"),
+            errors[0].contains("cfservd.conf:2:13: deny: invalid host '$(nosuch)'"),
             "{errors:?}"
         );
         let text = "control:\n MaxConnections = ( many )\n DenyConnectionsFrom = ( 10.1. 10.1.0.0/99 )\n";
@@ -473,7 +473,7 @@ mod tests {
         assert!(
             errors
                 .iter()
-                .any(|e| e.contains("cfservd.conf:3:32: DenyConnectionsFrom: '10.1.0.0/99'")),
+                .any(|e| e.contains("cfservd.conf:3:32: DenyConnectionsFrom: invalid host '10.1.0.0/99'")),
             "{errors:?}"
         );
     }
@@ -483,7 +483,7 @@ mod tests {
         for hosts in ["", " $(guests)"] {
             let text = format!("control:\n guests = ( \"\" )\nadmit:\n /srv *\ndeny:\n /srv/secret{hosts}\n");
             let (_, said) = read_warned(&text).unwrap();
-            let wanted = "cfservd.conf:6:2: no host follows /srv/secret, so nobody is denied anything";
+            let wanted = "cfservd.conf:6:2: no hosts are listed for /srv/secret, so the rule denies nothing";
             assert!(said.len() == 1 && said[0].contains(wanted), "{said:?}");
         }
     }
@@ -498,7 +498,7 @@ mod tests {
         ] {
             let (config, said) = read_warned(&format!("control:\n {name} = ( 10.1. ip-address/series )\n")).unwrap();
             let col = name.len() + 13;
-            let place = format!("cfservd.conf:2:{col}: {name}: 'ip-address/series' is neither");
+            let place = format!("cfservd.conf:2:{col}: {name}: invalid host 'ip-address/series'");
             assert!(said.len() == 1 && said[0].contains(&place), "{said:?}");
             let lists = [&config.trust, &config.multiple, &config.dynamic].map(Vec::len);
             let allowed = config.allow.map_or(0, |list| list.len());

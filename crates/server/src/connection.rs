@@ -212,10 +212,10 @@ impl Connection<'_> {
                 ::log::debug!("{}: connection lost", self.client);
             }
             ErrorKind::InvalidData => {
-                ::log::warn!("{}: refused: broken protocol: {error}", self.client);
+                ::log::warn!("{}: refused: protocol error: {error}", self.client);
                 let reply = Reply::Error {
                     code: Code::Protocol,
-                    text: format!("broken protocol: {error}").into(),
+                    text: format!("protocol error: {error}").into(),
                 };
                 let _ = self.reply(0, &reply);
                 return self.channel.close_and_linger(LINGER);

@@ -19,7 +19,7 @@ pub(super) fn raise_limit() {
     };
     let wanted = WANTED_LIMIT.min(hard);
     if soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok() {
-        debug!("open files: {wanted} instead of {soft}");
+        debug!("raised the open file limit from {soft} to {wanted}");
     }
 }
 
@@ -30,7 +30,7 @@ pub(super) fn warn_if_too_few(max_connections: usize) {
     let served = enough_for(limit);
     if served < max_connections as u64 {
         warn!(
-            "the limit of open files, {limit}, is enough for about {served} clients at once, and MaxConnections is \
+            "the open file limit ({limit}) allows about {served} concurrent clients, but MaxConnections is \
              {max_connections}: see LimitNOFILE in systemd.exec(5), or ulimit -n"
         );
     }

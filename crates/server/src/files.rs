@@ -322,7 +322,7 @@ impl<'a> AccessView<'a> {
         if self.readable(map_root, mode, uid) {
             return Ok(());
         }
-        let log = format!("{path} belongs to user {uid} and is not world-readable, and root= does not name this host");
+        let log = format!("{path} belongs to user {uid} and is not world-readable, and this host is not listed in root=");
         Err(refused(path, log))
     }
 
@@ -424,7 +424,7 @@ fn missing(path: &BStr) -> Refusal {
     Refusal::request(
         Code::Missing,
         format!("{path}: no such file or directory"),
-        format!("{path} is not there"),
+        format!("{path} does not exist"),
     )
 }
 

@@ -28,22 +28,22 @@ pub enum IdentityError {
     #[error(transparent)]
     Store(#[from] KeyError),
     #[error(
-        "its key {fingerprint} is not the one in {file}; a stored key is never replaced, remove the file if the host has new keys"
+        "its key {fingerprint} is not the one in {file}; a stored key is never replaced, so remove the file if the host has new keys"
     )]
     OtherKey { fingerprint: String, file: String },
     #[error(
-        "its key is known as {user}-{known}.pub, but it comes from {address} and DynamicAddresses does not name that address"
+        "its key is known as {user}-{known}.pub, but it comes from {address} and that address is not in DynamicAddresses"
     )]
     OtherAddress {
         user: String,
         known: IpAddr,
         address: IpAddr,
     },
-    #[error("its key is unknown, and {0} keys are stored for that address already: no more are accepted on trust")]
+    #[error("its key is unknown, and {0} keys are already stored for that address: no more are accepted on trust")]
     TooManyKeys(usize),
     #[error("its key cannot be stored: {0}")]
     NotStored(KeyError),
-    #[error("its key {fingerprint} is unknown: there is no {file} and TrustKeysFrom does not name that address")]
+    #[error("its key {fingerprint} is unknown: there is no {file} and that address is not in TrustKeysFrom")]
     Unknown { fingerprint: String, file: String },
 }
 

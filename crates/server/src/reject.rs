@@ -13,7 +13,7 @@ pub(super) fn log_server_full(address: IpAddr, max_connections: usize) {
 
 pub(super) fn log_failed_handshake(address: IpAddr, error: &TlsError) {
     match error {
-        TlsError::KeyRefused => ::log::warn!("{address}: hung up: it does not accept the key of this server"),
+        TlsError::KeyRefused => ::log::warn!("{address}: disconnected: it does not accept this server's key"),
         TlsError::Io(e) if e.kind() == ErrorKind::TimedOut => {
             ::log::warn!("{address}: refused: handshake timed out");
         }

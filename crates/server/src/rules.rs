@@ -31,7 +31,7 @@ pub enum HostPattern {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is neither a host name, nor a domain such as *.example.org, nor a range of addresses")]
+#[error("invalid host '{0}': expected a host name, a domain such as *.example.org, or an address range")]
 pub struct InvalidPattern(pub String);
 
 impl HostPattern {
@@ -169,7 +169,7 @@ impl fmt::Display for Decision<'_> {
             Decision::OtherHosts(rule) => {
                 write!(
                     f,
-                    "the admit rule for {} at {} does not name this host",
+                    "the admit rule for {} at {} does not list this host",
                     rule.path, rule.place
                 )
             }

@@ -115,7 +115,7 @@ impl Refusal {
 
     /// Refuses the key of a client. Only the log has the reason.
     pub fn identity(log: impl Into<String>) -> Self {
-        Refusal::fatal(Code::Identity, "the key of this host is not accepted", log)
+        Refusal::fatal(Code::Identity, "this host's key is not accepted", log)
     }
 
     fn fatal(code: Code, text: impl Into<String>, log: impl Into<String>) -> Self {
@@ -252,7 +252,7 @@ impl Session {
         let version = high.min(VERSIONS.1);
         if version < low.max(VERSIONS.0) {
             let text = format!(
-                "no common version of the protocol: {low} to {high} offered, {} to {} spoken",
+                "no common protocol version: {low} to {high} offered, {} to {} supported",
                 VERSIONS.0, VERSIONS.1
             );
             return Err(Refusal::fatal(Code::Protocol, text.clone(), text));
@@ -325,7 +325,7 @@ fn refuse_path(path: &BStr) -> Refusal {
     Refusal::request(
         Code::Refused,
         denied(path),
-        format!("{path} is not an absolute path without '..'"),
+        format!("{path} must be an absolute path without '..'"),
     )
 }
 

@@ -96,7 +96,7 @@ impl Answers {
                 if is_name(plain) {
                     Ok(plain.to_string())
                 } else {
-                    Err(bad(format!("'{}' is not a host name", text::visible(value.as_bytes()))))
+                    Err(bad(format!("'{}' is not a valid host name", text::visible(value.as_bytes()))))
                 }
             };
             match setting.key {
@@ -143,7 +143,7 @@ impl Answers {
                         return Err(bad("more than 100000 clients".to_string()));
                     }
                 }
-                other => return Err(bad(format!("no setting is named {other}"))),
+                other => return Err(bad(format!("unknown setting {other}"))),
             }
         }
         answers.action = action.unwrap_or_default();
@@ -168,7 +168,7 @@ impl Answers {
     /// The text of the file.
     pub fn to_text(&self) -> String {
         let mut text =
-            String::from("# Answers of csync_wizard(1). 'csync_wizard -f FILE' does the same again without asking.\n");
+            String::from("# Answers of csync_wizard(1). 'csync_wizard -f FILE' repeats the run without prompting.\n");
         text.push_str(&format!("ACTION={}\n", self.action.word()));
         if let Some(host) = &self.policy_host {
             text.push_str(&format!("POLICYHOST={host}\n"));
@@ -210,8 +210,8 @@ mod tests {
     #[test]
     fn invalid_answers_are_errors_with_their_line() {
         for (text, error) in [
-            ("# x\nCLIENTS=a\n", "a:2: no setting is named CLIENTS"),
-            ("CLIENT=-rf\n", "a:1: '-rf' is not a host name"),
+            ("# x\nCLIENTS=a\n", "a:2: unknown setting CLIENTS"),
+            ("CLIENT=-rf\n", "a:1: '-rf' is not a valid host name"),
             (
                 "ACTION=reboot\n",
                 "a:1: ACTION must be master, add, remove or keys, not 'reboot'",
@@ -242,7 +242,7 @@ mod tests {
         }
         assert_eq!(
             parse("CLIENT=\"c\u{ad}1\"\n").unwrap_err(),
-            "a:1: 'c<U+00AD>1' is not a host name"
+            "a:1: 'c<U+00AD>1' is not a valid host name"
         );
     }
 

@@ -130,7 +130,7 @@ impl Wizard<'_> {
                 health.ok = false;
                 health
                     .trouble
-                    .insert(0, "cfservd does not run on the master".to_string());
+                    .insert(0, "cfservd is not running on the master".to_string());
             }
             let status = match (&health.ok, &member.fault) {
                 (true, _) => Exit::Done,
@@ -253,7 +253,7 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
     let master = here.key.as_ref().is_some_and(|key| trusts.contains(key));
     health.keys = Some(own && master);
     if !own {
-        trouble.push("its key is not the one that is known here".to_string());
+        trouble.push("its key does not match the stored one".to_string());
     }
     if !master {
         trouble.push("it does not know the master's key".to_string());
@@ -270,10 +270,10 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
         trouble.push(format!("its policy is {} behind ({files})", duration_text(behind)));
     }
     if is_broken {
-        trouble.push("its policy is broken, and the last good one runs".to_string());
+        trouble.push("its policy has errors; the last valid one is in use".to_string());
     }
     if health.cfservd == Some(false) {
-        trouble.push("cfservd does not run".to_string());
+        trouble.push("cfservd is not running".to_string());
     } else if health.boot == Some(false) {
         trouble.push("cfservd is not started at boot".to_string());
     }
@@ -373,11 +373,11 @@ mod tests {
     #[test]
     fn each_problem_is_reported() {
         for (from, to, trouble) in [
-            ("key cc", "key xx", "its key is not the one that is known here"),
+            ("key cc", "key xx", "its key does not match the stored one"),
             ("trusts mm\n", "", "it does not know the master's key"),
             ("cf.main aa", "cf.main old", "its policy is 5 min behind (cf.main)"),
             ("policy update.conf bb\n", "", "its policy is 25 h behind (update.conf)"),
-            ("running\n", "", "cfservd does not run"),
+            ("running\n", "", "cfservd is not running"),
             ("boot\n", "", "cfservd is not started at boot"),
             ("now 1000001", "now 1000075", "its clock is 75 s ahead"),
             ("now 1000001", "now 990000", "its clock is 2 h behind"),
@@ -386,7 +386,7 @@ mod tests {
             (
                 "\"failed\":0",
                 "\"failed\":0,\"status\":3",
-                "its policy is broken, and the last good one runs",
+                "its policy has errors; the last valid one is in use",
             ),
             ("drift 0", "drift 3", "a run would repair 3 promises"),
         ] {

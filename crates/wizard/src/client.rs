@@ -23,13 +23,13 @@ pub(super) const CONFIGURED: &str = "CSYNC_CONFIGURED";
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// ssh could not connect or log in without a password.
-    #[error("root cannot run commands there by ssh: {0}")]
+    #[error("root cannot run commands there over ssh: {0}")]
     Unreachable(SshFailure),
     /// dsau is not installed.
     #[error("dsau is not installed there (no /opt/dsau/sbin/cfkey)")]
     NotInstalled,
     /// ssh logs in as another user.
-    #[error("ssh does not log in as root there")]
+    #[error("the ssh login there is not root")]
     NotRoot,
     /// Its /etc/hosts has another address for the master.
     #[error("its /etc/hosts maps the master {master} to {there} instead of {here}")]

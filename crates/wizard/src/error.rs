@@ -150,7 +150,7 @@ impl WizardError {
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
             WizardError::NotMaster => "set up the master first: choice 1 of the menu".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
-                "remove it from {master} first, with choice 3 of csync_wizard there; if that master is gone for good: \
+                "remove it from {master} first, with choice 3 of csync_wizard there; if that master no longer exists: \
                  'rm /var/opt/dsau/cfengine/inputs/update.conf'"
             ),
             WizardError::NoClientList(_) => {
@@ -177,7 +177,7 @@ impl WizardError {
             WizardError::Busy(_) => "wait for it to finish".to_string(),
             WizardError::NoBackup(_) => "'csync_wizard --backups' lists the available ones".to_string(),
             WizardError::PartialRekey(_) => {
-                "remove the cause and start csync_wizard again: it installs the new keys on all systems".to_string()
+                "fix the cause and run csync_wizard again: it installs the new keys on all systems".to_string()
             }
             WizardError::RolledBack(cause) => {
                 let mut hints = cause.hints();
@@ -185,7 +185,7 @@ impl WizardError {
                 return hints;
             }
             WizardError::RollbackFailed { dir, .. } => format!(
-                "remove the cause and start csync_wizard again: it undoes the other changes; the old files are in {}",
+                "fix the cause and run csync_wizard again: it undoes the other changes; the old files are in {}",
                 dir.display()
             ),
             _ => return Vec::new(),
@@ -210,7 +210,7 @@ impl fmt::Display for WizardError {
             WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),
             WizardError::ManagedElsewhere(master) => write!(f, "this system is a managed client of {master}"),
             WizardError::NoClientList(path) => {
-                write!(f, "{} does not exist, so clients would be left out", path.display())
+                write!(f, "{} does not exist, so clients would be skipped", path.display())
             }
             WizardError::NoExample(name) => write!(f, "cf.main has no example '{name}'"),
             WizardError::OtherMaster { file, own } => {
@@ -240,8 +240,8 @@ impl fmt::Display for WizardError {
             WizardError::NoBackup(Some(name)) => write!(f, "there is no backup '{name}'"),
             WizardError::PartialRekey(cause) => write!(f, "new keys are in use on some systems only: {cause}"),
             WizardError::Busy(who) => write!(f, "another csync_wizard is running on this system{who}"),
-            WizardError::NotAll(1) => f.write_str("a managed client cannot take part, so no key was changed"),
-            WizardError::NotAll(n) => write!(f, "{n} managed clients cannot take part, so no key was changed"),
+            WizardError::NotAll(1) => f.write_str("a managed client cannot be updated, so no key was changed"),
+            WizardError::NotAll(n) => write!(f, "{n} managed clients cannot be updated, so no key was changed"),
             WizardError::RolledBack(cause) => write!(f, "the configuration failed and was rolled back: {cause}"),
             WizardError::RollbackFailed { cause, source, .. } => {
                 write!(

@@ -173,7 +173,7 @@ impl Wizard<'_> {
             let dir = self.paths.master().join("master_files/all");
             fs::create_dir_all(&dir).map_err(WizardError::io(format!("cannot create {}", dir.display())))?;
             self.dialog.line(&format!(
-                "Files below {} are kept on all clients from now on.",
+                "Files below {} will now be distributed to all clients.",
                 dir.display()
             ))?;
         }

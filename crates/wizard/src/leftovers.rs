@@ -15,7 +15,7 @@ pub(super) fn report(paths: &Paths, name: &str, reached: bool) -> Vec<String> {
     let own_dirs: Vec<PathBuf> = [short, name].map(|dir| golden.join(dir)).into();
     let mut lines = vec![format!("Left on {name}:")];
     if !reached {
-        lines.push("  its policy, cfservd and scheduled runs: if it comes back, it keeps applying that policy".into());
+        lines.push("  its policy, cfservd and scheduled runs: if it returns, it will keep applying that policy".into());
     }
     lines.push("  the dsau package, its key pair, and the master's line in /etc/hosts".into());
     let mut files = Vec::new();

@@ -68,7 +68,7 @@ impl Wizard<'_> {
                 "9" => return Ok(()),
                 _ => {
                     self.dialog
-                        .say("\nPlease answer with one of the numbers of the menu.\n")?;
+                        .say("\nPlease enter one of the menu numbers.\n")?;
                     continue;
                 }
             };

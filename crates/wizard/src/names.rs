@@ -28,7 +28,7 @@ impl ResolvedHost {
 #[derive(Debug, thiserror::Error)]
 pub enum NameError {
     /// Not a valid host name.
-    #[error("'{0}' is not a host name")]
+    #[error("'{0}' is not a valid host name")]
     Form(String),
     /// It does not resolve.
     #[error("the name {0} does not resolve")]

@@ -14,7 +14,7 @@ pub struct Question {
 pub const CHOICE: Question = Question {
     prompt: "Enter choice:",
     default: "",
-    help: "Answer with the number of a line of the menu. 5 changes nothing, 9 ends the wizard.",
+    help: "Enter a menu number. Option 5 changes nothing, and 9 exits the wizard.",
 };
 
 /// Choice 1.
@@ -22,15 +22,14 @@ pub const CLIENTS: Question = Question {
     prompt: "Would you like to manage clients? [N]:",
     default: "N",
     help: "Answer y to enter the systems that this master will manage, or n to skip this: option 2 of the menu adds \
-           clients at any time. Root must be able to run commands on each of them by ssh without a password; csshsetup \
-           arranges that.",
+           clients at any time. Root must be able to run commands on each of them by ssh without a password; csshsetup sets this up.",
 };
 
 /// Choice 2; also asked for each client of choice 1 until an empty answer.
 pub const ADD: Question = Question {
     prompt: "Enter the name of the client to add:",
     default: "",
-    help: "Answer with the host name of the system, preferably fully qualified, or with several as in client[1-3]. An \
+    help: "Enter the host name of the system, preferably fully qualified, or several names as in client[1-3]. An \
            empty answer ends the list.",
 };
 
@@ -45,22 +44,21 @@ pub const LOGIN: Question = Question {
 pub const REMOVE: Question = Question {
     prompt: "Enter the name of the client to remove:",
     default: "",
-    help: "Answer with the name of a managed client; option 5 of the menu lists them. An empty answer removes none.",
+    help: "Enter the name of a managed client; option 5 of the menu lists them. An empty answer removes none.",
 };
 
 /// Choice 3, if the client cannot be reached.
 pub const REMOVE_HERE: Question = Question {
     prompt: "Remove it from the master only? [N]:",
     default: "N",
-    help: "Answer y when the system is gone for good. Its key is deleted here, and it gets nothing from this master \
-           any more. If it comes back it still has its last policy and goes on applying it.",
+    help: "Answer y if the system is permanently gone. Its key is deleted here, and this master no longer serves it. If it returns, it will keep applying its last policy.",
 };
 
 /// Choice 4.
 pub const NEW_KEYS: Question = Question {
     prompt: "Create new keys for all systems? [N]:",
     default: "N",
-    help: "Answer y when a private key may have been compromised, or when keys and systems no longer match.",
+    help: "Answer y if a private key may have been compromised, or if keys and systems no longer match.",
 };
 
 /// Choice 1, if cfservd is running.

@@ -111,7 +111,7 @@ impl Wizard<'_> {
         }
         for (member, fault) in fleet.failed() {
             let name = &member.host.name;
-            self.note(&format!("{name} cannot take part: {fault}."));
+            self.note(&format!("{name} cannot be updated: {fault}."));
             if let Some(hint) = fault.hint(name) {
                 self.note(&hint);
             }

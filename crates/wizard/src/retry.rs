@@ -80,7 +80,7 @@ impl Wizard<'_> {
         self.require_owner()?;
         let clients = self.load_retries()?;
         if clients.is_empty() {
-            self.dialog.say("All clients that were named are configured.")?;
+            self.dialog.say("All requested clients are configured.")?;
             return Ok(before);
         }
         Ok(worst_exit(self.add(&clients)?, before))

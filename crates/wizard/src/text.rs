@@ -109,7 +109,7 @@ pub fn answers(file: &str, wizard: &str) -> String {
 
 /// The last words of choice 1.
 pub const NEXT: &str = "\
-Nothing runs by itself yet. To apply the configuration on all clients now:\n\n\
+Nothing runs automatically yet. To apply the configuration on all clients now:\n\n\
 \x20   cfrun\n\n\
 To have each client do it every hour from then on:\n\n\
 \x20   csync_wizard --enable cron && cfrun";
@@ -159,7 +159,7 @@ pub const KEYS_GO_ON: &str =
     "\nThe last run of this wizard was interrupted while it was switching to new keys. This is being completed now.";
 
 /// After a change of keys in which clients were lost.
-pub const KEYS_RETRY: &str = "'csync_wizard --retry' gives them the new keys, when they can be reached again.";
+pub const KEYS_RETRY: &str = "'csync_wizard --retry' installs the new keys once they are reachable again.";
 
 /// After a run in which clients failed.
 pub fn remaining(done: usize, all: usize) -> String {

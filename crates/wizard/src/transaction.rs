@@ -223,7 +223,7 @@ fn restore_clients(wizard: &mut Wizard<'_>, run: &Interrupted) -> Result<(), Wiz
     for (member, fault) in fleet.failed() {
         let name = &member.host.name;
         wizard.note(&format!(
-            "The client {name} could not be restored: {fault}. When it can be reached, add it or remove it."
+            "The client {name} could not be restored: {fault}. Add or remove it once it is reachable."
         ));
     }
     Ok(())

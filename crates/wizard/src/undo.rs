@@ -184,7 +184,7 @@ fn consequences(made: &str, saved: &[SavedFile], left: &[String], back: &[String
             all => lines.push(format!("  {} clients are {what}: {},", all.len(), all.join(", "))),
         }
     }
-    lines.push("  the policy is as it was then.".to_string());
+    lines.push("  the policy will be as it was at that time.".to_string());
     lines
 }
 

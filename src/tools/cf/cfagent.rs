@@ -209,7 +209,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             Exit::Code(1),
             "-l is not supported: it made every recursive rule follow links",
         );
-        return Err(fail.hint("write links=traverse into the rules that need it"));
+        return Err(fail.hint("add links=traverse to the rules that need it"));
     }
     if let Some(answered) = super::undo_history::answer(&given.past, given.json, given.dry_run) {
         return answered;

@@ -202,7 +202,7 @@ impl Scheduler {
             Err(error) => return Err(fail(error)),
         };
         if let Some(pid) = guard.ended {
-            warn!("ended process {pid}, whose run took more than ten minutes");
+            warn!("terminated process {pid}, whose run took more than ten minutes");
         }
         let job = AgentRun {
             agent: sched::agent(&self.paths).map_err(fail)?,
@@ -241,7 +241,7 @@ impl Scheduler {
             let unsent = Unsent::at(state.join("mail"));
             match mail {
                 Some(mail) => unsent.add(&mail, second).map_err(fail)?,
-                None => debug!("nothing new: no mail"),
+                None => debug!("no new output; no mail sent"),
             }
             // A slow mail server must not delay the next run.
             drop(guard);
@@ -266,7 +266,7 @@ impl Scheduler {
         dsau_base::log::to_syslog();
         lines.iter().for_each(|line| info!("{line}"));
         if more {
-            info!("more is in {}", record.file.display());
+            info!("full output is in {}", record.file.display());
         }
         Ok(())
     }

@@ -122,7 +122,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if let Some(option) = options.iter().find(|option| changes_task(option)) {
         return Err(Fail::usage(format!(
-            "{option} cannot be given to agents from outside, so no host was called"
+            "{option} cannot be passed to remote agents, so no host was called"
         ))
         .hint("cexec -w @cfrun cfagent ... runs any cfagent over ssh"));
     }
@@ -223,7 +223,7 @@ fn permitted(list: &CfrunHosts) -> Result<(), Fail> {
     }
     Err(
         Fail::new(Exit::Failed, "you have not been granted permission to run cfrun")
-            .hint("access= in cfrun.hosts names the users who may"),
+            .hint("access= in cfrun.hosts lists the permitted users"),
     )
 }
 

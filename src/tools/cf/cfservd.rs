@@ -92,7 +92,7 @@ const NETWORK_USERS: &[&str] = &["dsau", "nobody"];
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if args.get(1).is_some_and(|word| word == dsau_server::NETWORK_PROCESS_ARG) {
-        let not_ours = "this is how cfservd starts the process that talks to the network";
+        let not_ours = "cfservd uses this option internally to start its network process";
         return dsau_server::network_process()
             .map(|()| Exit::Done)
             .map_err(|e| Fail::new(Exit::Usage, not_ours).because(e));
@@ -136,7 +136,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         .map_err(|e| Fail::new(Exit::Failed, format!("cannot listen on TCP port {port} of {bound}")).because(e))?;
     if !options.no_fork && !options.debug {
         nix::unistd::daemon(false, false)
-            .map_err(|e| Fail::new(Exit::Internal, "cannot go to the background").because(e))?;
+            .map_err(|e| Fail::new(Exit::Internal, "cannot daemonize").because(e))?;
         dsau_base::log::to_syslog();
     }
     pid_file.note();
@@ -151,10 +151,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
 /// Starts the unprivileged network process. The daemon is in the background already, so errors also go to the log.
 fn separate_privileges(server: Server) -> Result<Server, Fail> {
     let failed = |why: String| {
-        log::error!("the network process cannot be started: {why}");
-        Fail::new(Exit::Failed, "the network process cannot be started")
+        log::error!("cannot start the network process: {why}");
+        Fail::new(Exit::Failed, "cannot start the network process")
             .because(why)
-            .hint("--one-process serves clients from the process that has the key and the files")
+            .hint("--one-process disables privilege separation")
     };
     let user = UnprivilegedUser::first_of(NETWORK_USERS)
         .ok_or_else(|| failed(format!("there is no user {}", NETWORK_USERS.join(" nor "))))?;
@@ -204,7 +204,7 @@ struct Daemon {
 
 impl Daemon {
     fn new(policy: Policy, server: Server, pid_file: PidFile) -> Result<Self, Fail> {
-        let bad = |e: std::io::Error| Fail::new(Exit::Internal, "cannot listen to signals").because(e);
+        let bad = |e: std::io::Error| Fail::new(Exit::Internal, "cannot handle signals").because(e);
         let (wake, writer) = UnixStream::pair().map_err(bad)?;
         wake.set_nonblocking(true).map_err(bad)?;
         let (stop, reread) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));

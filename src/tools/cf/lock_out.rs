@@ -23,7 +23,7 @@ pub fn check(
         && old != master
     {
         let text = format!("policyhost in update.conf changes from {old} to {master}, which does not resolve");
-        return Err(Fail::new(Exit::Policy, text).hint("clients could not fetch a policy any more"));
+        return Err(Fail::new(Exit::Policy, text).hint("clients would no longer be able to fetch a policy"));
     }
     if let Some(reason) = server.and_then(refusal)
         && let Ok(Some(old)) = reader.server(&in_force)

@@ -32,7 +32,7 @@ pub static TOOLS: &[&Tool] = &[
 fn take_pid_file(paths: &Paths, daemon: &str) -> Result<PidFile, Fail> {
     let path = paths.pid_file(daemon);
     PidFile::take(&path).map_err(|error| match error {
-        PidFileError::Running(_) => Fail::new(Exit::Failed, format!("{daemon} runs already")).because(error),
+        PidFileError::Running(_) => Fail::new(Exit::Failed, format!("{daemon} is already running")).because(error),
         PidFileError::Io(_) => Fail::new(Exit::Failed, format!("cannot write {}", path.display())).because(error),
     })
 }

@@ -75,7 +75,7 @@ impl PolicyQuery {
                     if explained.about == policy::About::Class {
                         let named = hosts.iter().filter(|host| gives_class(host, word));
                         let named: Vec<String> =
-                            named.map(|host| format!("the name of {host} sets it there")).collect();
+                            named.map(|host| format!("it is defined on {host} by its host name")).collect();
                         explained.known |= !named.is_empty();
                         explained.facts.extend(named);
                     }
@@ -182,7 +182,7 @@ fn golden_files(program: &Program, path: &BString) -> Vec<String> {
                 format!("{}: copy: kept as {} {place}", rule.pos, file.display())
             })),
             Err(error) => found.push(format!(
-                "{}: copy: files of the master may be kept there, but it cannot be asked: {error}",
+                "{}: copy: files from the master may be copied there, but the master is unavailable: {error}",
                 rule.pos
             )),
         }

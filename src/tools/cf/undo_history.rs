@@ -242,11 +242,11 @@ impl UndoHistory {
                     ([], 1) => "its 1 file has not changed since".to_string(),
                     ([], count) => format!("its {count} files have not changed since"),
                     ([one], _) => format!(
-                        "{} has changed since: the change was not run yet, or has errors",
+                        "{} has changed since: the change has not run yet, or has errors",
                         one.display()
                     ),
                     (many, count) => format!(
-                        "{} of its {count} files have changed since: the changes were not run yet, or have errors",
+                        "{} of its {count} files have changed since: the changes have not run yet, or have errors",
                         many.len()
                     ),
                 });
@@ -283,8 +283,8 @@ fn warn_of_master(paths: &Paths) {
 fn refusal(path: &str, why: &Refusal) -> String {
     plain(&match why {
         Refusal::Changed(how) => format!("{path} was changed since: {how}"),
-        Refusal::Lost(why) => format!("{path} cannot be put back: {why}"),
-        Refusal::Io(error) => format!("{path} cannot be put back: {error}"),
+        Refusal::Lost(why) => format!("{path} cannot be restored: {why}"),
+        Refusal::Io(error) => format!("{path} cannot be restored: {error}"),
     })
 }
 

@@ -205,7 +205,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         name: name.to_string(),
         members,
     };
-    super::progress_printer(&TOOL, options.verbose)("Asking the nodes for their networks.");
+    super::progress_printer(&TOOL, options.verbose)("Querying the networks of the nodes.");
     let mut infos = Vec::new();
     let mut failed = None;
     for (info, name) in distribute::probe(&nodes).into_iter().zip(&names) {

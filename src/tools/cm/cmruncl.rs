@@ -122,7 +122,7 @@ fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     if !silent.is_empty() {
         let silent = silent.join(", ");
         stderr_line(&format!(
-            "{}: warning: {silent} does not answer and was running before: it is fenced first, if it has a FENCE_AGENT",
+            "{}: warning: {silent} is not responding and was running before: it will be fenced first, if it has a FENCE_AGENT",
             TOOL.name
         ));
         if !force {

@@ -103,7 +103,7 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
         return Err(match masters.first() {
             Some(master) => failed(format!("the package csync runs on {master}, not here"))
                 .hint(format!("run the command on {master}")),
-            None => failed("the package csync does not run".to_string()).hint("start it with 'cmmodpkg -e csync'"),
+            None => failed("the package csync is not running".to_string()).hint("start it with 'cmmodpkg -e csync'"),
         });
     }
     match (configuration.cluster.node(member), added) {

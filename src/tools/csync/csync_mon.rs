@@ -44,7 +44,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let Options { address, mount } = crate::tools::options(&TOOL, args)?;
     dsau_base::log::init(c"csync_mon", ::log::LevelFilter::Info);
     let mut signals = Signals::new([SIGTERM, SIGINT])
-        .map_err(|error| Fail::new(Exit::Internal, "cannot wait for signals").because(error))?;
+        .map_err(|error| Fail::new(Exit::Internal, "cannot handle signals").because(error))?;
     let (stop, stopped) = mpsc::channel();
     std::thread::spawn(move || {
         for _ in signals.forever() {

@@ -349,7 +349,7 @@ fn arrange(given: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
     }
     if let Some(wanted) = given.pick {
         list =
-            pick(list, wanted as usize).map_err(|e| Fail::new(Exit::Internal, "cannot pick at random").because(e))?;
+            pick(list, wanted as usize).map_err(|e| Fail::new(Exit::Internal, "cannot get random numbers").because(e))?;
     }
     Ok(list)
 }
@@ -386,7 +386,7 @@ fn style(given: &Options) -> Result<FoldStyle, Fail> {
         && format.matches("%s").count() != 1
     {
         return Err(Fail::usage(format!(
-            "-O needs one %s where the host belongs, not '{format}'"
+            "-O must contain one %s for the host name, not '{format}'"
         )));
     }
     Ok(FoldStyle {

@@ -116,7 +116,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let signal = parse_signal(&options.signal)?;
     let filter = ProcessFilter::from_args(&options.processes, options.names)?;
     if filter.is_empty() {
-        return Err(Fail::usage("no processes are selected").hint("name them, or choose with -m or -o"));
+        return Err(Fail::usage("no processes are selected").hint("name them, or select them with -m or -o"));
     }
     if filter.has_empty_pattern() {
         let fail = Fail::usage("the expression of -m is empty and matches every process");

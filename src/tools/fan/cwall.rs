@@ -65,7 +65,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map_err(internal)?;
     }
     if message.iter().all(u8::is_ascii_whitespace) {
-        return Err(Fail::usage("there is no message").hint("try 'cwall the cluster goes down at 18:00'"));
+        return Err(Fail::usage("no message given").hint("try 'cwall the cluster goes down at 18:00'"));
     }
     if message.len() as u64 > MAX_MESSAGE {
         return Err(Fail::usage("the message is longer than 64 KiB"));

@@ -169,7 +169,7 @@ impl ListSources for SystemSources {
 
     fn skip(&mut self, error: ListError) -> Result<(), ListError> {
         self.skipped += 1;
-        stderr_line(&format!("warning: {error}; it is left out"));
+        stderr_line(&format!("warning: {error}; skipping it"));
         if let Some(pointer) = error.pointer() {
             for line in pointer.lines() {
                 stderr_line(&format!("  {line}"));

@@ -113,7 +113,7 @@ impl ProcessFilter {
     pub fn from_args(options: &ProcessOptions, names: Vec<String>) -> Result<ProcessFilter, Fail> {
         if let Some(owner) = options.owner.as_deref().filter(|owner| owner.contains([',', '=', ' '])) {
             let fail = Fail::usage(format!("-o {owner}: no such user"));
-            return Err(fail.hint("options of ps itself follow '--': cps -- -o pid,comm"));
+            return Err(fail.hint("pass ps options after '--': cps -- -o pid,comm"));
         }
         let pattern = options.pattern.as_deref().map(Regex::new);
         Ok(ProcessFilter {

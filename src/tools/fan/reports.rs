@@ -95,7 +95,7 @@ pub fn retry(
     if run.stdin && !others.stdin {
         return Err(
             unusable(&format!("{shown}: its command read standard input, which is not kept"))
-                .hint("give it again with --stdin"),
+                .hint("supply it again with --stdin"),
         );
     }
     let has = |name: &String| others.env.iter().any(|text| text.split('=').next() == Some(name));
@@ -103,7 +103,7 @@ pub fn retry(
         return Err(unusable(&format!(
             "{shown}: its command had the variable {name}, whose value is not kept"
         ))
-        .hint(format!("give it again with --env {name}=...")));
+        .hint(format!("supply it again with --env {name}=...")));
     }
     let hosts = run
         .select(match which {

@@ -30,7 +30,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
                 text.escape_debug(),
                 list.escape_debug()
             ));
-            "a list with blanks needs quotes, -w \"$HOSTS\""
+            "a list with spaces needs quotes, -w \"$HOSTS\""
         }
         () => return,
     };

@@ -59,7 +59,7 @@ impl TargetOptions {
         let seconds = self.persist.unwrap_or(default);
         match MultiplexOptions::prepare(&Paths::from_env(), seconds, self.mux) {
             Ok(keep) => Ok(Some(keep)),
-            Err(why) if self.mux => Err(Fail::usage("connections cannot be kept").because(why)),
+            Err(why) if self.mux => Err(Fail::usage("cannot keep connections open").because(why)),
             Err(_) => Ok(None),
         }
     }

@@ -74,7 +74,7 @@ impl Targets {
             return;
         }
         stderr_line(&format!(
-            "{prog}: no hosts are named: this machine only, {}",
+            "{prog}: no hosts given: using this machine only, {}",
             hosts::fold(&self.hosts)
         ));
         if Paths::from_env().cfrun_hosts().is_file() {
@@ -112,7 +112,7 @@ impl Targets {
         }
         let user = given.user.clone().or_else(|| repeated?.user.clone());
         if let Some(user) = user.as_deref().filter(|user| user.is_empty() || user.starts_with('-')) {
-            return Err(Fail::usage(format!("'{user}' is not a user name")));
+            return Err(Fail::usage(format!("'{user}' is not a valid user name")));
         }
         let window = match given.fanout {
             Some(n) => (n as usize).min(fan::widest_window()),
@@ -237,11 +237,11 @@ fn ssh_option(text: &String) -> Result<String, Fail> {
         ("ControlPersist", "use --persist"),
         (
             "LogLevel",
-            "the messages of ssh are needed to tell its failures from those of the command",
+            "ssh's messages are needed to distinguish its failures from those of the command",
         ),
         (
             "RequestTTY",
-            "a terminal would mix the two outputs; commands end with the connection without one",
+            "a terminal would merge stdout and stderr; commands end with the connection even without one",
         ),
         ("RemoteCommand", "give the command on the command line"),
         ("ConnectTimeout", "use -t"),
@@ -303,7 +303,7 @@ pub fn default_hosts(source: &mut SystemSources) -> Result<(HostSet, bool), Fail
             let bytes = text::read_file(Path::new(&file)).map_err(|e| fail(&e))?;
             let set = hosts::expand_lines(&bytes, &name, source).map_err(|e| unusable_list(Some(variable), &e))?;
             if set.is_empty() {
-                return Err(fail(&format!("{name} names no host")));
+                return Err(fail(&format!("{name} matches no host")));
             }
             return Ok((set, false));
         }
@@ -341,5 +341,5 @@ fn cluster_members() -> Result<HostSet, Fail> {
     let named = cluster.members().iter().map(|name| Host::named(name));
     named
         .collect::<Result<HostSet, _>>()
-        .map_err(|e| Fail::new(Exit::Policy, "cannot use the name of a cluster member").because(e))
+        .map_err(|e| Fail::new(Exit::Policy, "invalid name of a cluster member").because(e))
 }

@@ -202,9 +202,9 @@ fn a_promise_that_is_held_back_says_by_what() {
     );
     let (_, first) = events(&lab, &["-o", "files.x"]);
     assert_eq!(promises(&first)[0], "shellcommands repaired /bin/true");
-    assert_eq!(first[1]["why"], "files.x is left out by an option");
+    assert_eq!(first[1]["why"], "files.x is excluded by an option");
     let (_, second) = events(&lab, &["-s"]);
-    assert_eq!(second[1]["why"], "shellcommands is left out by an option");
+    assert_eq!(second[1]["why"], "shellcommands is excluded by an option");
     let (_, third) = events(&lab, &[]);
     let why = third[0]["why"].as_str().unwrap();
     assert!(

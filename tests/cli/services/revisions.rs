@@ -98,12 +98,12 @@ fn dropped_files_are_removed_within_the_safeguards() {
     assert_ran(
         &ran,
         0,
-        "W/etc/a.conf is no longer on the master, but stays here: it existed before",
+        "W/etc/a.conf is no longer on the master, but was not removed: it existed before",
     );
     assert_ran(
         &ran,
         0,
-        "W/etc/edited is no longer on the master, but stays here: it was changed",
+        "W/etc/edited is no longer on the master, but was not removed: it was changed",
     );
     let left = fs::read_dir(client.w().join("etc")).unwrap();
     let mut left: Vec<_> = left.map(|entry| entry.unwrap().file_name()).collect();

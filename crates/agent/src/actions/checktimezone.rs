@@ -39,7 +39,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
     run.effects.count(Outcome::Failed);
     let wanted: Vec<BString> = wanted.into_iter().map(|(zone, _)| zone).collect();
     run.effects.report.error(format_args!(
-        "{place}the time zone of this machine is {}, none of {}",
+        "{place}the time zone of this machine is {}, expected one of {}",
         names.join(" or "),
         bstr::join(" ", wanted).as_bstr()
     ));

@@ -41,7 +41,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
                             other.display()
                         )),
                         None => run.effects.report.error(format_args!(
-                            "Cannot make or keep directory {}: {error}",
+                            "Cannot create or update directory {}: {error}",
                             path.display()
                         )),
                     }

@@ -205,7 +205,7 @@ fn sweep<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAttr> 
     let desired = run.desired_perms(job)?;
     let act = act(word.as_bstr())?;
     if let Some(pattern) = run.query.empty_pattern(job, &["include"]) {
-        return Err(BadAttr(format!("{pattern} is empty, and {} is left alone", job.object)));
+        return Err(BadAttr(format!("{pattern} is empty; skipping {}", job.object)));
     }
     Ok(FileCheck {
         job,

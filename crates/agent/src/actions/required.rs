@@ -57,7 +57,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             Some(room) => Some((room, text)),
             None => {
                 run.effects.report.error(format_args!(
-                    "{}: freespace cannot be {text}",
+                    "{}: invalid value for freespace: {text}",
                     job.place_of("freespace")
                 ));
                 run.effects.broken = true;

@@ -116,7 +116,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         Ok(outcome) => {
             if outcome.timed_out {
                 run.effects.report.error(format_args!(
-                    "Shellcommand {} was ended: it took more than {limit} s",
+                    "Shellcommand {} timed out after {limit} s",
                     job.object
                 ));
             } else if outcome.status != 0 {
@@ -202,7 +202,7 @@ fn prepare(run: &mut Run<'_>, job: &Job) -> Result<Command, String> {
     let shell = match run.query.value(job, "useshell") {
         None => true,
         Some(word) if word.eq_ignore_ascii_case(b"dumb") => true,
-        Some(word) => crate::job::boolean(&word).ok_or_else(|| format!("useshell cannot be {word}"))?,
+        Some(word) => crate::job::boolean(&word).ok_or_else(|| format!("invalid value for useshell: '{word}'"))?,
     };
     let mut command = Command::new(Argv::from_line(job.object.as_bstr(), shell));
     command.search_path = run.query.flag(job, "noabspath", false);

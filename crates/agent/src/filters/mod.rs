@@ -58,7 +58,7 @@ pub fn named_strictly(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
         filters.any(|rule| query.expand(rule.promiser.as_bstr()) == **name && query.holds(&rule.class))
     };
     match names.iter().find(|name| !exists(name)) {
-        Some(name) => Err(format!("there is no filter {name} here, so nothing is done")),
+        Some(name) => Err(format!("undefined filter {name}; the rule is skipped")),
         None => by_name(query, &names),
     }
 }
@@ -154,7 +154,7 @@ fn ids(value: &[u8], find: fn(&BStr) -> Result<u32, String>) -> Result<Vec<Optio
 
 /// `"/cmd $(this) (regex)"`
 fn exec_regex(value: &[u8]) -> Result<(BString, Ere), String> {
-    let wrong = || "ExecRegex requires a command and a regular expression in brackets".to_string();
+    let wrong = || "ExecRegex requires a command and a regular expression in parentheses".to_string();
     let text = value.trim_end().strip_suffix(b")").ok_or_else(wrong)?;
     // The last one: `$(this)` has a bracket, too.
     let at = text.rfind(b" (").ok_or_else(wrong)?;

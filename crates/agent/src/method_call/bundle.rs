@@ -322,7 +322,7 @@ impl<'a> Reader<'a> {
             .map(|(_, value)| unescape(value))
             .collect();
         if found.len() > MAX_VALUES {
-            return Err(Malformed(format!("it has more than {MAX_VALUES} lines {key}")));
+            return Err(Malformed(format!("it has more than {MAX_VALUES} {key} lines")));
         }
         Ok(found)
     }

@@ -37,7 +37,7 @@ impl Called {
         let spool_dir = SpoolDir::open(&spool::incoming(paths), false, None)?;
         let name = spool_dir
             .find(digest)
-            .ok_or(format!("there is no call {digest} of a method"))?;
+            .ok_or(format!("method call {digest} not found"))?;
         let bytes = spool_dir
             .read(name.as_bstr())
             .map_err(|error| format!("{name}: {error}"))?;
@@ -187,7 +187,7 @@ fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
     for (what, meta) in [("it", meta), ("its directory", place.dir.self_meta().map_err(told)?)] {
         let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
         if !ours || meta.mode() & 0o022 != 0 {
-            return Err(format!("{shown} is not run: others own {what} or may write it"));
+            return Err(format!("{shown} is not run: {what} is owned by another user or writable by others"));
         }
     }
     let mut text = Vec::new();

@@ -39,7 +39,7 @@ impl SpoolDir {
         if meta.uid() != nix::unistd::geteuid().as_raw() || meta.mode() & 0o022 != 0 {
             let mode = meta.mode();
             return Err(format!(
-                "UNTRUSTED: directory {shown} (mode {mode:o}, owner {}) was not private! Others may put calls of methods there",
+                "UNTRUSTED: directory {shown} (mode {mode:o}, owner {}) was not private! Other users can place method calls there",
                 meta.uid()
             ));
         }

@@ -94,7 +94,7 @@ impl Run<'_> {
         }
         for why in &unknown {
             let pos = job.place_of(attribute);
-            let text = format_args!("{}:{}: {why}, the {attribute} stays as it is", pos.file, pos.line);
+            let text = format_args!("{}:{}: {why}, the {attribute} is unchanged", pos.file, pos.line);
             self.effects.report.error_once(why, text);
         }
         if !unknown.is_empty() {

@@ -61,7 +61,7 @@ impl AgentRun<'_> {
                     return Ok(());
                 }
                 parts.report.error(format_args!(
-                    "The cfagent with process number {pid} has run for {ran} minutes (ExpireAfter {expire}): ending it"
+                    "Another cfagent (process {pid}) has been running for {ran} minutes (ExpireAfter {expire}); terminating it"
                 ));
                 end_process(pid);
             } else if options.pushed
@@ -71,7 +71,7 @@ impl AgentRun<'_> {
             } else {
                 self.busy = true;
                 parts.report.error(format_args!(
-                    "Another cfagent (process number {pid}) has been at work here for {ran} minutes; nothing was done"
+                    "Another cfagent (process {pid}) has been running for {ran} minutes; nothing was done"
                 ));
                 return Err(EarlyExit(1));
             }

@@ -105,7 +105,7 @@ impl Effects<'_> {
             return;
         }
         let text = format_args!(
-            "{} is changed by two rules, {}:{} and {}:{}: each run does both again. Leave one out",
+            "{} is changed by two rules, {}:{} and {}:{}: both happen on every run. Remove one of them",
             path.display(),
             old.file,
             old.line,

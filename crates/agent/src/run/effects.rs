@@ -189,7 +189,7 @@ impl Effects<'_> {
             match dsau_transfer::fsx::sweep(dir) {
                 Ok(0) | Err(_) => {}
                 Ok(count) => self.report.verbose(format_args!(
-                    "Removed {count} unfinished files of a run that was killed"
+                    "Removed {count} temporary files left by an interrupted run"
                 )),
             }
         }

@@ -278,7 +278,7 @@ impl Run<'_> {
         let Some(name) = self.query.empty_name(written, job.object.as_bstr()) else {
             return false;
         };
-        let why = format!("{name} is empty, and {} is left alone", job.object);
+        let why = format!("{name} is empty; skipping {}", job.object);
         self.effects.bad_attr(job, &BadAttr(why));
         self.record(job, Outcome::Failed);
         true

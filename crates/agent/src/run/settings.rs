@@ -29,11 +29,11 @@ pub(super) fn apply(run: &mut Run<'_>) {
     if let Some(facility) = query.setting("SyslogFacility")
         && !report.set_facility(&facility.to_str_lossy())
     {
-        report.error(format_args!("SyslogFacility: there is no facility {facility}"));
+        report.error(format_args!("SyslogFacility: unknown facility {facility}"));
     }
     if let Some(word) = query.setting("Sync") {
         effects.sync = Sync::named(&word).unwrap_or_else(|| {
-            report.error(format_args!("Sync is off, rename or full, not {word}: it is rename"));
+            report.error(format_args!("Sync must be off, rename or full, not {word}; using rename"));
             Sync::default()
         });
     }
@@ -57,7 +57,7 @@ fn undo_limits(run: &mut Run<'_>) -> Limits {
         let number = text.to_str().ok().and_then(|text| text.trim().parse::<u32>().ok());
         if number.is_none() {
             let report = &mut run.effects.report;
-            report.error(format_args!("{name} is a number, not {text}"));
+            report.error(format_args!("{name} must be a number, not {text}"));
         }
         number
     };

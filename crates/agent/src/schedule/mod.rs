@@ -138,7 +138,7 @@ impl Schedule {
                 continue;
             };
             for job in self.jobs(run, action) {
-                self.pass_over(run, action, &job, format_args!("{entry} is left out by an option"));
+                self.pass_over(run, action, &job, format_args!("{entry} is excluded by an option"));
             }
         }
     }
@@ -152,7 +152,7 @@ impl Schedule {
         let options = run.query.options;
         if (!options.just.is_empty() && !wanted(&options.just)) || wanted(&options.avoid) {
             self.left_out.push(text.clone());
-            return run.effects.report.verbose(format_args!("Leaving out {text}"));
+            return run.effects.report.verbose(format_args!("Skipping {text}"));
         }
         if text.starts_with(b"module:") {
             if self.pass == 1 && !options.no_modules {
@@ -193,7 +193,7 @@ impl Schedule {
         if options.off.contains(&action.name) {
             self.left_out.push(text.clone());
             let report = &mut run.effects.report;
-            report.verbose(format_args!("{} is switched off by an option", action.name));
+            report.verbose(format_args!("{} is disabled by an option", action.name));
         } else if self.pass == 1 || !action.once {
             let before =
                 changes_files(action.section).then(|| (run.effects.report.tally.repaired, run.query.classes()));

@@ -30,7 +30,7 @@ pub enum UndoError {
     Busy(i32),
     #[error("no record of run {0}")]
     NoRecord(u32),
-    #[error("run {0} is not undone: nothing was changed")]
+    #[error("run {0} was not undone: nothing was changed")]
     Refused(u32),
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -111,8 +111,8 @@ fn kind(meta: &Meta) -> &'static str {
 fn rights_differ(left: Perms, is: Perms) -> String {
     let owners = |rights: Perms| format!("{}:{}", owner::user_name(rights.uid), owner::group_name(rights.gid));
     if left.mode != is.mode {
-        format!("its mode is {:o}, and the run left {:o}", is.mode, left.mode)
+        format!("its mode is {:o}, but the run set {:o}", is.mode, left.mode)
     } else {
-        format!("it belongs to {}, and the run left {}", owners(is), owners(left))
+        format!("its owner is {}, but the run set {}", owners(is), owners(left))
     }
 }

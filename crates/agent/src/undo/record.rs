@@ -258,7 +258,7 @@ impl RunRecord {
                 }
                 LogLine::Is { n, is } => {
                     let change = numbers.get(&n).and_then(|at| record.changes.get_mut(*at));
-                    let change = change.ok_or_else(|| damaged("a result without a change"))?;
+                    let change = change.ok_or_else(|| damaged("result record without a change record"))?;
                     change.became(is);
                     record.interrupted.remove(&change.path);
                 }

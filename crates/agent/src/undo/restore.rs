@@ -104,7 +104,7 @@ impl Restore {
         let now = place.look()?;
         match self.judge(change, &place, now.as_ref())? {
             Verdict::Already => return Ok(Restored::Already),
-            Verdict::Changed(why) if !force => return Err(io::Error::other(format!("it was changed just now: {why}"))),
+            Verdict::Changed(why) if !force => return Err(io::Error::other(format!("it has just been changed: {why}"))),
             Verdict::Lost(why) => return Err(io::Error::other(why)),
             Verdict::Can | Verdict::Changed(_) => {}
         }
@@ -189,14 +189,13 @@ impl Restore {
             }
             Verdict::Can => {}
             Verdict::Changed(why) | Verdict::Lost(why) => {
-                return Err(io::Error::other(format!("it was changed just now: {why}")));
+                return Err(io::Error::other(format!("it has just been changed: {why}")));
             }
         }
         if place.dir.may_be_planted(&meta)? {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "it has other hard links and lies in a directory that others can write to: it may be any file of \
-                 the system",
+                "it has other hard links and is in a directory that others can write to, so it could be any file on the system",
             ));
         }
         self.undo.record_restore(change.path.as_bstr());

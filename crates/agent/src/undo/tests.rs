@@ -145,7 +145,7 @@ fn later_change_needs_force() {
     fixture.put("f", "new", 0o640);
     assert_eq!(
         verdict(),
-        Verdict::Changed("its mode is 640, and the run left 600".into())
+        Verdict::Changed("its mode is 640, but the run set 600".into())
     );
     // The same content, written again.
     fixture.put("f", "new", 0o600);

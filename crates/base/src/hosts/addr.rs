@@ -25,7 +25,7 @@ enum Form {
 /// A word that is not an address range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is neither an address, nor a prefix such as 10.1., a range such as 10.1.0.5-20 or a CIDR such as 10.1.0.0/16"
+    "invalid address '{0}': expected an address, a prefix (10.1.), a range (10.1.0.5-20) or a CIDR block (10.1.0.0/16)"
 )]
 pub struct NoRange(pub String);
 

@@ -31,7 +31,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
         let operator = c == b'&' || (matches!(c, b'!' | b'^') && alone);
         if operator && pending.is_none() {
             if found.is_empty() {
-                let why = format!("nothing precedes the '{}'", char::from(c));
+                let why = format!("missing operand before '{}'", char::from(c));
                 return Err(ListError::new(why).at(text, &text[at..at + 1]));
             }
             pending = Some(at);
@@ -55,7 +55,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
             && !rest.is_empty()
             && !rest.starts_with([',', '!', '&', '^'])
         {
-            let why = "a '-' by itself is standard input; '-NAME' leaves a host out";
+            let why = "a '-' by itself means standard input; '-NAME' excludes a host";
             return Err(ListError::new(why).at(text, token));
         }
         if found.len() >= MAX_WORDS {
@@ -74,7 +74,7 @@ pub(super) fn tokens<'a>(text: &'a str, is_file: &dyn Fn(&str) -> bool) -> Resul
     }
     match pending {
         Some(at) => {
-            let why = format!("nothing follows the '{}'", char::from(bytes[at]));
+            let why = format!("missing operand after '{}'", char::from(bytes[at]));
             Err(ListError::new(why).at(text, &text[at..at + 1]))
         }
         None => Ok(found),
@@ -175,10 +175,10 @@ mod tests {
             ("n[1,3 , 5-7],m", ",n[1,3 , 5-7] ,m"),
             ("@a:b[1-2]&@*", ",@a:b[1-2] &@*"),
             (" , ,, ", ""),
-            ("a!", "nothing follows the '!'"),
-            ("a!,b", "nothing follows the '!'"),
-            ("&b", "nothing precedes the '&'"),
-            ("a - b", "a '-' by itself is standard input; '-NAME' leaves a host out"),
+            ("a!", "missing operand after '!'"),
+            ("a!,b", "missing operand after '!'"),
+            ("&b", "missing operand before '&'"),
+            ("a - b", "a '-' by itself means standard input; '-NAME' excludes a host"),
             ("a, -, b", ",a ,- ,b"),
             ("a - !b", ",a ,- ,-b"),
             ("a[[1]]", "nested brackets"),

@@ -37,7 +37,7 @@ impl fmt::Display for ListNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ListNote::RemovesNothing(word) => write!(f, "{word}: no such host is in the list"),
-            ListNote::OtherSpelling(word, hosts) => write!(f, "{word} leaves out {}", super::fold(hosts)),
+            ListNote::OtherSpelling(word, hosts) => write!(f, "{word} excludes {}", super::fold(hosts)),
         }
     }
 }

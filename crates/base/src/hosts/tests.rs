@@ -116,7 +116,7 @@ fn errors_are_one_sentence() {
     assert_eq!(why("n[a-b]"), "'n[a-b]': 'a-b' is not a range of numbers");
     assert_eq!(why("n[1-3"), "'[' without ']'");
     assert_eq!(why("n1-3]"), "']' without '['");
-    assert_eq!(why("a!"), "nothing follows the '!'");
+    assert_eq!(why("a!"), "missing operand after '!'");
     assert_eq!(why("10.1.0.[255-256]"), "'10.1.0.256' is not a host name or address");
     assert_eq!(why("h:0"), "invalid port in 'h:0': must be from 1 to 65535");
     assert_eq!(why("h;reboot"), "'h;reboot' is not a host name or address");

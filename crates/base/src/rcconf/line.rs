@@ -153,7 +153,7 @@ fn blanks(raw: &[u8], mut at: usize) -> usize {
 
 /// Parses the word at `at`; returns its value and its end.
 fn word(raw: &[u8], mut at: usize) -> Result<(Vec<u8>, usize), String> {
-    const OPEN: &str = "the quote is not closed on this line";
+    const OPEN: &str = "unterminated quote";
     let (mut value, start) = (Vec::new(), at);
     loop {
         match raw.get(at) {

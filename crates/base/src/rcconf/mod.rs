@@ -143,7 +143,7 @@ impl RcFile {
             return Err(RcError::Value(format!("invalid setting name '{key}'")));
         }
         if value.iter().any(|b| matches!(b, b'\n' | b'\r' | 0)) {
-            return Err(RcError::Value(format!("the value of {key} has a line break")));
+            return Err(RcError::Value(format!("the value of {key} contains a line break")));
         }
         if self.format.is_utf16() && !value.is_utf8() {
             return Err(RcError::Value(format!("the value of {key} is not UTF-8")));
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn open_quote_is_an_error() {
         let error = RcFile::parse("rc", b"A=1\nB=\"x\n", UnknownLines::Keep).unwrap_err();
-        assert_eq!(error.to_string(), "rc:2: the quote is not closed on this line");
+        assert_eq!(error.to_string(), "rc:2: unterminated quote");
     }
 
     #[test]

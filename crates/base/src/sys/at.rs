@@ -94,7 +94,7 @@ fn follow(from: OwnedFd, path: &[u8], links: &mut usize) -> io::Result<Dir> {
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
                 format!(
-                    "the link '{}' was made by user {} and points to a file of another user: not followed",
+                    "the link '{}' belongs to user {} and points to another user's file; refusing to follow it",
                     part.as_bstr(),
                     maker.uid()
                 ),

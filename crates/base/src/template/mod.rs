@@ -124,7 +124,7 @@ fn render_tokens(file: &str, template: &[u8], values: &Values) -> Result<Vec<u8>
                         file: file.to_string(),
                         line,
                         column,
-                        what: format!("the value of <%{name}%> is {kind}; a token takes text or a list of texts"),
+                        what: format!("the value of <%{name}%> is {kind}; expected a string or a list of strings"),
                     });
                 }
                 None => missing.push(Missing {

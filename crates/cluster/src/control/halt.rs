@@ -102,11 +102,11 @@ fn what_is_left(state: &EngineState, halted: &str, server: bool) -> Option<Strin
     let running: Vec<&str> = running.map(|node| node.name.as_str()).collect();
     match running[..] {
         [last] => Some(format!(
-            "{last} is the last node that runs: nothing takes over when it fails"
+            "{last} is the last running node: nothing takes over if it fails"
         )),
         [one, other] if !server && state.nodes.len() > 2 => Some(format!(
             "once the halted nodes are switched off, {one} and {other} have a quorum only together: if one fails, the other halts its \
-             packages; a quorum server (QS_HOST) would decide then"
+             packages; a quorum server (QS_HOST) would prevent this"
         )),
         _ => None,
     }
@@ -153,7 +153,7 @@ mod tests {
                 .unwrap()
                 .contains("n2 and n3 have a quorum only together")
         );
-        assert!(left(2, 3, false).unwrap().contains("n2 is the last node"));
+        assert!(left(2, 3, false).unwrap().contains("n2 is the last running node"));
         assert_eq!(left(3, 3, true), None);
         assert_eq!(left(4, 4, false), None);
     }

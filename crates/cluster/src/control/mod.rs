@@ -53,7 +53,7 @@ pub enum ControlError {
     #[error("cannot read the running configuration: {0}")]
     Cib(crate::plan::XmlError),
     /// It cannot be changed while it runs.
-    #[error("cannot change {what} while it runs")]
+    #[error("cannot change {what} while it is running")]
     MustBeHalted {
         /// `package csync`
         what: String,
@@ -61,7 +61,7 @@ pub enum ControlError {
         halt: String,
     },
     /// It is in force, and a step after that has failed.
-    #[error("the new configuration is in force, but a later step failed: {0}")]
+    #[error("the new configuration is in effect, but a later step failed: {0}")]
     Unfinished(Box<ControlError>),
     /// Another part of the cluster may be changed, too.
     #[error("this part of the cluster has no quorum, so its configuration cannot be changed")]
@@ -113,7 +113,7 @@ pub enum ControlError {
         by: String,
     },
     /// The halt script failed: nobody knows what is left of the package there.
-    #[error("Package {package} did not halt on node {node}; it runs nowhere else until that is repaired")]
+    #[error("Package {package} did not halt on node {node}; it cannot run elsewhere until this is fixed")]
     HaltFailed {
         /// The package.
         package: String,
@@ -157,7 +157,7 @@ pub enum ControlError {
     #[error("package {0} is only partly started")]
     PartlyStarted(String),
     /// The node was deleted from the cluster while it was down.
-    #[error("node {node} was deleted from the cluster {cluster} while it was down; its configuration is removed now")]
+    #[error("node {node} was deleted from the cluster {cluster} while it was down; its configuration has been removed")]
     Deleted {
         /// The node.
         node: String,

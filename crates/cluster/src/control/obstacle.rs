@@ -132,7 +132,7 @@ impl ClusterView<'_> {
             used.saturating_add(weight(package, &capacity.name)) > capacity.value.0
         })?;
         let (name, needed) = (&full.name, Thousandths(weight(package, &full.name)));
-        Some(format!("{node} does not have {needed} of the capacity {name} left"))
+        Some(format!("{node} has insufficient capacity {name} ({needed} needed)"))
     }
 
     /// Packages that run, need this one, and are not in `halting`.

@@ -129,8 +129,8 @@ fn form(
             .filter(|node| !present.iter().any(|name| name == node))
             .collect();
         let why = match &running {
-            None => "Pacemaker does not answer".to_string(),
-            Some((_, state)) if state.dc.is_none() => "no DC is elected".to_string(),
+            None => "Pacemaker is not responding".to_string(),
+            Some((_, state)) if state.dc.is_none() => "no DC has been elected".to_string(),
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((_, state)) if state.quorate => return Ok(()),
             Some((member, state)) => {
@@ -250,7 +250,7 @@ pub fn waiting(state: &EngineState) -> Option<(String, String)> {
 /// The advice where some nodes cannot come.
 pub(super) fn start_without_others(present: &[String]) -> String {
     let named: String = present.iter().map(|node| format!(" -n {node}")).collect();
-    format!("if the others cannot come, 'cmruncl{named}' starts the cluster without them")
+    format!("if the others are unavailable, 'cmruncl{named}' starts the cluster without them")
 }
 
 #[cfg(test)]

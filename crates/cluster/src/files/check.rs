@@ -23,10 +23,10 @@ const CAPACITIES_MAX: usize = 4;
 pub(super) fn cluster(config: &ClusterConfig, notes: &mut Notes) {
     let at = &config.name.pos;
     if config.name.is_empty() {
-        notes.errors.push(problem(at, "there is no CLUSTER_NAME"));
+        notes.errors.push(problem(at, "CLUSTER_NAME is missing"));
     }
     if config.nodes.is_empty() {
-        notes.errors.push(problem(at, "there is no NODE_NAME"));
+        notes.errors.push(problem(at, "NODE_NAME is missing"));
         return;
     }
     if let Some(node) = config.nodes.get(NODES_MAX) {
@@ -81,7 +81,7 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
     }
     for rule in &config.access {
         if let Some(name) = rule.users.iter().find(|name| !AccessRule::can_name(name)) {
-            let warning = format!("'{name}' cannot be a login name, so nobody gets this role");
+            let warning = format!("'{name}' is not a valid login name, so nobody gets this role");
             warn(&rule.users.pos, warning);
         }
         if let AccessHost::Named(host) = &rule.host
@@ -99,7 +99,7 @@ fn names_and_addresses(config: &ClusterConfig, notes: &mut Notes) {
     let mut addresses: BTreeMap<IpAddr, (&str, &Pos)> = BTreeMap::new();
     for node in &config.nodes {
         if let Some(first) = names.insert(node.name.to_lowercase(), &node.name.pos) {
-            let wrong = format!("the node '{}' is given twice, first in line {}", node.name, first.line);
+            let wrong = format!("the node '{}' is already specified on line {}", node.name, first.line);
             notes.errors.push(problem(&node.name.pos, wrong));
         }
         for (_, address) in node.addresses() {
@@ -156,12 +156,12 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             notes.errors.push(problem(&node.name.pos, wrong));
         }
         if config.nodes.len() > LOCK_LUN_NODES_MAX {
-            let wrong = format!("a CLUSTER_LOCK_LUN serves up to {LOCK_LUN_NODES_MAX} nodes; more need a QS_HOST");
+            let wrong = format!("a CLUSTER_LOCK_LUN supports at most {LOCK_LUN_NODES_MAX} nodes; larger clusters need a QS_HOST");
             notes.errors.push(problem(&lun.pos, wrong));
         } else if config.nodes.len() == 4 {
             let warning =
-                "a CLUSTER_LOCK_LUN cannot decide between halves of two nodes: both halves halt their packages";
-            let hint = "a quorum server (QS_HOST) can decide".to_string();
+                "a CLUSTER_LOCK_LUN cannot break a tie between two pairs of nodes: both halves halt their packages";
+            let hint = "a quorum server (QS_HOST) can break the tie".to_string();
             notes.warnings.push(problem(&lun.pos, warning).with_hint(Some(hint)));
         }
     } else if config.nodes.len() == 2 {
@@ -246,7 +246,7 @@ fn capacities_and_sites(config: &ClusterConfig, notes: &mut Notes) {
         if let Some(site) = node.site.as_ref().filter(|site| !config.sites.contains(site)) {
             notes
                 .errors
-                .push(problem(&site.pos, format!("there is no SITE_NAME {site}")));
+                .push(problem(&site.pos, format!("undefined SITE_NAME {site}")));
         }
     }
     for weight in &config.weight_defaults {
@@ -272,7 +272,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
         (config.halt_script.as_os_str().is_empty(), "HALT_SCRIPT"),
     ] {
         if missing {
-            notes.errors.push(problem(start, format!("there is no {keyword}")));
+            notes.errors.push(problem(start, format!("{keyword} is missing")));
         }
     }
     if let Some(modules) = &config.modules {
@@ -282,7 +282,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
         let services: Duration = config.services.iter().map(|service| service.halt_timeout).sum();
         if timeout < services {
             let warning = format!(
-                "HALT_SCRIPT_TIMEOUT is {} s, less than the services may take together, {} s",
+                "HALT_SCRIPT_TIMEOUT is {} s, less than the total halt timeout of the services ({} s)",
                 timeout.as_secs(),
                 services.as_secs()
             );
@@ -307,7 +307,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
             || (!dependency.up && location != DependencyLocation::SameNode)
         {
             let wrong = if dependency.up {
-                "a package that is UP on ALL_NODES cannot be a condition; use SAME_NODE or ANY_NODE"
+                "a dependency on ALL_NODES is not supported; use SAME_NODE or ANY_NODE"
             } else {
                 "a package can only be DOWN on the SAME_NODE"
             };
@@ -329,7 +329,7 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
     for (index, package) in packages.iter().enumerate() {
         let earlier = &packages[..index];
         if earlier.iter().any(|other| other.name == package.name) {
-            let wrong = format!("there are two packages with the name '{}'", package.name);
+            let wrong = format!("duplicate package name '{}'", package.name);
             errors.push(problem(&package.name.pos, wrong));
         }
         let same_priority = |other: &&&PackageConfig| package.priority.is_some() && other.priority == package.priority;
@@ -341,7 +341,7 @@ pub fn check_packages(cluster: &ClusterConfig, packages: &[&PackageConfig]) -> V
         for dependency in &package.dependencies {
             match packages.iter().find(|other| other.name == dependency.package) {
                 None => {
-                    let wrong = format!("there is no package '{}' to depend on", dependency.package);
+                    let wrong = format!("dependency on unknown package '{}'", dependency.package);
                     errors.push(problem(&dependency.package.pos, wrong));
                 }
                 Some(other) if dependency.up && depends_on(other, package, packages) => {

@@ -107,7 +107,7 @@ impl Reader {
             "QS_HOST" => {
                 let host = entry.word()?;
                 if !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c)) {
-                    return Err(entry.wrong(format!("QS_HOST is a hostname or an address, not '{host}'")));
+                    return Err(entry.wrong(format!("QS_HOST must be a hostname or an address, not '{host}'")));
                 }
                 config.quorum_server = Some(QuorumServer::new(entry.spanned(host.to_string())));
             }
@@ -219,7 +219,7 @@ impl Reader {
             let agent = entry.word()?;
             let fits = agent.chars().all(|c| c.is_ascii_alphanumeric() || "_-/.".contains(c));
             if !fits {
-                return Err(entry.wrong(format!("FENCE_AGENT is a program such as fence_ipmilan, not '{agent}'")));
+                return Err(entry.wrong(format!("FENCE_AGENT must be a program such as fence_ipmilan, not '{agent}'")));
             }
             let device = FenceDevice {
                 agent: entry.spanned(agent.to_string()),
@@ -229,7 +229,7 @@ impl Reader {
             return Ok(());
         }
         if entry.glued_comment {
-            let hint = "write the value between quotation marks, or a blank before the comment";
+            let hint = "quote the value, or put a space before the comment";
             return Err(entry
                 .wrong("a '#' within the value begins a comment")
                 .with_hint(Some(hint.into())));

@@ -53,30 +53,30 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     inert(
         "QS_ADDR",
-        "the quorum server is asked at one address; give QS_HOST a name that has both",
+        "only one address of the quorum server is used; give QS_HOST a name that has both",
     ),
     inert(
         "QS_POLLING_INTERVAL",
-        "the connection to the quorum server stays open, so its loss is seen at once",
+        "the connection to the quorum server stays open, so its loss is detected immediately",
     )
     .unless(&["300000000"]),
     used(
         "QS_TIMEOUT_EXTENSION",
-        "Microseconds that the quorum server may take beyond the usual, 0 to 300000000.",
+        "Additional microseconds to wait for the quorum server, 0 to 300000000.",
     ),
     used("SITE_NAME", "A site that nodes can belong to."),
     used(
         "NODE_NAME",
         "A member, by its hostname without the domain. What follows, up to the next NODE_NAME, belongs to it.",
     ),
-    used("SITE", "The site the node stands in, one of those named by SITE_NAME."),
+    used("SITE", "The site of the node, one of those named by SITE_NAME."),
     used(
         "NETWORK_INTERFACE",
         "A network interface of the node; its addresses follow.",
     ),
     used(
         "HEARTBEAT_IP",
-        "An address over which the members watch each other. Two on separate networks survive the loss of one.",
+        "An address for the cluster heartbeat. With two on separate networks, the cluster survives the loss of one.",
     ),
     used("STATIONARY_IP", "An address that carries no heartbeat."),
     used(
@@ -85,9 +85,9 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "CAPACITY_NAME",
-        "A limited resource of the node; with WEIGHT_NAME, packages say how much of it they need.",
+        "A limited resource of the node; packages declare their use of it with WEIGHT_NAME.",
     ),
-    used("CAPACITY_VALUE", "How much of it, 0 to 1000000."),
+    used("CAPACITY_VALUE", "The amount, 0 to 1000000."),
     used(
         "FENCE_AGENT",
         "The program that cuts the node's power when it does not answer. A second one is tried when the first fails.",
@@ -108,7 +108,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "NETWORK_POLLING_INTERVAL",
-        "Microseconds between two looks at the network interfaces.",
+        "Microseconds between checks of the network interfaces.",
     ),
     used("SUBNET", "A subnet that is monitored, by its network address."),
     used(
@@ -117,14 +117,14 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "POLLING_TARGET",
-        "An address outside the cluster, such as a router's, that is asked for an answer.",
+        "An address outside the cluster, such as a router's, that is polled.",
     ),
-    used("MAX_CONFIGURED_PACKAGES", "The most packages that can be configured."),
+    used("MAX_CONFIGURED_PACKAGES", "The maximum number of packages."),
     used(
         "WEIGHT_NAME",
-        "A capacity that packages use even when their file does not say so.",
+        "A capacity that packages use by default.",
     ),
-    used("WEIGHT_DEFAULT", "How much of it they use."),
+    used("WEIGHT_DEFAULT", "The amount that they use."),
     used(
         "USER_NAME",
         "Up to eight users who may act without being root, or ANY_USER.",
@@ -135,7 +135,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "USER_ROLE",
-        "What they may do: MONITOR looks, PACKAGE_ADMIN also runs and halts packages, FULL_ADMIN also nodes.",
+        "What they may do: MONITOR can view, PACKAGE_ADMIN can also run and halt packages, FULL_ADMIN also nodes.",
     ),
     inert("FIRST_CLUSTER_LOCK_VG", LOCK_DISK),
     inert("SECOND_CLUSTER_LOCK_VG", LOCK_DISK),
@@ -144,13 +144,13 @@ pub(super) static CLUSTER: &[Keyword] = &[
     inert("SERIAL_DEVICE_FILE", "heartbeats go over networks only"),
     inert(
         "NETWORK_FAILURE_DETECTION",
-        "an interface is judged by its link and by what it receives",
+        "interfaces are monitored by link state and inbound traffic",
     )
     .unless(&["INOUT"]),
     inert("NETWORK_AUTO_FAILBACK", STANDBY).unless(&["YES"]),
     inert(
         "FAILOVER_OPTIMIZATION",
-        "MEMBER_TIMEOUT alone says how fast a failover is",
+        "MEMBER_TIMEOUT alone determines the failover time",
     )
     .unless(&["NONE"]),
     inert(
@@ -210,14 +210,14 @@ pub(super) static PACKAGE: &[Keyword] = &[
         "RUN_SCRIPT",
         "The script that starts the package when called with 'start'.",
     ),
-    used("RUN_SCRIPT_TIMEOUT", "Seconds it may take, or NO_TIMEOUT."),
+    used("RUN_SCRIPT_TIMEOUT", "Its timeout in seconds, or NO_TIMEOUT."),
     used(
         "HALT_SCRIPT",
         "The script that halts the package when called with 'stop', often the same.",
     ),
     used(
         "HALT_SCRIPT_TIMEOUT",
-        "Seconds it may take, or NO_TIMEOUT. More than all SERVICE_HALT_TIMEOUTs together.",
+        "Its timeout in seconds, or NO_TIMEOUT. Must exceed the sum of all SERVICE_HALT_TIMEOUTs.",
     ),
     used(
         "FAILURE_TIMEOUT",
@@ -226,7 +226,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     used("SCRIPT_LOG_FILE", "Where the output of the scripts goes."),
     used(
         "PRIORITY",
-        "1 to 3000, the strongest first, or NO_PRIORITY. Weaker packages make room for stronger ones.",
+        "1 (highest) to 3000, or NO_PRIORITY. Packages with a lower priority yield to those with a higher one.",
     ),
     used(
         "SERVICE_NAME",
@@ -243,7 +243,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     used("SUBNET", "A subnet without which the package cannot run."),
     used(
         "DEPENDENCY_NAME",
-        "A condition on another package; the name is free to choose.",
+        "A condition on another package; the name is arbitrary.",
     ),
     used("DEPENDENCY_CONDITION", "PACKAGE = UP or PACKAGE = DOWN."),
     used(
@@ -251,7 +251,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
         "Where it must hold: SAME_NODE, ANY_NODE or DIFFERENT_NODE.",
     ),
     used("WEIGHT_NAME", "A CAPACITY_NAME of the cluster file."),
-    used("WEIGHT_VALUE", "How much of it the package needs."),
+    used("WEIGHT_VALUE", "The amount that the package needs."),
     used(
         "USER_NAME",
         "Up to eight users who may run and halt this package without being root, or ANY_USER.",
@@ -274,7 +274,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     inert("STORAGE_GROUP", "disk groups of CVM need HP-UX"),
     inert("MODULE_NAME", "the file itself shows which parameters it has").unless(&["*"]),
     inert("MODULE_VERSION", "the file itself shows which parameters it has").unless(&["*"]),
-    inert("OPERATION_SEQUENCE", "RUN_SCRIPT decides about the order"),
+    inert("OPERATION_SEQUENCE", "RUN_SCRIPT determines the order"),
     inert("LOG_LEVEL", "the log has all messages").unless(&["*"]),
 ];
 

@@ -66,7 +66,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
     };
     let text = match text::read(bytes) {
         Ok(text) if !text.contains(&0) => text,
-        Ok(_) => return wrong(problem(&pos(0, 0), "this is not a text file in UTF-8")),
+        Ok(_) => return wrong(problem(&pos(0, 0), "not a UTF-8 text file")),
         Err(error) => return wrong(problem(&pos(error.line() - 1, 0), error.to_string())),
     };
     let (mut entries, mut errors) = (Vec::new(), Vec::new());
@@ -89,7 +89,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         } else if let Some(at) = content.find(|c: char| c.is_control() && c != '\t') {
             errors.push(problem(&pos(index, at), "unexpected control character"));
         } else if let Some((at, found)) = misleading(content) {
-            errors.push(problem(&pos(index, at), format!("there is {found} here")));
+            errors.push(problem(&pos(index, at), format!("found {found}")));
         } else {
             entries.push(Entry {
                 keyword: word.to_uppercase(),

@@ -139,7 +139,7 @@ impl Notes {
         let Some(first) = self.once.insert(entry.keyword.clone(), entry.pos.clone()) else {
             return Ok(());
         };
-        let message = format!("{} is given twice, first in line {}", entry.keyword, first.line);
+        let message = format!("{} is already specified on line {}", entry.keyword, first.line);
         let twice = problem(&entry.pos, message);
         if GROUPS
             .iter()
@@ -246,7 +246,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
     };
     let wrong = |message: String, hint: Option<String>| Err(problem(&entry.pos, message).with_hint(hint));
     if find(other, word).is_some() {
-        let hint = format!("a {kind} file is named with {way}");
+        let hint = format!("specify a {kind} file with {way}");
         return wrong(format!("{word} belongs in a {kind} file"), Some(hint));
     }
     let name = word.trim_end_matches([':', '=']);
@@ -255,7 +255,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
         .filter(|(name, _)| find(table, name).is_some())
     {
         return wrong(
-            format!("missing blank after {name}"),
+            format!("missing space after {name}"),
             Some(format!("write '{name} VALUE'")),
         );
     }
@@ -270,7 +270,7 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
 
 /// The value of a group's later line, such as CAPACITY_VALUE, that needs an earlier one.
 fn needs<T>(found: Option<T>, entry: &Entry, before: &str) -> Result<T, Problem> {
-    found.ok_or_else(|| problem(&entry.pos, format!("{} needs a {before} before it", entry.keyword)))
+    found.ok_or_else(|| problem(&entry.pos, format!("{} must follow a {before}", entry.keyword)))
 }
 
 /// The first thing in a configuration that versions without modular packages cannot read, and its place.

@@ -159,7 +159,7 @@ pub(super) fn take(
 fn add<T: PartialEq>(list: &mut Vec<Spanned<T>>, entry: &Entry, value: T) -> Result<(), Problem> {
     if let Some(first) = list.iter().find(|first| first.value == value) {
         return Err(entry.wrong(format!(
-            "{} is given twice, first in line {}",
+            "{} is already specified on line {}",
             entry.value, first.pos.line
         )));
     }
@@ -184,7 +184,7 @@ fn file_system(fs: &mut FileSystem, entry: &Entry) -> Result<(), Problem> {
         "FS_TYPE" => fs.kind = value,
         "FS_MOUNT_OPT" if !value.is_empty() && !value.starts_with('-') => {
             let wrong = entry.wrong(format!(
-                "FS_MOUNT_OPT must begin with an option of mount, not '{value}'"
+                "FS_MOUNT_OPT must begin with a mount option, not '{value}'"
             ));
             return Err(wrong.with_hint(Some(format!("write \"-o {value}\""))));
         }
@@ -249,7 +249,7 @@ pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes
     let resources = modules.resources.iter();
     for (what, at) in unique.chain(resources.map(|it| (format!("the generic resource '{}'", it.name), &it.pos))) {
         if let Some(first) = seen.insert(what.clone(), at.line) {
-            error(at, format!("{what} is given twice, first in line {first}"));
+            error(at, format!("{what} is already specified on line {first}"));
         }
     }
 }

@@ -63,7 +63,7 @@ pub static MODULES: &[Module] = &[
     ),
     module(
         "dsau/systemd",
-        "Units of systemd that are started and monitored",
+        "systemd units that are started and monitored",
         "systemd_unit nginx.service\nservice_restart none",
     ),
     module(

@@ -109,7 +109,7 @@ pub(super) fn add_service<'a>(services: &'a mut Vec<Service>, entry: &Entry) -> 
     let name = entry.spanned(entry.word()?.to_string());
     if let Some(first) = services.iter().find(|service| service.name == name) {
         let line = first.name.pos.line;
-        return Err(entry.wrong(format!("the service '{name}' is given twice, first in line {line}")));
+        return Err(entry.wrong(format!("the service '{name}' is already specified on line {line}")));
     }
     let at = services.len();
     services.push(Service::new(name));
@@ -246,7 +246,7 @@ impl Reader {
                 let name = entry.spanned(entry.node_name()?);
                 if let Some(first) = nodes.iter().find(|node| **node == name) {
                     let line = first.pos.line;
-                    return Err(entry.wrong(format!("the node '{name}' is given twice, first in line {line}")));
+                    return Err(entry.wrong(format!("the node '{name}' is already specified on line {line}")));
                 }
                 nodes.push(name);
             }

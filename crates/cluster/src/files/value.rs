@@ -19,7 +19,7 @@ impl Entry {
         let value = self.text()?;
         match value.split_whitespace().nth(1) {
             None => Ok(value),
-            Some(second) => Err(self.wrong(format!("{} takes one value; '{second}' is a second one", self.keyword))),
+            Some(second) => Err(self.wrong(format!("{} takes one value; unexpected '{second}'", self.keyword))),
         }
     }
 
@@ -88,7 +88,7 @@ impl Entry {
         let hint = |seconds: u64| {
             let micros = seconds.checked_mul(1_000_000)?;
             let fits = seconds > 0 && (least..=most).contains(&micros);
-            fits.then(|| format!("times are in microseconds: {seconds} s are {micros}"))
+            fits.then(|| format!("times are in microseconds: {seconds} s is {micros}"))
         };
         let Ok(number) = word.parse::<u64>() else {
             let wrong = format!("{} must be a number of microseconds, not '{word}'", self.keyword);
@@ -111,7 +111,7 @@ impl Entry {
             Ok(seconds) if seconds <= SECONDS_MAX => Ok(Duration::from_secs(seconds)),
             Ok(micros) if micros >= 1_000_000 => {
                 let hint = format!(
-                    "times of packages are in seconds: {micros} microseconds are {}",
+                    "package timeouts are in seconds: {micros} microseconds is {} s",
                     micros / 1_000_000
                 );
                 let wrong = format!("{} must be at most {SECONDS_MAX} seconds, not {micros}", self.keyword);
@@ -229,7 +229,7 @@ impl Entry {
         let word = self.word()?;
         if let Some((host, _)) = word.split_once('.').filter(|(host, _)| !host.is_empty()) {
             let hint = match word.parse::<IpAddr>() {
-                Ok(_) => "write what hostname(1) prints there".to_string(),
+                Ok(_) => "use the output of hostname(1) on that node".to_string(),
                 Err(_) => format!("write '{host}'"),
             };
             let wrong = format!("{} must be a hostname without its domain, not '{word}'", self.keyword);

@@ -61,7 +61,7 @@ impl NodeAgent {
             let reply = match serde_json::from_slice(&line) {
                 Ok(request) => self.answer(&request),
                 Err(error) => Reply::Failed {
-                    why: format!("the request is not understood here ({error}); are the versions of dsau the same?"),
+                    why: format!("the request is not understood here ({error}); do all nodes have the same version of dsau?"),
                 },
             };
             let mut reply = serde_json::to_vec(&reply).map_err(io::Error::other)?;
@@ -189,7 +189,7 @@ impl NodeAgent {
         match crate::corosync::read(&path) {
             Ok(None) => Ok(()),
             _ => Err(format!(
-                "it runs in a cluster that dsau did not create, see {}; stop that cluster and remove the file first",
+                "it is a member of a cluster that dsau did not create, see {}; stop that cluster and remove the file first",
                 path.display()
             )),
         }
@@ -359,7 +359,7 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
         }
     }
     Err(format!(
-        "the quorum server {host} does not answer at port {QUORUM_SERVER_PORT}: {last}"
+        "the quorum server {host} is not responding on port {QUORUM_SERVER_PORT}: {last}"
     ))
 }
 

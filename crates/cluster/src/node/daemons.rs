@@ -151,13 +151,13 @@ fn join_corosync(paths: &Paths, deadline: Instant) -> Result<(), String> {
     let joined = if wait_for_answer("corosync", deadline, answers) {
         quorum_device::follow_quorum_server(paths)
     } else {
-        Err("Corosync does not answer; see its log".to_string())
+        Err("Corosync is not responding; see its log".to_string())
     };
     joined.map_err(|why| {
         if runs("corosync") {
             why
         } else {
-            "Corosync terminated while it started; see its log".to_string()
+            "Corosync exited during startup; see its log".to_string()
         }
     })
 }
@@ -196,7 +196,7 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     // Older than 2.1, crmadmin has no such option.
     let answers = || run("crmadmin", &["--pacemakerd"]).is_ok() || run("cibadmin", &["--query", "--local"]).is_ok();
     if !wait_for_answer("pacemakerd", deadline, answers) {
-        return Err("Pacemaker does not answer; see /var/log/pacemaker/pacemaker.log".to_string());
+        return Err("Pacemaker is not responding; see /var/log/pacemaker/pacemaker.log".to_string());
     }
     let halted = HaltedNodes::read(paths).to_string();
     let tell = || {

@@ -16,7 +16,7 @@ const OFF: i32 = 2;
 pub(super) enum FenceError {
     #[error("cannot run {}: {}", program.display(), dsau_base::diag::plain(&source.to_string()))]
     Run { program: PathBuf, source: io::Error },
-    #[error("the fence device of {node} ({agent}) does not answer within {} s", LIMIT.as_secs())]
+    #[error("the fence device of {node} ({agent}) did not respond within {} s", LIMIT.as_secs())]
     Timeout { node: String, agent: String },
     #[error("the fence device of {node} does not work: {reason}")]
     Failed { node: String, reason: String },
@@ -102,7 +102,7 @@ pub(super) fn check(
                 .flat_map(|text| text.lines());
             // Agents end their errors with advice to use -h.
             let mut lines = lines.map(str::trim).filter(|line| !line.contains("'-h' for usage"));
-            let last = lines.rfind(|line| !line.is_empty()).unwrap_or("it gave no reason");
+            let last = lines.rfind(|line| !line.is_empty()).unwrap_or("no error message");
             Err(FenceError::Failed {
                 node: node.to_string(),
                 reason: last.chars().take(300).collect(),

@@ -35,8 +35,7 @@ pub(super) enum SbdError {
     #[error("{0} has no message slots; if nothing else is on it, create them: 'sbd -d {0} create'")]
     NoSlots(String),
     #[error(
-        "{device} has a watchdog timeout of {watchdog} s and a msgwait of {msgwait} s: a node could count as fenced before \
-         its reset; with the cluster halted, run 'sbd -d {device} -1 {watchdog} -4 {} create'", 2 * watchdog
+        "{device} has a watchdog timeout of {watchdog} s and a msgwait of {msgwait} s: a node could be considered fenced before it has reset; with the cluster halted, run 'sbd -d {device} -1 {watchdog} -4 {} create'", 2 * watchdog
     )]
     Msgwait {
         device: String,
@@ -49,7 +48,7 @@ pub(super) enum SbdError {
         "sbd also reads {other}, so it could miss a reset request and keep the node running: remove it from {file}"
     )]
     OtherDevice { other: String, file: &'static str },
-    #[error("sbd needs the watchdog {0}: load its driver, or softdog where the machine has none")]
+    #[error("sbd needs the watchdog {0}: load its driver, or softdog if the machine has no hardware watchdog")]
     NoWatchdog(String),
     #[error("{device} is not a watchdog, so nothing would reset this node: correct SBD_WATCHDOG_DEV in {file}")]
     NotAWatchdog { device: String, file: &'static str },

@@ -26,7 +26,7 @@ pub enum MemberError {
         trouble: SshFailure,
     },
     /// It was reached, and the answer does not come.
-    #[error("node {node} does not answer within {seconds} s")]
+    #[error("node {node} did not respond within {seconds} s")]
     Silent {
         /// The node.
         node: String,
@@ -34,7 +34,7 @@ pub enum MemberError {
         seconds: u64,
     },
     /// It was reached, and no agent answers there.
-    #[error("node {node} does not answer: {why}")]
+    #[error("node {node} is not responding: {why}")]
     NoAgent {
         /// The node.
         node: String,

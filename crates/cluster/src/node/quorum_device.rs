@@ -129,7 +129,7 @@ mod tests {
         };
         assert!(
             !have_met(&[1, 2, 3], &votes(&[], false)),
-            "Corosync does not answer yet"
+            "Corosync is not responding yet"
         );
         assert!(!have_met(&[1, 2, 3], &votes(&[1, 3], false)));
         assert!(have_met(&[1, 2, 3], &votes(&[1, 2, 3], false)));

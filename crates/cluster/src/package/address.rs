@@ -420,7 +420,7 @@ fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
             return Ok(());
         }
         if Instant::now() >= deadline {
-            let error = format!("no link: the kernel cannot find out whether another host has {ip}");
+            let error = format!("no link: the kernel cannot detect whether another host has {ip}");
             return Err(io::Error::other(error).into());
         }
         std::thread::sleep(Duration::from_millis(20));

@@ -360,7 +360,7 @@ pub fn migrate(
         .filter(|old| !config.services.iter().any(|new| new.name == old.name));
     warnings.extend(dropped.map(|service| {
         format!(
-            "the service {} has no SERVICE_CMD in the script, and is left out",
+            "the service {} has no SERVICE_CMD in the script, and is omitted",
             service.name
         )
     }));

@@ -149,7 +149,7 @@ impl<'a> Release<'a> {
                 .is_some()
             {
                 self.log
-                    .line(&format!("Removed IP address {ip}, which the script had left"));
+                    .line(&format!("Removed IP address {ip}, which the script had left behind"));
             }
         }
         Ok(())
@@ -179,7 +179,7 @@ impl<'a> Release<'a> {
                 break;
             }
             let Err(why) = tool::run_within(STORAGE_TIMEOUT, &["umount", "--no-canonicalize", "--", point]) else {
-                self.log.line(&format!("Unmounted {point}, which the script had left"));
+                self.log.line(&format!("Unmounted {point}, which the script had left behind"));
                 self.unmounted_any.set(true);
                 break;
             };

@@ -86,7 +86,7 @@ pub enum RequestError {
     #[error("the change of package {0} is still pending")]
     Pending(String),
     /// The file has errors here.
-    #[error("cannot read the package file; are the versions of dsau the same?")]
+    #[error("cannot read the package file; do all nodes have the same version of dsau?")]
     Unreadable,
     /// It is not applied here.
     #[error("{0} is not a configured package name")]

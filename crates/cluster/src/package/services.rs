@@ -203,7 +203,7 @@ impl Services {
             let why = if cannot_run {
                 "its command cannot be run"
             } else {
-                "no restarts are left"
+                "restart limit reached"
             };
             self.log.line(&format!("Service {name} {how}; {why}"));
             let report = table.stage == Stage::Up;
@@ -266,9 +266,8 @@ impl Services {
         drop(table);
         if !timeout.is_zero() {
             let seconds = timeout.as_secs();
-            self.log.line(&format!(
-                "Service {name} did not end within {seconds} seconds and is killed"
-            ));
+            self.log
+                .line(&format!("Service {name} did not stop within {seconds} s; killing it"));
         }
         if let Some(group) = group {
             session::kill_group(group);
@@ -307,7 +306,7 @@ impl Services {
             .collect();
         if !failed.is_empty() {
             return Err(format!(
-                "failed while the package started: service {}",
+                "failed during package startup: service {}",
                 failed.join(", ")
             ));
         }

@@ -57,7 +57,7 @@ pub(super) fn start(state: &StateDir, log: &PackageLog) -> io::Result<ProcessId>
         .stderr(log.output()?);
     session::new_session(&mut guard);
     let child = guard.spawn()?;
-    session::identify(child.id()).ok_or_else(|| io::Error::other("the supervisor ended at once"))
+    session::identify(child.id()).ok_or_else(|| io::Error::other("the supervisor exited immediately"))
 }
 
 /// The guard: starts the supervisor, which inherits the socket as standard input, and waits for it.

@@ -88,7 +88,7 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
         };
         troubles.push(match failure.task.as_str() {
             "stop" if blocked => trouble(
-                format!("package {package} could not be halted on {node}, and runs nowhere else until that is repaired: {reason}"),
+                format!("package {package} could not be halted on {node}, and cannot run elsewhere until this is fixed: {reason}"),
                 format!("after the repair: 'cmmodpkg -e -n {node} {package}'"),
             ),
             _ => trouble(
@@ -138,7 +138,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             let why = match last {
                 Some(last) if last.status == "pending" => "its fence device has not answered yet".to_string(),
                 Some(last) if last.status == "failed" && !last.reason.is_empty() => last.reason.clone(),
-                Some(last) if last.status == "failed" => "its fence device fails".to_string(),
+                Some(last) if last.status == "failed" => "its fence device is failing".to_string(),
                 _ => match action_in_progress(state) {
                     Some(action) => format!("Pacemaker is waiting for {action}"),
                     None => "fencing is being requested".to_string(),
@@ -146,7 +146,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             };
             Trouble {
                 what: format!(
-                    "node {name} failed and is not fenced: {why}; until then its packages start nowhere else"
+                    "node {name} failed and is not fenced: {why}; until then, its packages cannot start elsewhere"
                 ),
                 hint: format!(
                     "only if {name} is powered off, confirm that on a running node: 'stonith_admin --confirm {name}'"

@@ -210,7 +210,7 @@ impl Child {
         };
         let (program, arguments) = argv
             .split_first()
-            .ok_or_else(|| io::Error::other("there is nothing to start"))?;
+            .ok_or_else(|| io::Error::other("empty command"))?;
         let mut command = Command::new(program);
         command.args(arguments).envs(launch.env.iter().cloned());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());

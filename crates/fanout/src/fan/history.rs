@@ -241,7 +241,7 @@ pub fn list(dir: &Path, tool: &str) -> io::Result<Vec<PathBuf>> {
 pub fn read(path: &Path) -> io::Result<RunReport> {
     let mut text = String::new();
     fs::File::open(path)?.take(LIMIT).read_to_string(&mut text)?;
-    serde_json::from_str(&text).map_err(|e| io::Error::other(format!("not a report: {e}")))
+    serde_json::from_str(&text).map_err(|e| io::Error::other(format!("invalid report: {e}")))
 }
 
 #[cfg(test)]

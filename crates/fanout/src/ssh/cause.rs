@@ -56,7 +56,7 @@ impl Cause {
     /// What an administrator can do about it.
     pub fn hint(self) -> Option<&'static str> {
         match self {
-            Cause::HostKeyUnknown | Cause::Auth => Some("set up the trust with 'csshsetup HOST'"),
+            Cause::HostKeyUnknown | Cause::Auth => Some("set up ssh trust with 'csshsetup HOST'"),
             Cause::HostKeyChanged => Some(
                 "find out why; only if the host was reinstalled, replace the old key with 'csshsetup --new-host-key HOST'",
             ),

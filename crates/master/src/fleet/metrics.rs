@@ -35,7 +35,7 @@ pub fn openmetrics(hosts: &[HostView]) -> String {
         "The revision of the last run, with staging.",
         |host| i64::try_from(host.revision?).ok(),
     );
-    each("dsau_host_seen_timestamp_seconds", "The last sign of life.", |host| {
+    each("dsau_host_seen_timestamp_seconds", "Time of the last contact.", |host| {
         (host.seen > 0).then_some(host.seen)
     });
     each(

@@ -55,7 +55,7 @@ pub(super) fn diff(old: &TreeState, new: &TreeState, contents: &Contents, show_p
                     lines.extend(hunks)
                 }
             }
-            _ => lines.push(format!("{summary}: binary, too long or not kept").into()),
+            _ => lines.push(format!("{summary}: binary, too large or not stored").into()),
         }
     }
     lines

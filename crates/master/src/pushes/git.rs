@@ -70,7 +70,7 @@ fn git(place: &Path, query: &[&str]) -> io::Result<Option<String>> {
     match outcome.status {
         0 => Ok(first),
         status => Err(io::Error::other(
-            first.unwrap_or(format!("git ended with status {status}")),
+            first.unwrap_or(format!("git exited with status {status}")),
         )),
     }
 }

@@ -85,7 +85,7 @@ pub(super) fn restore(
             && contents.open(&current).is_err()
         {
             let why =
-                format!("{path} would be lost: its content is not kept, as it may be too large; move it away first");
+                format!("{path} would be lost: its content is not in the history (it may be too large); move it aside first");
             return Err(io::Error::other(why));
         }
         if let Some(old) = old

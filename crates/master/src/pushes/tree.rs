@@ -249,7 +249,7 @@ impl TreeState {
             let mut object = TreeObject::of(&Entry::of(path.into(), &before), ObjectKind::File, began);
             (object.digest, object.size) = read(&file)?;
             if strict && (Stamp::of(&file_meta(&file)?) != Stamp::of(&before) || object.size != before.size()) {
-                return Err(io::Error::other("file changed while it was read"));
+                return Err(io::Error::other("file changed while being read"));
             }
             Ok(object)
         };

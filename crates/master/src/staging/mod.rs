@@ -45,7 +45,7 @@ pub enum StagingError {
     Freeze(#[source] io::Error),
     #[error("cannot update the records of the master: {0}")]
     Write(#[from] io::Error),
-    #[error("{0} in the working tree is a symbolic link, and staging cannot freeze what lies behind it")]
+    #[error("{0} in the working tree is a symbolic link, and staging cannot freeze its target")]
     Link(&'static str),
     #[error("the working tree has no inputs/cfagent.conf")]
     NoPolicy,

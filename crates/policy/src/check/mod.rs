@@ -129,10 +129,10 @@ pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         report(pos, "mode string is incomplete", Some(hint));
     }
     if rule.promiser == "=" {
-        let hint = "an attribute is written name=value, without blanks";
+        let hint = "an attribute is written name=value, without spaces";
         report(
             rule.pos.clone(),
-            "a lone '=' is taken for the name of an object",
+            "a lone '=' is treated as the name of an object",
             Some(hint),
         );
     }
@@ -140,7 +140,7 @@ pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         report(
             again.pos.clone(),
             "redefinition of links= option",
-            Some("the last one counts"),
+            Some("the last one wins"),
         );
     }
     let copies = rule.attrs.get("rotate").filter(|_| rule.section == Section::Disable);
@@ -199,7 +199,7 @@ fn strategy(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
         for (_, weight, pos) in pairs {
             if weight_of(weight).is_none() {
                 let text = "strategy distribution weight must be an integer";
-                report(pos.clone(), text.into(), Some("a weight is 0 or more"));
+                report(pos.clone(), text.into(), Some("a weight must not be negative"));
             }
         }
     }

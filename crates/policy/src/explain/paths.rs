@@ -94,7 +94,7 @@ fn last_words(mentions: &mut [Mention]) -> Vec<String> {
         if let [.., before, last] = live.as_slice() {
             let (before, last) = (&mentions[*before], &mentions[*last]);
             facts.push(format!(
-                "{aspect}: {} at {} has the last word, after {} at {}",
+                "{aspect}: {} at {} takes precedence over {} at {}",
                 last.section, last.pos, before.section, before.pos
             ));
         }

@@ -96,10 +96,10 @@ pub(super) fn left_out(program: &Program, rule: &Rule, path: &BStr, levels: usiz
         _ => values("include"),
     };
     if fits(&chosen).is_none() && (!chosen.is_empty() || rule.section == Section::Tidy) {
-        return Some("its patterns do not match it".into());
+        return Some("the rule's patterns do not match it".into());
     }
     if let Some(pattern) = fits(&values("exclude")) {
-        return Some(format!("exclude={pattern} leaves it out"));
+        return Some(format!("exclude={pattern} excludes it"));
     }
     let parts: Vec<&[u8]> = path.rsplit(|byte| *byte == b'/').take(levels).collect();
     let ignored = |pattern: &BString| {

@@ -48,7 +48,7 @@ fn rules_for_a_file_are_listed_in_run_order() {
     let explained = explain(&read(policy), "/etc/motd".into());
     assert_eq!(
         explained.facts,
-        ["mode: files at p.cf:8:2 has the last word, after files at p.cf:4:2"]
+        ["mode: files at p.cf:8:2 takes precedence over files at p.cf:4:2"]
     );
     assert!(!explain(&read(policy), "/usr/x".into()).known);
 }
@@ -68,7 +68,7 @@ fn lists_and_recursion_reach_the_path() {
     );
     assert_eq!(
         lines("/srv/b/f.bak"),
-        ["checks it in the sweep of /srv/b, but exclude=*.bak leaves it out"]
+        ["checks it in the sweep of /srv/b, but exclude=*.bak excludes it"]
     );
     assert!(lines("/srv/b/f/g").is_empty() && lines("/srv/c").is_empty());
     assert_eq!(lines("/d/b/x/y"), ["copies it from mars:/m/b in the sweep of /d/b"]);

@@ -108,7 +108,7 @@ fn one_class(
     let negated = program.context.negated().contains(name);
     let state = match program.context.has(name) {
         true => "is set now",
-        false if negated => "is false: -N negates it, whatever sets it",
+        false if negated => "is false: -N overrides every definition",
         false => "is not set now",
     };
     let reading = own.iter().any(|definer| definer.when == When::Reading);
@@ -213,7 +213,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
         }
     } else {
         facts.push(format!(
-            "$({name}) is not set now: it stays in the text as it is written"
+            "$({name}) is not set now and is left unexpanded"
         ));
     }
     for assignment in program.text.iter().flat_map(|text| &text.assignments) {

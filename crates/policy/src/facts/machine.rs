@@ -141,7 +141,7 @@ impl World for Machine {
         if text.len() as u64 > POLICY_LIMIT {
             return Err(io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                "a policy file may not be larger than 64 MiB",
+                "a policy file must not exceed 64 MiB",
             ));
         }
         Ok((path, text))
@@ -278,7 +278,7 @@ fn trusted(program: &Path) -> io::Result<()> {
     for (what, meta) in [("it", file), ("its directory", dir.self_meta()?)] {
         let group = meta.mode() & 0o020 != 0 && meta.gid() != 0;
         if !(meta.uid() == 0 || meta.uid() == own) || group || meta.mode() & 0o002 != 0 {
-            let text = format!("{} is not run: others own {what} or may write it", program.display());
+            let text = format!("{} is not run: {what} is owned by another user or writable by others", program.display());
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
     }
@@ -385,17 +385,17 @@ mod tests {
         };
         let mode = |path: &Path, bits| fs::set_permissions(path, fs::Permissions::from_mode(bits)).unwrap();
         mode(&module, 0o757);
-        refused("others own it or may write it");
+        refused("it is owned by another user or writable by others");
         mode(&module, 0o755);
         mode(dir.path(), 0o777);
-        refused("others own its directory or may write it");
+        refused("its directory is owned by another user or writable by others");
         mode(dir.path(), 0o755);
         if nix::unistd::geteuid().is_root() {
             // Write access for a group other than 0 is refused.
             let group = |gid| std::os::unix::fs::chown(&module, None, Some(gid)).unwrap();
             group(65534);
             mode(&module, 0o775);
-            refused("others own it or may write it");
+            refused("it is owned by another user or writable by others");
             group(0);
             let said = machine.run_module("hello".into(), "you".into(), "".into());
             assert_eq!(said.unwrap().unwrap().text, "+hello you\n");

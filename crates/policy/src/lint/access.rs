@@ -7,16 +7,16 @@ use crate::{Body, Rule, Section, satisfy};
 
 /// Paths that not everybody should read, with the reason.
 static PRIVATE: &[(&str, &str)] = &[
-    ("/", "all files of the server"),
-    ("/etc", "it contains passwords and keys of the server"),
+    ("/", "all files on the server"),
+    ("/etc", "it contains the server's passwords and keys"),
     ("/etc/shadow", "passwords"),
-    ("/etc/ssh", "keys of the server"),
-    ("/root", "the home of root"),
+    ("/etc/ssh", "the server's keys"),
+    ("/root", "root's home directory"),
     ("/home", "all homes"),
     ("/var", "it contains mail, spools and keys"),
-    ("/var/opt/dsau/cfengine/ppkeys", "keys of the server"),
-    ("/var/cfengine/ppkeys", "keys of the server"),
-    ("/var/lib/cfengine2/ppkeys", "keys of the server"),
+    ("/var/opt/dsau/cfengine/ppkeys", "the server's keys"),
+    ("/var/cfengine/ppkeys", "the server's keys"),
+    ("/var/lib/cfengine2/ppkeys", "the server's keys"),
 ];
 
 /// One path of an admit or deny rule.
@@ -74,9 +74,9 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         }
         let private = PRIVATE.iter().find(|(path, _)| admit.path == *path);
         let keys = admit.path.ends_with(b"/ppkeys") || admit.path.ends_with(b"localhost.priv");
-        let why = private.map(|(_, why)| *why).or(keys.then_some("keys of the server"));
+        let why = private.map(|(_, why)| *why).or(keys.then_some("the server's keys"));
         if let Some(why) = why.filter(|_| admit.for_all()) {
-            let message = format!("everybody may read {}: {why}", admit.path);
+            let message = format!("any host can read {}: {why}", admit.path);
             found.push((
                 "open-admit",
                 admit,
@@ -87,7 +87,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
     for deny in &denies {
         for host in deny.hosts.iter().filter(|host| host.starts_with(b".") && *host != ".*") {
-            let message = format!("{host} denies the whole domain, but cfservd before 0.3 matches no host with it");
+            let message = format!("{host} denies the whole domain, but it matches no host in cfservd before 0.3");
             found.push(("leading-dot", deny, message, "put '*' before the dot"));
         }
     }

@@ -98,7 +98,7 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
     if !open_to_all(&mode) || object.contains_str("/dev/") || object.ends_with(b"/dev") {
         return;
     }
-    let message = format!("mode={mode} lets everybody write {object}");
+    let message = format!("mode={mode} makes {object} world-writable");
     let hint = match rule.section {
         Section::Directories => "1777 prevents users from removing each other's files",
         _ => "o-w removes the permission",
@@ -139,7 +139,7 @@ fn command(lint: &mut Lint<'_>, text: &BStr, pos: &Pos) {
         .iter()
         .find(|dir| super::access::covers(dir.as_bytes().as_bstr(), program.as_bstr()))
     {
-        let message = format!("{} is run, but everybody may put a file into {dir}", program.as_bstr());
+        let message = format!("{} is executed, but {dir} is world-writable", program.as_bstr());
         lint.warn(
             "command-in-tmp",
             pos,
@@ -219,7 +219,7 @@ fn purge(lint: &mut Lint<'_>, rule: &Rule) {
                 "clears-system",
                 &dest.pos,
                 message,
-                "only ignore= protects what is there",
+                "only ignore= protects existing files",
             );
         }
     }

@@ -143,7 +143,7 @@ impl Check<'_> {
             };
             if !file.is_dir {
                 let message = format!("{} is outside the class directories: no host gets it", file.path);
-                let hint = format!("files for every host are in {ALL}, with their whole path: {ALL}/etc/motd");
+                let hint = format!("files for every host are in {ALL}, with their full path: {ALL}/etc/motd");
                 self.warn(
                     "golden-directory",
                     self.pos(file.path.as_bstr(), 1),
@@ -179,7 +179,7 @@ impl Check<'_> {
         for (class, pos) in asked {
             if class.ends_with(b"_changed") && !made.contains(&class) && !definers.by_name.contains_key(&class) {
                 let near = did_you_mean(class.as_bstr(), made.iter().filter_map(|name| name.to_str().ok()));
-                let message = format!("{class} names no file of {}, so it never holds", self.dir);
+                let message = format!("{class} matches no file in {}, so it is never defined", self.dir);
                 self.warn("golden-class", pos, message, near);
             }
         }
@@ -203,7 +203,7 @@ impl Check<'_> {
             };
             if let Some(file) = kept.get(&path) {
                 let message = format!(
-                    "{path} is changed here and restored from {}/{}: each run does both again",
+                    "{path} is changed here and restored from {}/{}: both happen on every run",
                     self.dir, file.path
                 );
                 let hint = "make the change in the golden file, or remove the golden file";
@@ -215,7 +215,7 @@ impl Check<'_> {
     fn content(&mut self, file: &GoldenFile) {
         let (_, path) = file.parts();
         if file.mode & 0o002 != 0 && path.starts_with(b"/etc/") {
-            let message = format!("mode {:o} lets everybody write {path} on the hosts", file.mode);
+            let message = format!("mode {:o} makes {path} world-writable on the hosts", file.mode);
             let hint = format!("chmod o-w {}/{}", self.dir, file.path);
             self.warn("world-writable", self.pos(file.path.as_bstr(), 1), message, Some(hint));
         }
@@ -342,7 +342,7 @@ mod tests {
         let found = findings(&policy, &[("all/etc/motd", 0o644, "")]);
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("golden-class "), "{found:?}");
-        assert!(found[0].contains("etc_mot_changed names no file"), "{found:?}");
+        assert!(found[0].contains("etc_mot_changed matches no file"), "{found:?}");
     }
 
     #[test]
@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(
             found,
             [
-                "world-writable M/all/etc/a:1: mode 666 lets everybody write /etc/a on the hosts",
+                "world-writable M/all/etc/a:1: mode 666 makes /etc/a world-writable on the hosts",
                 "unfilled-token M/all/etc/a:2: <%HOST%> is a template token that was never replaced",
             ]
         );

@@ -68,31 +68,31 @@ pub static CHECKS: &[Check] = &[
     ("unused-class", "a class that is defined but never used"),
     ("no-turn", "rules whose action is not in the action sequence"),
     ("unset-variable", "a variable that is used and never set"),
-    ("variable-too-late", "a variable that a function gets before it is set"),
+    ("variable-too-late", "a variable that is passed to a function before it is set"),
     ("unused-variable", "a variable that is set and never used"),
-    ("contradiction", "promises that want different things of one object"),
+    ("contradiction", "conflicting promises for the same object"),
     (
         "edited-copy",
-        "a file that is edited, and put back by a copy in each run",
+        "a file that is edited and then overwritten by a copy on every run",
     ),
-    ("made-and-removed", "an object that one rule makes and another removes"),
+    ("made-and-removed", "an object that one rule creates and another removes"),
     ("shadowed-admit", "an admit rule that an earlier one shadows"),
     ("denied-admit", "an admit rule that a deny rule cancels"),
-    ("open-admit", "everybody may read what only few should"),
+    ("open-admit", "sensitive files that any host can read"),
     ("leading-dot", "a deny rule that older servers ignore"),
-    ("world-writable", "a mode that lets everybody write"),
+    ("world-writable", "a world-writable mode"),
     ("command-in-tmp", "a command that any user can replace"),
     (
         "recursive-mode",
-        "a rule that gives everything in a directory of the system one mode",
+        "a rule that sets one mode on everything in a system directory",
     ),
     (
         "clears-system",
-        "a tidy or a purge that clears a directory of the system",
+        "a tidy or purge that empties a system directory",
     ),
     (
         "unknown-value",
-        "a value that a setting or an attribute does not have, or a filter that does not exist",
+        "an invalid value of a setting or attribute, or an undefined filter",
     ),
     ("chooses-nothing", "a rule that cannot match any file"),
     (
@@ -100,9 +100,9 @@ pub static CHECKS: &[Check] = &[
         "a group that has the name of a host which is not its member",
     ),
     ("split-url", "a URL in a variable that a rule splits at its colons"),
-    ("unfilled-token", "a token of a template that has no value"),
+    ("unfilled-token", "a template token without a value"),
     ("golden-directory", "a directory of golden files that no host gets"),
-    ("golden-class", "a class of a changed file that names no golden file"),
+    ("golden-class", "a changed-file class that matches no golden file"),
 ];
 
 struct Lint<'a> {

@@ -157,7 +157,7 @@ fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &
     let moved_first = b.attrs.get("destination").is_some() || a.section == Section::Links;
     if makes && removes && !other_kind && !moved_first {
         let message = format!(
-            "{object} is removed here, and made by {} at {}",
+            "{object} is removed here, but created by {} at {}",
             a.section.name(),
             a.pos
         );

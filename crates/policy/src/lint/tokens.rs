@@ -21,7 +21,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             "unfilled-token",
             &pos,
             message,
-            "write the value there, or make the file with crender(1)",
+            "fill in the value, or generate the file with crender(1)",
         );
     }
 }

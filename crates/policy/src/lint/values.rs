@@ -90,7 +90,7 @@ fn wrong_patterns(lint: &Lint<'_>, found: &mut Vec<(Pos, String, String)>) {
 
 fn unknown_word(name: &str, value: &BString, words: &[&str]) -> Option<(String, String)> {
     let hint = hint_of_words(value.as_bstr(), words)?;
-    Some((format!("{name}= has no value '{value}'"), hint))
+    Some((format!("invalid value '{value}' for {name}="), hint))
 }
 
 fn unknown_signal(value: &BStr) -> Option<(String, String)> {
@@ -102,7 +102,7 @@ fn unknown_signal(value: &BStr) -> Option<(String, String)> {
         .collect();
     let near = did_you_mean(value, names.iter().map(String::as_str));
     Some((
-        format!("there is no signal '{value}', so none is sent"),
+        format!("unknown signal '{value}': nothing is sent"),
         near.unwrap_or_else(|| "kill -l lists them".into()),
     ))
 }
@@ -113,7 +113,7 @@ fn unknown_filter(value: &BString, filters: &[BString]) -> Option<(String, Strin
     }
     let near = did_you_mean(value, filters.iter().filter_map(|name| name.to_str().ok()));
     Some((
-        format!("there is no filter '{value}', so nothing is filtered"),
+        format!("undefined filter '{value}': nothing is filtered"),
         near.unwrap_or_else(|| "filters: defines them".into()),
     ))
 }

@@ -112,7 +112,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         };
         let message = format!("{written} is used{times}, but nothing sets '{name}'");
         let hint = near.or_else(|| {
-            Some("set it in control: or in the environment; otherwise the text stays as it is written".into())
+            Some("set it in control: or in the environment; otherwise it is left unexpanded".into())
         });
         lint.say("unset-variable", severity, &pos, message, hint);
     }
@@ -185,7 +185,7 @@ fn too_late(lint: &mut Lint<'_>) {
             later.remove(&assignment.name);
         }
     }
-    let hint = "functions are evaluated in text order, while the policy is read";
+    let hint = "functions are evaluated in order while the policy is parsed";
     for (pos, message) in found {
         lint.warn("variable-too-late", &pos, message, hint);
     }
@@ -215,7 +215,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
         .collect();
     for (name, pos) in own {
         let hint = did_you_mean(name, names::SCALARS.iter().chain(names::LISTS).copied());
-        let message = format!("nothing uses the variable '{name}'");
+        let message = format!("unused variable '{name}'");
         lint.say("unused-variable", Severity::Note, pos, message, hint);
     }
 }

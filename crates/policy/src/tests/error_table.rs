@@ -308,7 +308,7 @@ static WARNINGS: &[(&str, &str, &str)] = &[
     ),
     (
         "files:\n  /x mode = 644\n",
-        "2:11: a lone '=' is taken for the name of an object",
+        "2:11: a lone '=' is treated as the name of an object",
         "files:\n  /x mode=644\n",
     ),
     (

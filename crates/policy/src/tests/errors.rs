@@ -81,22 +81,22 @@ fn error_shows_line_caret_and_hint() {
 fn unclosed_bracket_is_reported_at_its_start() {
     assert_eq!(
         errors("control:\n  actionsequence = ( shellcommands\nshellcommands:\n  \"/bin/echo x\"\n"),
-        ["2:20: syntax error: the bracket of 'actionsequence = (' is never closed"]
+        ["2:20: syntax error: missing ')' after 'actionsequence = ('"]
     );
     assert_eq!(
         errors("control:\n  a = ( b\n  c = ( d )\n any::\n  e = ( f\n"),
         [
-            "2:7: syntax error: the bracket of 'a = (' is never closed",
-            "5:7: syntax error: the bracket of 'e = (' is never closed"
+            "2:7: syntax error: missing ')' after 'a = ('",
+            "5:7: syntax error: missing ')' after 'e = ('"
         ]
     );
     assert_eq!(
         errors("editfiles:\n  { /f\n    AppendIfNoSuchLine \"x\"\n  { /g\n  }\nfiles:\n  /x\n"),
-        ["2:3: syntax error: the brace is never closed"]
+        ["2:3: syntax error: missing closing brace"]
     );
     assert_eq!(
         errors("files:\n  \"/x\n"),
-        ["2:3: syntax error: unterminated quoted text"]
+        ["2:3: syntax error: unterminated string"]
     );
 }
 
@@ -222,13 +222,13 @@ fn missing_quote_hint_names_the_opening_line() {
     // The text must not become a command `/bin/b"`.
     assert_eq!(
         hints("shellcommands:\n  \"/bin/a\n  \"/bin/b\"\n  \"/bin/c\"\n"),
-        [(2, "it would end in the middle of a later line".to_string())]
+        [(2, "the next quote is in the middle of a later line".to_string())]
     );
     assert_eq!(
         hints("shellcommands:\n  \"/bin/a\n\n  \" \"/bin/b\n"),
         [(
             4,
-            "the text that begins in line 2 spans lines; is its quote missing?".to_string()
+            "the string that starts on line 2 spans several lines; is its closing quote missing?".to_string()
         )]
     );
 }

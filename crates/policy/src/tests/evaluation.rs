@@ -100,14 +100,14 @@ fn members_join_calls_and_classes() {
 
 #[test]
 fn class_expression_has_no_blanks() {
-    let torn = "is only a part of a class expression";
+    let torn = "is an incomplete class expression";
     for (member, wanted) in [
         ("linux . hpux", torn),
         ("linux. hpux", torn),
         ("! linux", torn),
         (
             "!FileExists (/etc/passwd)",
-            "no space is allowed between FileExists and its bracket",
+            "no space is allowed between FileExists and '('",
         ),
         ("linux.(FileExists(/a)", "is not a valid class expression"),
     ] {
@@ -283,7 +283,7 @@ fn control_lists_accumulate() {
     assert_eq!(
         errors("control:\n x = ( \"$(x) y\" )\n tz = ( $(timezone) )\n Split = ( ab )\n"),
         [
-            "2:8: the value of 'x' names 'x' itself, which is not set",
+            "2:8: the value of 'x' refers to 'x' itself, which is not set",
             "3:9: timezone undefined variable",
             "4:12: Split must be one character other than '/'"
         ]

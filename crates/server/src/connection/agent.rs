@@ -77,7 +77,7 @@ impl Connection<'_> {
                     self.channel.flush()?;
                 }
                 Err(RecvTimeoutError::Disconnected) => {
-                    return self.refuse_start(id, program.as_ref(), &io::Error::other("the agent disappeared"));
+                    return self.refuse_start(id, program.as_ref(), &io::Error::other("the agent exited unexpectedly"));
                 }
             }
         }

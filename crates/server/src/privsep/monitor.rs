@@ -122,7 +122,7 @@ impl NetworkProcess {
         if let Some(running) = &state.running {
             let packet = ControlMessage::SetMaxConnections.packet(&encode_count(max_connections));
             if let Err(error) = fd_passing::send(running.control.as_fd(), &packet, &[], false) {
-                ::log::warn!("cannot tell the network process the new MaxConnections: {error}");
+                ::log::warn!("cannot pass the new MaxConnections to the network process: {error}");
             }
         }
     }
@@ -163,7 +163,7 @@ impl NetworkProcess {
         match ControlMessage::parse(answer) {
             Some((ControlMessage::Ready, text)) => {
                 self.epoll.add(&control, EpollEvent::new(EpollFlags::EPOLLIN, 0))?;
-                ::log::debug!("the network process {} serves as {}", child.id(), self.user.name);
+                ::log::debug!("network process {} is running as {}", child.id(), self.user.name);
                 state.running = Some(RunningProcess {
                     child,
                     control,
@@ -199,7 +199,7 @@ impl NetworkProcess {
                 Ok(_) => ::log::info!("the network process was restarted"),
                 Err(error) => {
                     let delay = state.schedule_restart();
-                    ::log::error!("the network process cannot be started, next try in {delay:?}: {error}");
+                    ::log::error!("cannot start the network process, retrying in {delay:?}: {error}");
                     return Some(delay);
                 }
             }
@@ -242,7 +242,7 @@ impl NetworkProcess {
         let how = match (error, &status) {
             (Some(error), _) => error.to_string(),
             (None, Ok(Some(status))) => status.to_string(),
-            (None, _) => "it hung up".to_string(),
+            (None, _) => "it closed the connection".to_string(),
         };
         if matches!(status, Ok(None)) {
             state.ending = Some(running.child);
@@ -251,7 +251,7 @@ impl NetworkProcess {
             state.restart_delay = MIN_RESTART_DELAY;
         }
         let delay = state.schedule_restart();
-        ::log::error!("the network process ended ({how}): it is started again in {delay:?}");
+        ::log::error!("the network process exited ({how}); restarting it in {delay:?}");
         delay
     }
 }
@@ -304,5 +304,5 @@ impl Supervision {
 pub(super) fn handle_one(control: BorrowedFd<'_>) {
     let mut buffer = [0; MAX_CONTROL];
     let (count, fds) = fd_passing::receive(control, &mut buffer, true).unwrap();
-    Supervision::new(1).handle(&buffer[..count], fds, &|_, _| panic!("a connection came"));
+    Supervision::new(1).handle(&buffer[..count], fds, &|_, _| panic!("unexpected connection"));
 }

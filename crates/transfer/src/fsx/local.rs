@@ -148,7 +148,7 @@ impl Read for Exact<'_> {
         if read == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "the file became shorter while it was read",
+                "file shrank while being read",
             ));
         }
         self.left -= read as u64;

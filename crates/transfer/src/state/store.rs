@@ -172,7 +172,7 @@ fn checked_body(bytes: &[u8]) -> Result<&[u8], String> {
     if bytes.len() as u64 > MAX_BYTES {
         return Err("it is too large".into());
     }
-    let (head, body) = bytes.split_once_str("\n").ok_or("it has no first line")?;
+    let (head, body) = bytes.split_once_str("\n").ok_or("it has no header")?;
     let sum = head.strip_prefix(MAGIC.as_bytes()).ok_or("it has an invalid header")?;
     if sum != blake3::hash(body).to_hex().as_bytes() {
         return Err("its checksum is wrong".into());
@@ -226,7 +226,7 @@ mod tests {
         let store = Store::reading(top.path());
         let (list, damage) = store.read::<Vec<u32>>("list").unwrap();
         assert!(list.is_empty());
-        assert!(damage.unwrap().to_string().ends_with("(it has no first line)"));
+        assert!(damage.unwrap().to_string().ends_with("(it has no header)"));
         assert!(store.update("list", |list: &mut Vec<u32>| list.push(1)).is_err());
         assert!(store.remove("list").is_err());
         assert_eq!(fs::read(top.path().join("list")).unwrap(), b"junk");

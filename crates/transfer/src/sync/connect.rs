@@ -120,7 +120,7 @@ pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> 
     let mut found: Vec<SocketAddr> = Vec::new();
     for address in (server, port)
         .to_socket_addrs()
-        .map_err(|_| unknown("the name has no address; try its fully qualified name"))?
+        .map_err(|_| unknown("the name does not resolve; try its fully qualified name"))?
     {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         if !found.contains(&address) {
@@ -128,7 +128,7 @@ pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> 
         }
     }
     if found.is_empty() {
-        Err(unknown("the name has no address; try its fully qualified name"))
+        Err(unknown("the name does not resolve; try its fully qualified name"))
     } else {
         Ok(found)
     }
@@ -265,7 +265,7 @@ impl ConnectParams {
         match stream.next().map_err(|e| self.lost(e))? {
             (_, Reply::Revision(revision)) => Ok(revision),
             _ => Err(SourceError::Protocol(format!(
-                "{} did not name its revision",
+                "{} did not send its revision",
                 self.server
             ))),
         }
@@ -326,7 +326,7 @@ impl ConnectParams {
             }
             (_, Reply::Error { code, text }) => Err(self.server_error(code, &text)),
             _ => Err(SourceError::Protocol(format!(
-                "{} does not answer the greeting",
+                "{} did not respond to the greeting",
                 self.server
             ))),
         }
@@ -336,7 +336,7 @@ impl ConnectParams {
         let (server, address) = (&self.server, self.address.ip());
         match error {
             TlsError::OtherKey { shown, known } => SourceError::Authentication(format!(
-                "The public key of {server}={address} is not the trusted one: it shows {}, root-{address}.pub holds {}",
+                "The public key of {server}={address} is not the trusted one: it presents {}, root-{address}.pub holds {}",
                 shown.fingerprint(),
                 known.fingerprint()
             )),
@@ -365,7 +365,7 @@ impl ConnectParams {
             }
             TlsError::Io(error) => match error.kind() {
                 ErrorKind::TimedOut => SourceError::Unreachable(format!(
-                    "{server} does not answer within {} seconds",
+                    "{server} did not respond within {} seconds",
                     self.options.timeout.as_secs_f32()
                 )),
                 ErrorKind::InvalidData => SourceError::Protocol(format!("{server}: {error}")),
@@ -399,7 +399,7 @@ pub fn is_disconnect(error: &io::Error) -> bool {
 
 fn unreachable(server: &str, address: SocketAddr, error: &io::Error) -> SourceError {
     let why = match error.kind() {
-        ErrorKind::TimedOut | ErrorKind::WouldBlock => "no answer in time".to_string(),
+        ErrorKind::TimedOut | ErrorKind::WouldBlock => "timed out".to_string(),
         _ => error.to_string(),
     };
     SourceError::Unreachable(format!("cannot connect to {server} ({address}): {why}"))

@@ -115,7 +115,7 @@ impl HandshakeVerifier {
         messages.take(HandshakeType::CertificateRequest)?;
         let our_key = self.identity.key.cert.first().ok_or("there is no key")?;
         if key_in_certificate(messages.take(HandshakeType::Certificate)?)? != &our_key[..] {
-            return Err("the client was shown a key other than ours");
+            return Err("the client received a key other than ours");
         }
         // Our signature is over everything up to here.
         let signed_len = transcript.len() - messages.0.len();
@@ -129,7 +129,7 @@ impl HandshakeVerifier {
         }
         messages.take(HandshakeType::Finished)?;
         let client_key = key_in_certificate(messages.take(HandshakeType::Certificate)?)?;
-        let client_key = PublicKey::from_spki(client_key).ok_or("the client showed no Ed25519 key")?;
+        let client_key = PublicKey::from_spki(client_key).ok_or("the client presented no Ed25519 key")?;
         if !messages.0.is_empty() {
             return Err("trailing data");
         }

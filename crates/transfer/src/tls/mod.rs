@@ -40,13 +40,13 @@ use crate::keys::{PrivateKey, PublicKey};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The peer has another key than the pinned one.
-    #[error("the key it shows ({shown:?}) is not the one it is known by ({known:?})")]
+    #[error("its key ({shown:?}) does not match the trusted one ({known:?})")]
     OtherKey { shown: PublicKey, known: PublicKey },
     /// The peer does not accept connections from our address.
     #[error("it does not accept connections from this address")]
     Denied,
     /// The peer has reached its limit of connections.
-    #[error("it is too busy now")]
+    #[error("it is too busy")]
     Busy,
     #[error("it does not accept our key")]
     KeyRefused,
@@ -123,7 +123,7 @@ impl Identity {
         }
         let key = stream
             .peer()
-            .ok_or_else(|| TlsError::Protocol("the server showed no key".to_string()))?;
+            .ok_or_else(|| TlsError::Protocol("the server presented no key".to_string()))?;
         stream.read_ahead();
         Ok((stream, key))
     }
@@ -157,7 +157,7 @@ fn accept(
     stream.handshake()?;
     let key = stream
         .peer()
-        .ok_or_else(|| TlsError::Protocol("the client showed no key".to_string()))?;
+        .ok_or_else(|| TlsError::Protocol("the client presented no key".to_string()))?;
     Ok((stream, key))
 }
 

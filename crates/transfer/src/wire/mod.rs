@@ -87,16 +87,16 @@ pub const WANT_SIZE: usize = 16 * 1024;
 pub enum WireError {
     #[error("truncated message")]
     Short,
-    #[error("a message has {0} bytes left over")]
+    #[error("message has {0} trailing bytes")]
     Left(usize),
-    #[error("{what} of {size} is over the limit of {limit}")]
+    #[error("{what} of {size} exceeds the limit of {limit}")]
     Limit {
         what: &'static str,
         size: usize,
         limit: usize,
     },
-    #[error("{0} has no valid value")]
+    #[error("invalid value for {0}")]
     Value(&'static str),
-    #[error("frame type {0:#04x} is not known here")]
+    #[error("unknown frame type {0:#04x}")]
     Type(u8),
 }

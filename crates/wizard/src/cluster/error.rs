@@ -14,7 +14,7 @@ pub enum ClusterError {
     #[error("cannot read the configuration of the cluster: {0}")]
     Configuration(String),
     /// The cluster does not run here.
-    #[error("the cluster {name} does not run on this system: {why}")]
+    #[error("the cluster {name} is not running on this system: {why}")]
     NotRunning {
         /// The cluster.
         name: String,
@@ -25,7 +25,7 @@ pub enum ClusterError {
     #[error("{} not running in the cluster, and all members must be", are(.0))]
     NodesDown(Vec<String>),
     /// MAX_CONFIGURED_PACKAGES
-    #[error("the cluster's package limit ({0}) is reached")]
+    #[error("the cluster's package limit ({0}) has been reached")]
     Full(u32),
     /// The package file system or address differ from those of the package there is.
     #[error("the package csync already exists with different storage or address settings")]
@@ -91,7 +91,7 @@ pub enum ClusterError {
         why: String,
     },
     /// The service of the package did not take the files over.
-    #[error("the package csync runs, but does not serve the master's files")]
+    #[error("the package csync is running, but is not serving the master's files")]
     NotServed,
     /// The file system of the package.
     #[error("cannot use {device} as the package's file system: {why}")]
@@ -130,20 +130,18 @@ impl ClusterError {
             ClusterError::NodesDown(nodes) => format!("start them with 'cmrunnode {}'", nodes.join(" ")),
             ClusterError::Full(_) => "raise MAX_CONFIGURED_PACKAGES in the cluster file and apply it".to_string(),
             ClusterError::CrossSubnet { master: Some(_) } => {
-                "add the nodes of this cluster there as clients, with choice 2 of csync_wizard".to_string()
+                "add this cluster's nodes to it as clients, with choice 2 of csync_wizard".to_string()
             }
             ClusterError::CrossSubnet { master: None } => {
-                "set the master up on an external system first, preferably a quorum server, and run csync_wizard on the cluster \
-                 again then"
+                "set the master up on an external system first, preferably a quorum server, then run csync_wizard on the cluster again"
                     .to_string()
             }
             ClusterError::PackageExists(_) => {
-                "delete the package first: 'cmhaltpkg csync && cmdeleteconf -f -p csync'; the wizard takes over its policy and clients \
-                 then"
+                "delete the package first: 'cmhaltpkg csync && cmdeleteconf -f -p csync'; the wizard then takes over its policy and clients"
                     .to_string()
             }
             ClusterError::OtherSettings => {
-                "to change them delete it first: 'cmhaltpkg csync', 'cmdeleteconf -p csync'; the policy stays on its file system"
+                "to change them, delete it first: 'cmhaltpkg csync', 'cmdeleteconf -p csync'; the policy stays on its file system"
                     .to_string()
             }
             ClusterError::RunsOn(node) => format!("run csync_wizard there: 'ssh -t {node} csync_wizard'"),

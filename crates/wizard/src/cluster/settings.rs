@@ -181,7 +181,7 @@ impl PackageSettings {
             fs_type: needed(&FS_TYPE)?,
             address: needed(&IP_ADDRESS)?
                 .parse()
-                .map_err(|_| "IP_ADDRESS is not an address".to_string())?,
+                .map_err(|_| "IP_ADDRESS is not a valid address".to_string())?,
             subnet: needed(&SUBNET)?,
         })
     }

@@ -17,7 +17,7 @@ use dsau_transfer::keys::{KeyStore, PublicKey};
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// Its key cannot be stored without an address.
-    #[error("the name {0} has no address")]
+    #[error("cannot resolve {0}")]
     NoAddress(String),
     /// A step on a member.
     #[error("{member}: {source}")]

@@ -46,10 +46,10 @@ pub enum ServiceError {
     #[error("the master's policy directory {} does not exist", .0.display())]
     NoPolicy(PathBuf),
     /// Clients would refuse this node.
-    #[error("the key of this node is not the one that clients know for {0}")]
+    #[error("this node's key does not match the one that clients trust for {0}")]
     OtherKey(IpAddr),
     /// cfservd does not answer after a restart.
-    #[error("cfservd does not answer at {address}: {source}")]
+    #[error("cfservd is not responding at {address}: {source}")]
     NoAnswer {
         /// The package's address.
         address: IpAddr,
@@ -272,7 +272,7 @@ impl<'a> MasterService<'a> {
                 return Ok(ControlFlow::Break(()));
             }
             if failures == 2 {
-                ::log::warn!("cfservd does not answer at {address} ({source}); restarting it");
+                ::log::warn!("cfservd is not responding at {address} ({source}); restarting it");
                 local::service(self.paths, "restart")?;
                 deadline = Some(Instant::now() + START);
             } else if deadline.is_some_and(|deadline| Instant::now() > deadline) {

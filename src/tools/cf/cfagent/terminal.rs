@@ -179,7 +179,7 @@ impl Sink for Terminal {
 /// unfinished files.
 pub(super) fn watch_signals(mut terminal: Terminal, prefix: String) -> Result<(), Fail> {
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
-    let cannot = |error| Fail::new(Exit::Internal, "cannot watch for signals").because(error);
+    let cannot = |error| Fail::new(Exit::Internal, "cannot handle signals").because(error);
     let mut signals =
         signal_hook::iterator::Signals::new([SIGINT, SIGTERM, SIGHUP, SIGUSR1, SIGUSR2]).map_err(cannot)?;
     let began = dsau_policy::facts::now();

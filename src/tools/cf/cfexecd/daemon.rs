@@ -30,14 +30,14 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         (signal_hook::consts::SIGHUP, &reread),
     ] {
         signal_hook::flag::register(signal, Arc::clone(flag))
-            .map_err(|e| Fail::new(Exit::Internal, "cannot listen to signals").because(e))?;
+            .map_err(|e| Fail::new(Exit::Internal, "cannot handle signals").because(e))?;
     }
     pid_file.note();
     let mut policy = Policy::default();
     let mut manager = ServiceManager::new();
     let mut runs: Vec<Child> = Vec::new();
     let mut minute = None;
-    info!("follows its schedule");
+    info!("running on schedule");
     while !stop.load(Ordering::Relaxed) {
         if reread.swap(false, Ordering::Relaxed) {
             policy.forget();

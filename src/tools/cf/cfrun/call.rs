@@ -55,7 +55,7 @@ impl Call<'_> {
         let mut staging = staging.transpose().map_err(push::failed)?.flatten();
         if given.batch.is_some() && (staging.is_none() || self.is_dry) {
             let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
-            return Err(fail.hint("'csync_wizard --enable staging' on the master switches it on"));
+            return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
         }
         let is_for_all = given.hosts.is_empty() && classes.is_empty() && given.file.is_none() && !given.retry;
         let Some(selection) = self.select(&list, &file)? else {

@@ -146,7 +146,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
             .and_then(|tree| log.record(push, &tree))
             .map_err(cannot(&failed))?;
         stderr_line(&format!(
-            "cfrun: what was edited since the last push is kept as {number}"
+            "cfrun: edits since the last push are saved as {number}"
         ));
     }
     let changed = log.restore(target).map_err(cannot(&failed))?;
@@ -158,7 +158,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
         stderr_line(&format!("  {}", harmless(path).as_bstr()));
     }
     if git_repository(&paths.master()).is_some() {
-        stderr_line("  hint: the tree is under git: commit what was restored");
+        stderr_line("  hint: the tree is under git: commit the restored files");
     }
     Ok(target)
 }

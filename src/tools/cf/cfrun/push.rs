@@ -79,7 +79,7 @@ pub fn freeze(master: &Master, staging: &mut Staging<'_>, options: &Options, is_
     check_policy(master.paths(), options)?;
     let frozen = staging.freeze().map_err(failed)?;
     if !checked.is_ok_and(|checked| checked.changes(&frozen.below("inputs")).is_empty()) {
-        return Err(Fail::new(Exit::Failed, "the policy changed while it was checked").hint(NOT_PUSHED));
+        return Err(Fail::new(Exit::Failed, "the policy changed while it was being checked").hint(NOT_PUSHED));
     }
     let review = staging.review(&frozen).map_err(failed)?;
     warn(&review);

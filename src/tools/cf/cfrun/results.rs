@@ -80,7 +80,7 @@ impl<'a> Results<'a> {
         if let (Some(archive), Some(report)) = (&self.archive, &result.report)
             && let Err(error) = archive.file_pushed(&host.name, report.clone())
         {
-            ::log::info!("cannot keep the report of {}: {error}", host.name);
+            ::log::info!("cannot store the report of {}: {error}", host.name);
         }
         self.unsaved.insert(attempts::key(host), Attempt::of(result, self.push));
     }
@@ -111,7 +111,7 @@ impl<'a> Results<'a> {
             Event::Stopping(bad) => {
                 self.flush();
                 stderr_line(&format!(
-                    "cfrun: {} failed; taking the revision back",
+                    "cfrun: {} failed; rolling back the revision",
                     names(self.hosts, bad)
                 ));
             }
@@ -141,7 +141,7 @@ impl<'a> Results<'a> {
         if let Some(records) = self.records.filter(|_| !unsaved.is_empty())
             && let Err(error) = attempts::record(records, unsaved)
         {
-            ::log::info!("--retry will not know of this run: {error}");
+            ::log::info!("cannot record this run for --retry: {error}");
         }
     }
 

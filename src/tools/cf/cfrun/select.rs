@@ -32,7 +32,7 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
             .filter(|host| seen.insert((normalized_host_name(&host.name), host.port))),
     );
     if all.is_empty() {
-        return Err(Fail::new(Exit::Policy, format!("{} lists no host", file.display())));
+        return Err(Fail::new(Exit::Policy, format!("{} lists no hosts", file.display())));
     }
     let mut selection = Selection {
         hosts: all,

@@ -136,7 +136,7 @@ impl Policy {
                 self.seen.push((file.clone(), stamp(&file)));
             }
         }
-        error!("the policy has errors: keeping the one of {}", time(&self.since));
+        error!("the policy has errors: keeping the one loaded on {}", time(&self.since));
     }
 
     pub fn update_stamps(&mut self) {
@@ -156,12 +156,12 @@ impl Policy {
             Ok(config) if !self.seen.is_empty() => {
                 server.reconfigure(config);
                 self.since = Zoned::now();
-                info!("the policy was read again");
+                info!("reloaded the policy");
             }
             Ok(_) => {
                 self.seen = before;
                 self.update_stamps();
-                error!("{} is gone: keeping the policy of {}", self.entry, time(&self.since));
+                error!("{} no longer exists: keeping the policy loaded on {}", self.entry, time(&self.since));
             }
             Err(errors) => self.refuse(&errors),
         }

@@ -45,7 +45,7 @@ pub(super) static VIEWS: &[View] = &[
     View {
         option: "classes",
         short: 'C',
-        help: "How often each class was defined, and when last",
+        help: "How often and when each class was last defined",
         file: History::FILE,
         lines: classes,
         forget: Some(Forget::Classes),
@@ -61,7 +61,7 @@ pub(super) static VIEWS: &[View] = &[
     View {
         option: "last-seen",
         short: 's',
-        help: "Which hosts were in touch with this one, and when",
+        help: "Which hosts have communicated with this one, and when",
         file: Hosts::FILE,
         lines: last_seen,
         forget: Some(Forget::Hosts),
@@ -69,7 +69,7 @@ pub(super) static VIEWS: &[View] = &[
     View {
         option: "active",
         short: 'a',
-        help: "Which runs are going on",
+        help: "Which runs are in progress",
         file: "agent.lock",
         lines: active,
         forget: None,

@@ -72,7 +72,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if action == VOTES {
         return match control::keep_votes(&paths) {
             Ok(()) => Ok(Exit::Done),
-            Err(error) => Err(Fail::new(Exit::Failed, "cannot keep the votes of the cluster").because(error)),
+            Err(error) => Err(Fail::new(Exit::Failed, "cannot maintain the cluster's quorum votes").because(error)),
         };
     }
     let parameters = match Parameters::from_env(&paths) {

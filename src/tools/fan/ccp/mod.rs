@@ -249,7 +249,7 @@ fn say_where(options: &Options, targets: &Targets, paths: &[&OsString], transfer
     let places: Vec<String> = transfers.iter().map(|transfer| transfer.target.to_string()).collect();
     let places = places.join(", ").escape_debug().to_string();
     let hosts = if targets.local {
-        "this machine only, as no hosts are named".to_string()
+        "this machine only, as no hosts were given".to_string()
     } else {
         hosts::fold(&targets.hosts)
     };

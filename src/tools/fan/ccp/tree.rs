@@ -121,7 +121,7 @@ fn pass_on(
         .collect();
     let answers = match fan::collect(&jobs, &targets.options, Some(stop), MAX_RELAY_OUTPUT) {
         Ok(answers) => answers,
-        Err(error) => return stderr_line(&format!("{}: nothing is passed on: {error}", TOOL.name)),
+        Err(error) => return stderr_line(&format!("{}: cannot relay between hosts: {error}", TOOL.name)),
     };
     for (answer, &at) in answers.iter().zip(well) {
         if answer.report.state.is_ok() || stop.signal().is_some() {
@@ -130,7 +130,7 @@ fn pass_on(
         let said = answer.err.lines().next().unwrap_or_default().as_bstr();
         let label = &recipients[at].1;
         stderr_line(&format!(
-            "{}: {label}: could not pass it on to all ({}{}{said}); the rest is sent from here",
+            "{}: {label}: could not relay to all of its hosts ({}{}{said}); the rest is sent from here",
             TOOL.name,
             answer.report.state,
             if said.is_empty() { "" } else { ": " },

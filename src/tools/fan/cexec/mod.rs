@@ -183,7 +183,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
 
 /// Closes the kept connections (`--mux-exit`).
 fn mux_exit() -> Result<Exit, Fail> {
-    let fail = |e: io::Error| Fail::new(Exit::Failed, "cannot close the kept connections").because(e);
+    let fail = |e: io::Error| Fail::new(Exit::Failed, "cannot close the persistent connections").because(e);
     let count = ssh::multiplex::exit_all(&Paths::from_env()).map_err(fail)?;
     Out::stdout()
         .line(format!("{count} connections closed"))

@@ -250,7 +250,7 @@ impl Prompt<'_> {
             HostChange::Add | HostChange::Set => {
                 let named = hosts::expand_with(list, &mut source).map_err(fail)?;
                 if named.is_empty() {
-                    return Err(Fail::usage(format!("'{list}' names no host")).hint("see hostlist(7)"));
+                    return Err(Fail::usage(format!("'{list}' matches no host")).hint("see hostlist(7)"));
                 }
                 match change {
                     HostChange::Add => set.add(&named),

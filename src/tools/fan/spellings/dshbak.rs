@@ -57,7 +57,7 @@ pub static CLUBAK: Spelling = Spelling {
             &["--errdir"],
             Mapping::Unsupported(
                 "standard error is not separate in the input",
-                "--outdir takes all of it",
+                "--outdir receives all output",
             ),
         ),
     ],
@@ -73,7 +73,7 @@ fn dshbak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let mut command = CommandLine::translate("ccollate", items)?;
     if command.has("-f") {
         if !command.contains("--dir") {
-            return Err(Fail::usage("-f requires -d").hint("-d names the directory that -f makes"));
+            return Err(Fail::usage("-f requires -d").hint("-f requires -d, which names the directory to create"));
         }
         command.push("--force");
     }
@@ -102,7 +102,7 @@ fn clubak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         command.push("--coalesce");
     }
     if !command.words.is_empty() {
-        return Err(Fail::usage("only standard input is read").hint("'clubak <FILE'"));
+        return Err(Fail::usage("input is read only from standard input").hint("'clubak <FILE'"));
     }
     let mut profile = profile(spelling, 15, !command.has("-q"));
     profile.headers.hidden = command.has("-N");

@@ -195,7 +195,7 @@ impl Request {
         } else if !self.steps.iter().any(|(operator, _)| *operator == ',') {
             // Without a list nodeset reads a pipe, but not a terminal.
             if std::io::stdin().is_terminal() {
-                return Err(Fail::usage("no hosts are named"));
+                return Err(Fail::usage("no hosts given"));
             }
             set = self.read("-", sources).map_err(fail)?;
             begun = !set.is_empty();
@@ -203,7 +203,7 @@ impl Request {
         for (operator, text) in &self.steps {
             let other = self.read(text, sources).map_err(fail)?;
             if *operator != ',' && !begun && !self.has("-q") {
-                stderr_line(&format!("{prog}: there are no hosts on the left of '{text}'"));
+                stderr_line(&format!("{prog}: no hosts to the left of '{text}'"));
             }
             begun = true;
             match operator {
@@ -250,7 +250,7 @@ impl Request {
             list = places.into_iter().map(|at| list[at].clone()).collect();
         }
         if let Some(wanted @ 1..) = self.number("--pick")? {
-            let fail = |e| Fail::new(Exit::Internal, "cannot pick at random").because(e);
+            let fail = |e| Fail::new(Exit::Internal, "cannot get random numbers").because(e);
             list = chosts::pick(list, wanted as usize).map_err(fail)?;
         }
         Ok(list)

@@ -25,7 +25,7 @@ pub fn format(format: &str, value: Value<'_>) -> Result<String, String> {
         let text = match (value, kind) {
             (Value::Text(text), "s") => text.to_string(),
             (Value::Number(number), "s" | "d" | "i" | "u") => number.to_string(),
-            _ => return Err(format!("'%{spec}{kind}' does not fit the value")),
+            _ => return Err(format!("'%{spec}{kind}' does not match the type of the value")),
         };
         out.push_str(&padded(text, spec, kind != "s"));
         used += 1;

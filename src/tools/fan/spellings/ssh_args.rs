@@ -112,7 +112,7 @@ fn split(source: &str, text: &str) -> Result<Vec<String>, Fail> {
         }
     }
     if quote.is_some() {
-        return Err(Fail::usage(format!("{source}: a quote is not closed")));
+        return Err(Fail::usage(format!("{source}: unterminated quote")));
     }
     words.extend(word);
     Ok(words)

@@ -34,9 +34,9 @@ pub(super) fn status(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> 
             continue;
         }
         let who = if key.starts_with('+') {
-            "did not answer us"
+            "has not responded"
         } else {
-            "did not call us"
+            "has not connected"
         };
         run.effects.report.say(
             Level::Silent,
@@ -66,7 +66,7 @@ pub(super) fn show(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
         .find(|measure| name.eq_ignore_ascii_case(measure.name.as_bytes()))
     else {
         let names: Vec<&str> = MEASURES.iter().map(|measure| measure.name).collect();
-        return Err(format!("ShowState: {name} is not measured; {} are", names.join(", ")));
+        return Err(format!("ShowState: unknown measure {name}; available: {}", names.join(", ")));
     };
     let history = read::<History>(run, History::FILE)?;
     let past = history.measures.get(measure.name).copied().unwrap_or_default();

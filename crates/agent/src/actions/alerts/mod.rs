@@ -50,7 +50,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         .find(|(name, _)| job.object.eq_ignore_ascii_case(name.as_bytes()));
     let result = match function {
         Some((_, function)) => function(run, &args),
-        None => Err(format!("{} is not a function of alerts", job.object)),
+        None => Err(format!("{} is not a valid function in alerts", job.object)),
     };
     if let Err(why) = result {
         let pos = &job.rule.pos;

@@ -50,7 +50,7 @@ pub(super) fn copy(
         Err(SourceError::Missing) => {
             run.effects
                 .report
-                .verbose(format_args!("There is no {} yet", from.display()));
+                .verbose(format_args!("{} does not exist yet", from.display()));
             return Ok(());
         }
         Err(error) => return Err(error),

@@ -64,7 +64,7 @@ pub(super) fn decide(
         |path: &Path| any_matches(single, name) || any_matches(single, path.as_os_str().as_encoded_bytes().into());
     if !single.is_empty() && once(&shown()) && !run.effects.written.insert(shown()) {
         run.effects.report.verbose(format_args!(
-            "{} was written before in this run (SingleCopy)",
+            "{} was already written in this run (SingleCopy)",
             shown().display()
         ));
         return Ok(None);

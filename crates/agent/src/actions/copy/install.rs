@@ -126,7 +126,7 @@ fn receive(
             let (source, to) = (source.display(), copy.target_path(item.rel.as_bstr()));
             let host = &copy.host;
             run.effects.report.error(format_args!(
-                "Cannot copy {host}:{source} to {}: {error}; the old file stays",
+                "Cannot copy {host}:{source} to {}: {error}; the old file is unchanged",
                 to.display()
             ));
             run.copy_failed(copy.job);

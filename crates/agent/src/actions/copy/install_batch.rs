@@ -187,7 +187,7 @@ impl InstallBatch {
                         saved.take_back();
                     }
                     run.effects.report.error(format_args!(
-                        "Cannot put {} in place: {error}; the old file stays",
+                        "Cannot put {} in place: {error}; the old file is unchanged",
                         file.place.path.display()
                     ));
                     run.copy_failed(job);
@@ -331,7 +331,7 @@ impl BatchFile {
 
     fn report_write_error(self, run: &mut Run<'_>, job: &Job, error: &io::Error) {
         run.effects.report.error(format_args!(
-            "Cannot copy {} to {}: {error}; the old file stays",
+            "Cannot copy {} to {}: {error}; the old file is unchanged",
             self.report.source,
             self.place.path.display()
         ));

@@ -197,7 +197,7 @@ impl Ledger {
                 return Ok(false);
             }
         } else if let Some(why) = reason_to_keep(run, (&dir, name, &path), &meta, entry)? {
-            let text = format_args!("{shown} is no longer on the master, but stays here: {why}");
+            let text = format_args!("{shown} is no longer on the master, but was not removed: {why}");
             run.effects.report.say(Level::Silent, text);
             return Ok(false);
         }

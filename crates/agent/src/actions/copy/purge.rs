@@ -129,7 +129,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
         } else if source.unread.contains(&below) {
             Ok(())
         } else if source.is_held_by(&path) {
-            let text = format_args!("{} stays: this rule copies from there", path.display());
+            let text = format_args!("{} is not purged: it is the source of this rule", path.display());
             run.effects.report.inform(text);
             Ok(())
         } else if is_alive(dir, name.as_bstr(), &path) {

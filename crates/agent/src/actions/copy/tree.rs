@@ -76,7 +76,7 @@ pub(super) fn copy(
         };
         entries.retain(|entry| !ours(&entry.path));
         run.effects.report.verbose(format_args!(
-            "{} is inside the source and is left out of the copy",
+            "{} is inside the source and is excluded from the copy",
             to.display()
         ));
     }

@@ -33,7 +33,7 @@ impl Text<'_> {
                 let end = self.next_lines(name, arg)?;
                 if end > self.end_from(self.here) {
                     return Err(EditError::Abort(format!(
-                        "{name} {arg}: the boundary line is in the way"
+                        "{name} {arg}: cannot delete past the boundary line"
                     )));
                 }
                 self.delete(self.here, end, &mut |_| true);

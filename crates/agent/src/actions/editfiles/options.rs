@@ -98,7 +98,7 @@ impl EditOptions {
                     let arg = world.expand(command.arg.as_bstr());
                     options
                         .set(setting, arg)
-                        .map_err(|arg| BadAttr(format!("{}: {} cannot be \"{arg}\"", command.pos, command.name)))?;
+                        .map_err(|arg| BadAttr(format!("{}: invalid value for {}: \"{arg}\"", command.pos, command.name)))?;
                 }
             }
         }

@@ -82,7 +82,7 @@ impl Text<'_> {
         };
         if field == 0 || self.field_separator.is_empty() {
             return Err(EditError::Fail(vec![format!(
-                "{name}: fields count from 1 and need a separator"
+                "{name}: field numbers start at 1, and a separator is required"
             )]));
         }
         let separator = self.field_separator.clone();

@@ -513,7 +513,10 @@ fn options_are_read_and_checked() {
         (0o022, EditBackup::Single, Some(u32::MAX))
     );
     assert!(options.auto_create && options.inform == Some(true));
-    assert_eq!(read("Umask \"9\"").unwrap_err(), "t.cf:1:1: Umask cannot be \"9\"");
+    assert_eq!(
+        read("Umask \"9\"").unwrap_err(),
+        "t.cf:1:1: invalid value for Umask: \"9\""
+    );
 }
 
 fn word() -> impl Strategy<Value = String> {

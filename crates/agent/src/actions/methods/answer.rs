@@ -126,7 +126,7 @@ fn answer_call(
     }
     .shown();
     if run.effects.dry {
-        let text = format!("Method {shown} is to be carried out for {peer}");
+        let text = format!("Method {shown} would be executed for {peer}");
         run.effects.report.say(run.effects.doing(), text);
         run.effects.mark(job, Outcome::Repaired);
         return Ok(());
@@ -148,7 +148,7 @@ fn answer_call(
     record_call(run, digest, call.until)?;
     run.effects
         .report
-        .inform(format_args!("Carrying out method {shown} for {peer}"));
+        .inform(format_args!("Executing method {shown} for {peer}"));
     let until = call.until;
     let file = spool::file_name(&call.client, &call.server, &call.name, digest);
     let result = execute(run, asked, peer, call);

@@ -67,7 +67,7 @@ pub fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     spool_dir.remove(name.as_bstr());
     spool_dir.remove(spool::reply_name(name.as_bstr()).as_bstr());
     result?;
-    let reply = answer.map_err(|error| format!("it left no answer: {error}"))?;
+    let reply = answer.map_err(|error| format!("it returned no answer: {error}"))?;
     let reply = Reply::decode(&reply).map_err(|why| format!("its answer is incomplete: {why}"))?;
     if reply.call != digest || reply.name != call.name {
         return Err("its answer belongs to another call".into());

@@ -169,7 +169,7 @@ fn take(run: &mut Run<'_>, job: &Job, asked: &MethodRule, reply: &Reply) -> Resu
     for class in reply.classes.iter().filter(|class| !asked.classes.contains(class)) {
         run.effects
             .report
-            .verbose(format_args!("Class {class} of method {} was not asked for", asked.name));
+            .verbose(format_args!("Class {class} of method {} was not requested", asked.name));
     }
     let result = results::MethodResult {
         vars: asked.vars.iter().cloned().zip(reply.values.iter().cloned()).collect(),

@@ -143,7 +143,7 @@ fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCa
     let Some(bytes) = peers::fetch_file(run, host, &dir, name.as_bstr())? else {
         run.effects
             .report
-            .verbose(format_args!("{host} has no answer to method {shown} yet"));
+            .verbose(format_args!("{host} has not answered method {shown} yet"));
         return Ok(None);
     };
     let reply = Reply::decode(&bytes).map_err(|why| format!("answer from {host} rejected: {why}"))?;

@@ -80,7 +80,7 @@ pub fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -> Resul
     };
     if known.source != entry.source {
         return Err(format!(
-            "{shown} has {} on {} already: {} was not added",
+            "{shown} already has {} on {}: {} was not added",
             known.source, known.target, entry.source
         ));
     }

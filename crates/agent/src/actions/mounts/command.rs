@@ -63,7 +63,7 @@ pub fn run(words: Vec<BString>, limit: Duration) -> Result<(), (String, bool)> {
         None => Err(late()),
         Some((Ok(outcome), _)) if outcome.success() => Ok(()),
         Some((Ok(outcome), _)) if outcome.timed_out => Err(late()),
-        Some((Ok(outcome), said)) => Err((format!("{shown} ended with status {}: {said}", outcome.status), false)),
+        Some((Ok(outcome), said)) => Err((format!("{shown} exited with status {}: {said}", outcome.status), false)),
         Some((Err(error), _)) => Err((format!("cannot run {shown}: {error}"), false)),
     }
 }

@@ -85,7 +85,7 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         .unwrap_or_else(|| SPOOL.into());
     if !spool.starts_with(b"/") {
         return Err(format!(
-            "maildir of the resource file, {spool}, is not an absolute path"
+            "maildir in the resource file is not an absolute path: {spool}"
         ));
     }
     from_server(run, job, &spool)
@@ -94,7 +94,7 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
 /// The spool must be in the file system table and mounted.
 fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome, String> {
     if run.query.options.off.contains(&"addmounts") {
-        run.effects.report.verbose("Mounting is switched off by an option");
+        run.effects.report.verbose("Mounting is disabled by an option");
         return Ok(Outcome::Kept);
     }
     let entry = FstabEntry {
@@ -119,7 +119,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, spool: &BString) -> Result<Outcome,
     }
     if found == MountState::Missing && has_files(&entry.target) {
         return Err(format!(
-            "{spool} holds mail of this machine, which {} would hide: not mounted",
+            "{spool} contains local mail, which {} would hide: not mounted",
             entry.source
         ));
     }
@@ -247,7 +247,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             if delete && !dir.look(name).is_ok_and(|meta| meta.is_some_and(same)) {
                 run.effects
                     .report
-                    .inform(format_args!("{shown}/{name} was replaced meanwhile: skipped"));
+                    .inform(format_args!("{shown}/{name} was replaced concurrently; skipped"));
             } else if delete {
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;

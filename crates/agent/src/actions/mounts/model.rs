@@ -75,7 +75,7 @@ pub fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, String>
         .iter()
         .any(|byte| byte.is_ascii_whitespace() || byte.is_ascii_control())
     {
-        return Err(format!("the options {options} of {source} contain a blank"));
+        return Err(format!("the options {options} of {source} contain whitespace"));
     }
     let entry = FstabEntry {
         source: source.clone(),

@@ -112,7 +112,7 @@ fn mount_all(run: &mut Run<'_>, _: &mut dyn Promises) {
 fn taken(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) {
     if let Some(mount) = mounts.at(&entry.target) {
         run.effects.report.error(format_args!(
-            "{} is mounted on {}, where {} should be: left alone",
+            "{} is mounted on {}, where {} is expected; skipped",
             mount.source, entry.target, entry.source
         ));
     }
@@ -125,7 +125,7 @@ fn by_command(run: &mut Run<'_>, line: &BString, missing: &[FstabEntry]) {
     if let Err((why, _)) = &result {
         run.effects
             .report
-            .error(format_args!("Not everything was mounted: {why}"));
+            .error(format_args!("Some file systems were not mounted: {why}"));
     }
     let mounts = Mounts::read().unwrap_or_default();
     for entry in missing {

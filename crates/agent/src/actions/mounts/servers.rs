@@ -87,5 +87,5 @@ pub fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, String> {
             }
         }
     }
-    Err(format!("no file system of a binary server has the children of {from}"))
+    Err(format!("no binary server provides the directory {from}"))
 }

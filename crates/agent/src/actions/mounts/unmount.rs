@@ -93,7 +93,7 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
     let mut result = command::run(first, limit);
     if force && result.is_err() {
         run.effects.report.inform(format_args!(
-            "{target} cannot be unmounted now; this is done when it is no longer in use"
+            "{target} is busy; it will be unmounted when it is no longer in use"
         ));
         result = command::run(command::unmounting(&run.query, target, "-l"), limit);
     }
@@ -141,7 +141,7 @@ fn remove(run: &mut Run<'_>, target: &BString) -> Result<bool, String> {
         Err(error) if error.kind() == std::io::ErrorKind::DirectoryNotEmpty => {
             run.effects
                 .report
-                .inform(format_args!("{target} is not empty and stays, no longer a mount point"));
+                .inform(format_args!("{target} is not empty and was not removed"));
             Ok(false)
         }
         Err(error) => Err(format!("cannot remove the mount point {target}: {error}")),

@@ -99,7 +99,7 @@ pub fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, all: &[Ad
 
 pub fn ip(words: &[&str]) -> Result<(), String> {
     let program = IP.iter().find(|path| std::path::Path::new(path).exists());
-    let program = program.ok_or("ip(8) of iproute2 is not installed")?;
+    let program = program.ok_or("ip(8) is not installed (package iproute2)")?;
     let mut line: Vec<BString> = vec![(*program).into()];
     line.extend(words.iter().map(|word| BString::from(*word)));
     let shown = BString::from(bstr::join(" ", &line));
@@ -109,7 +109,7 @@ pub fn ip(words: &[&str]) -> Result<(), String> {
     match process::run(&command, &mut |text| said.push(text.trim().into())) {
         Ok(outcome) if outcome.success() => Ok(()),
         Ok(outcome) => Err(format!(
-            "{shown} ended with status {}: {}",
+            "{shown} exited with status {}: {}",
             outcome.status,
             bstr::join("; ", said).as_bstr()
         )),

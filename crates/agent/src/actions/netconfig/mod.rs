@@ -179,7 +179,7 @@ fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> R
     }
     // Atomic. The kernel refuses a gateway that it cannot reach.
     ip(&["route", "replace", "default", "via", &wanted.to_string()])
-        .map_err(|why| format!("the default route stays as it was: {why}"))?;
+        .map_err(|why| format!("the default route is unchanged: {why}"))?;
     run.effects.report.inform(format_args!("Set {what}"));
     Ok(Some(true))
 }

@@ -134,7 +134,7 @@ fn run_batch(mut transaction: Transaction<'_, '_>, promises: &mut dyn Promises, 
         let run = transaction.run;
         run.effects
             .report
-            .verbose("The run ends before the package manager is called");
+            .verbose("The run was stopped before the package manager was called");
         for Pending { job, .. } in batch {
             run.effects.left(job);
             promises.end(run, job);
@@ -263,7 +263,7 @@ impl Pending {
                 run.effects.report.say(Level::Silent, text);
                 let change = if is_removal { "removed" } else { "installed" };
                 run.effects
-                    .may_follow(object, format_args!("{change}, but for now: {}", error.public_cause()));
+                    .may_follow(object, format_args!("{change} (currently: {})", error.public_cause()));
             }
             None if is_removal => run.effects.changed(object, ChangeKind::Removed, ""),
             None => run.effects.changed(object, ChangeKind::Installed, ""),

@@ -40,7 +40,7 @@ impl Query<'_> {
             .rev()
             .find(|rule| rule.promiser == alias && self.holds(&rule.class));
         let Some(Body::Words(words)) = rule.map(|rule| &rule.body) else {
-            return Err(BadAttr(format!("acl={alias}: there is no such access list in acl:")));
+            return Err(BadAttr(format!("acl={alias}: not defined in the acl: section")));
         };
         let words: Vec<_> = words.iter().map(|(word, _)| self.expand(word.as_bstr())).collect();
         DesiredAcl::parse(words.iter().map(|word| word.as_bstr())).map_err(|why| BadAttr(format!("acl {alias}: {why}")))

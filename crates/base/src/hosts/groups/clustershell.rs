@@ -186,7 +186,7 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
         }
         let section = sections
             .last_mut()
-            .ok_or_else(|| at("a key before the first [section]"))?;
+            .ok_or_else(|| at("key outside of a [section]"))?;
         if line.starts_with(char::is_whitespace)
             && let Some((_, value)) = section.keys.last_mut()
         {
@@ -242,7 +242,7 @@ fn dictionaries(path: &Path) -> Result<Vec<Dictionary>, FileError> {
                 });
             }
             (_, Some((name, value))) if indent > 0 => {
-                let source = found.last_mut().ok_or_else(|| at("a group before the first source"))?;
+                let source = found.last_mut().ok_or_else(|| at("group outside of a source"))?;
                 source.groups.insert(name.clone(), scalars(value).map_err(at)?);
                 group = Some((name, indent));
             }
@@ -312,7 +312,7 @@ fn scalars(value: &str) -> Result<String, &'static str> {
     match value.chars().next() {
         Some(quote @ ('\'' | '"')) => match value[1..].strip_suffix(quote) {
             Some(text) => Ok(text.to_string()),
-            None => Err("a quote is not closed on this line"),
+            None => Err("unterminated quote"),
         },
         Some('{' | '&' | '*' | '!' | '|' | '>') => Err("the hosts of a group must be a string or a list of strings"),
         _ => Ok(value.to_string()),
@@ -359,9 +359,9 @@ mod tests {
         );
         assert_eq!(
             of("a:\n  b: 'c\n").unwrap_err(),
-            "2: a quote is not closed on this line"
+            "2: unterminated quote"
         );
-        assert_eq!(of("  b: c\n").unwrap_err(), "1: a group before the first source");
+        assert_eq!(of("  b: c\n").unwrap_err(), "1: group outside of a source");
         assert_eq!(
             of("a:\n\tb: c\n").unwrap_err(),
             "2: YAML must not be indented with tabs"

@@ -174,7 +174,7 @@ pub(super) fn netgroup(name: &str) -> Result<Vec<u8>, ListError> {
         }
     });
     match outcome {
-        Err(error) => Err(ListError::new(format!("netgroups need the program getent: {error}"))),
+        Err(error) => Err(ListError::new(format!("cannot run getent for netgroups: {error}"))),
         Ok(outcome) if outcome.status == 2 => Err(ListError::new(format!("there is no netgroup '{name}'"))),
         Ok(outcome) if !outcome.success() => {
             let status = outcome.status;

@@ -94,7 +94,7 @@ pub(super) fn check_owner(path: &Path) -> Result<(), FileError> {
     }
     let me = nix::unistd::geteuid().as_raw();
     if meta.mode() & 0o002 != 0 || (meta.uid() != 0 && meta.uid() != me) {
-        let why = "its commands are not run: it belongs to another user, or everyone may write to it";
+        let why = "its commands are not run: it belongs to another user, or is world-writable";
         return Err(FileError::new(path, 0, why));
     }
     Ok(())
@@ -140,7 +140,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Conf, FileError> {
             return Err(at(&format!("'{line}' is not of the form 'key: value'")));
         };
         let (key, value) = (key.trim(), value.trim());
-        let section = section.as_mut().ok_or_else(|| at("a key before the first [section]"))?;
+        let section = section.as_mut().ok_or_else(|| at("key outside of a [section]"))?;
         let known: &[&str] = match section.name.to_ascii_lowercase().as_str() {
             "main" => &["default"],
             _ => &["map", "all", "list", "cache_time", "timeout"],
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_line() {
-        assert_eq!(why("map: x\n"), "g:1: a key before the first [section]");
+        assert_eq!(why("map: x\n"), "g:1: key outside of a [section]");
         assert_eq!(why("[s]\nlist: x\n"), "g:1: the source 's' has no 'map:'");
         assert_eq!(why("[s]\nmap: x\nmap: y\n"), "g:3: 'map' is set twice");
         assert_eq!(

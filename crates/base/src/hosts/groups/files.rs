@@ -125,7 +125,7 @@ impl GroupFiles {
                 }
                 // It belongs to a line that has been reported.
                 (LastLine::Bad, false) => Ok(None),
-                (LastLine::None, false) => Err(at("a group must begin with its name, not with a blank".into())),
+                (LastLine::None, false) => Err(at("a group must begin with its name, not with whitespace".into())),
             });
             match read {
                 Ok(Some(name)) => last = LastLine::Group(name),

@@ -125,7 +125,7 @@ fn group_errors_name_the_place() {
 fn one_bad_line_leaves_the_other_groups() {
     for (text, wanted) in [
         ("x\n  y\n", "1: 'x' is not of the form 'name: hosts'"),
-        ("  x\n", "1: a group must begin with its name, not with a blank"),
+        ("  x\n", "1: a group must begin with its name, not with whitespace"),
         ("\nup: x\n", "2: 'up' is a reserved name; choose another one"),
     ] {
         let site = Site::new(&[A, ("etc/dsau/groups.d/b.groups", text)]);

@@ -39,7 +39,7 @@ pub enum ProposalError {
         error: MemberError,
     },
     /// Another command has changed the same thing since the files were checked.
-    #[error("{0} was changed by another command meanwhile; nothing was changed by this one")]
+    #[error("{0} was changed concurrently by another command; nothing was changed by this one")]
     ChangedMeanwhile(String),
     /// A node has a version that cannot read the configuration.
     #[error("node {node} has an older version of dsau, which does not support {what}")]
@@ -58,7 +58,7 @@ pub enum ProposalError {
         node: String,
     },
     /// A running package could not be changed.
-    #[error("cannot change package {package}: {error}; its previous file is in force again")]
+    #[error("cannot change package {package}: {error}; its previous file is in effect again")]
     Online {
         /// The package.
         package: String,
@@ -82,7 +82,7 @@ impl ProposalError {
             ProposalError::NotConfigured => Some("apply a cluster file first: 'cmapplyconf -C FILE'".to_string()),
             ProposalError::Node { error, .. } => error.hint(),
             ProposalError::ChangedMeanwhile(_) => {
-                Some("see what it is now with 'cmgetconf', and try again".to_string())
+                Some("check the current configuration with 'cmgetconf', and try again".to_string())
             }
             ProposalError::OldVersion { .. } => Some("upgrade all nodes first".to_string()),
             ProposalError::UnknownVersion { node, .. } => Some(format!(

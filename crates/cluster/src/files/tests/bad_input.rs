@@ -44,7 +44,7 @@ fn keyword_of_the_other_file() {
     bad_cluster(
         "QS_HOST",
         "RUN_SCRIPT",
-        "c:2:1: RUN_SCRIPT belongs in a package file (a package file is named with -P)",
+        "c:2:1: RUN_SCRIPT belongs in a package file (specify a package file with -P)",
     );
 }
 
@@ -53,7 +53,7 @@ fn equals_sign_after_keyword() {
     bad_cluster(
         "CLUSTER_NAME alpha",
         "CLUSTER_NAME=alpha",
-        "c:1:1: missing blank after CLUSTER_NAME (write 'CLUSTER_NAME VALUE')",
+        "c:1:1: missing space after CLUSTER_NAME (write 'CLUSTER_NAME VALUE')",
     );
 }
 
@@ -62,12 +62,12 @@ fn seconds_instead_of_microseconds() {
     bad_cluster(
         "14000000",
         "14",
-        "c:18:16: MEMBER_TIMEOUT must be from 1000000 to 300000000 microseconds, not 14 (times are in microseconds: 14 s are 14000000)",
+        "c:18:16: MEMBER_TIMEOUT must be from 1000000 to 300000000 microseconds, not 14 (times are in microseconds: 14 s is 14000000)",
     );
     bad_cluster(
         "14000000",
         "14s",
-        "c:18:16: MEMBER_TIMEOUT must be a number of microseconds, not '14s' (times are in microseconds: 14 s are 14000000)",
+        "c:18:16: MEMBER_TIMEOUT must be a number of microseconds, not '14s' (times are in microseconds: 14 s is 14000000)",
     );
 }
 
@@ -85,12 +85,12 @@ fn duplicate_node() {
     bad_cluster(
         "NODE_NAME b",
         "NODE_NAME a",
-        "c:11:11: the node 'a' is given twice, first in line 3",
+        "c:11:11: the node 'a' is already specified on line 3",
     );
     bad_cluster(
         "NODE_NAME b",
         "NODE_NAME A",
-        "c:11:11: the node 'A' is given twice, first in line 3",
+        "c:11:11: the node 'A' is already specified on line 3",
     );
 }
 
@@ -181,7 +181,7 @@ fn value_out_of_place() {
     bad_cluster(
         "  NETWORK_INTERFACE eth0\n",
         "",
-        "c:4:5: HEARTBEAT_IP needs a NETWORK_INTERFACE before it",
+        "c:4:5: HEARTBEAT_IP must follow a NETWORK_INTERFACE",
     );
 }
 
@@ -190,7 +190,7 @@ fn password_cut_off_by_a_comment() {
     bad_cluster(
         "password=\"a #b\"",
         "password=a#b",
-        "c:10:21: a '#' within the value begins a comment (write the value between quotation marks, or a blank before the comment)",
+        "c:10:21: a '#' within the value begins a comment (quote the value, or put a space before the comment)",
     );
 }
 
@@ -199,7 +199,7 @@ fn file_that_is_no_text() {
     let damaged: Vec<u8> = CLUSTER_FILE.encode_utf16().flat_map(u16::to_le_bytes).skip(1).collect();
     let hint = "(save it as plain text in UTF-8, or convert it with iconv(1))";
     for (bytes, sentence) in [
-        (&b"CLUSTER_NAME\0alpha"[..], "c:1:1: this is not a text file in UTF-8"),
+        (&b"CLUSTER_NAME\0alpha"[..], "c:1:1: not a UTF-8 text file"),
         (
             &b"\xff\xfe\0\0C\0\0\0"[..],
             "c:1:1: the text is UTF-32; save it as UTF-8",
@@ -208,7 +208,7 @@ fn file_that_is_no_text() {
             &b"\xff\xfea\0\n\0\0\xd8"[..],
             "c:2:1: the text is UTF-16, but damaged here; save it as UTF-8",
         ),
-        (&damaged, "c:1:1: this is not a text file in UTF-8"),
+        (&damaged, "c:1:1: not a UTF-8 text file"),
     ] {
         assert_eq!(
             said(&read_cluster("c", bytes).unwrap_err()),
@@ -282,7 +282,7 @@ fn microseconds_instead_of_seconds() {
     bad_package(
         "TIMEOUT 600",
         "TIMEOUT 600000000",
-        "p:5:20: RUN_SCRIPT_TIMEOUT must be at most 4294 seconds, not 600000000 (times of packages are in seconds: 600000000 microseconds are 600)",
+        "p:5:20: RUN_SCRIPT_TIMEOUT must be at most 4294 seconds, not 600000000 (package timeouts are in seconds: 600000000 microseconds is 600 s)",
     );
 }
 
@@ -309,7 +309,7 @@ fn missing_script() {
     bad_package(
         "HALT_SCRIPT /etc/cmcluster/web/web.sh",
         "",
-        "p:1:1: there is no HALT_SCRIPT",
+        "p:1:1: HALT_SCRIPT is missing",
     );
 }
 
@@ -323,8 +323,8 @@ fn second_package_of_a_name_and_unknown_dependency() {
     assert_eq!(
         said(&errors),
         [
-            "p:1:14: there are two packages with the name 'web'",
-            "p:11:22: there is no package 'db' to depend on"
+            "p:1:14: duplicate package name 'web'",
+            "p:11:22: dependency on unknown package 'db'"
         ]
     );
 }
@@ -350,7 +350,7 @@ fn all_errors_of_a_file_are_told_at_once() {
             "c:1:14: a cluster name cannot contain the character '/'",
             "c:2:1: unknown keyword NODE_NAM (did you mean 'NODE_NAME'?)",
             "c:3:1: QS_HOST has no value",
-            "c:4:16: MEMBER_TIMEOUT takes one value; '2' is a second one"
+            "c:4:16: MEMBER_TIMEOUT takes one value; unexpected '2'"
         ]
     );
 }
@@ -389,13 +389,13 @@ fn mistakes_refuse_new_files_only() {
     );
     assert_eq!(
         of_package("SERVICE_HALT_TIMEOUT 3"),
-        ["p:10:1: SERVICE_HALT_TIMEOUT is given twice, first in line 8"]
+        ["p:10:1: SERVICE_HALT_TIMEOUT is already specified on line 8"]
     );
     assert_eq!(
         of_package(
             "DEPENDENCY_NAME d\nDEPENDENCY_CONDITION a = UP\nDEPENDENCY_CONDITION b = UP\nDEPENDENCY_LOCATION any_node"
         ),
-        ["p:12:1: DEPENDENCY_CONDITION is given twice, first in line 11"]
+        ["p:12:1: DEPENDENCY_CONDITION is already specified on line 11"]
     );
     let twice = package(&format!("{PACKAGE_FILE}SERVICE_HALT_TIMEOUT 3\n"));
     assert_eq!(twice.without_mistakes().unwrap_err().len(), 1);
@@ -410,7 +410,7 @@ fn lines_without_effect_are_warnings() {
     );
     assert_eq!(
         said("USER_NAME john mary", "USER_NAME john, mary"),
-        ["c:22:11: 'john,' cannot be a login name, so nobody gets this role"]
+        ["c:22:11: 'john,' is not a valid login name, so nobody gets this role"]
     );
     assert_eq!(
         said("USER_HOST b", "USER_HOST noir"),

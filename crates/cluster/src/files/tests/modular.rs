@@ -115,7 +115,7 @@ fn mistakes_are_reported_at_their_place() {
         (
             "/srv/web/logs/",
             "/srv/web/",
-            "p:32:9: the mount point /srv/web is given twice, first in line 29",
+            "p:32:9: the mount point /srv/web is already specified on line 29",
         ),
         (
             "/srv/web/logs/",

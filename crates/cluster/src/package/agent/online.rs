@@ -59,7 +59,7 @@ impl Agent {
             record,
             running: before.clone(),
         };
-        change.log.line("Changing the package while it runs");
+        change.log.line("Reconfiguring the running package");
         let _ = self.supervisor_does(&Request::Changing);
         let result = change.reach(&wanted);
         let mut is_whole = true;

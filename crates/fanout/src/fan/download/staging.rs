@@ -108,7 +108,7 @@ impl StagingDir {
         for path in wrong {
             let shown = path.strip_prefix(b"f").unwrap_or(path).as_bstr();
             troubles.push(format!(
-                "{name}{shown}: it changed while it was copied, and was left out"
+                "{name}{shown}: file changed while being copied; skipped"
             ));
             let (dir, own) = self.dir.parent_of(path.as_bstr())?;
             dir.unlink(own)?;

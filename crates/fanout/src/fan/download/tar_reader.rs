@@ -172,7 +172,7 @@ impl TarReader {
             size,
         };
         if what != MemberKind::File && size > 0 {
-            return Err(bad("an entry that is not a file has content"));
+            return Err(bad("a non-file entry has content"));
         }
         self.what = Content::File;
         sink.member(&member)?;

@@ -215,7 +215,7 @@ fn hostile_archive_is_contained() {
     for sums in [format!("{} *./f\n", "0".repeat(64)), String::new()] {
         assert_eq!(
             whole(&[(b'0', "./f", "", "y")], &sums),
-            ["f.h: it changed while it was copied, and was left out"]
+            ["f.h: file changed while being copied; skipped"]
         );
         assert_eq!(fs::read(place.join("f.h")).unwrap(), b"x");
     }

@@ -187,8 +187,7 @@ impl Trust<'_> {
         };
         if let Some((size, line)) = &seen.junk {
             seen.why.push(format!(
-                "its login prints {size} bytes before the output of every command: '{line}'; what prints them must do so \
-                 for terminals only (see .bashrc, .profile, .cshrc there)"
+                "its login prints {size} bytes before the output of every command: '{line}'; startup files must print only to terminals (see .bashrc, .profile, .cshrc there)"
             ));
         }
         if seen.login {
@@ -199,9 +198,9 @@ impl Trust<'_> {
             .as_ref()
             .map(|trouble| trouble.said.clone())
             .unwrap_or_default();
-        let fresh = seen.host_key.clone().unwrap_or_else(|| "no key at all".into());
+        let fresh = seen.host_key.clone().unwrap_or_else(|| "no key".into());
         seen.why.push(match (seen.trouble.as_ref().map(|trouble| trouble.cause), &answer.report.state) {
-            (Some(Cause::Resolve), _) => format!("the name {name} has no address{through}: {said}"),
+            (Some(Cause::Resolve), _) => format!("cannot resolve {name}{through}: {said}"),
             (Some(Cause::Connect | Cause::TimeOut | Cause::Busy), _) if seen.answered => {
                 format!("{} answers, but the connection failed: {said}", place(&seen, effective))
             }
@@ -220,9 +219,9 @@ impl Trust<'_> {
             }
             (Some(Cause::Auth), _) => if seen.keys.is_empty() { format!("there is no local key to offer: {said}; 'csshsetup {host}' makes one") } else { format!("it refuses our key ({}): {said}", seen.keys.join(", ")) },
             (Some(_), _) => said,
-            (None, State::Exited(255)) => "ssh failed and did not say why".into(),
+            (None, State::Exited(255)) => "ssh failed without an error message".into(),
             (None, State::Exited(code)) => {
-                format!("its login ended with status {code} before any command was run: {}", last_line(&answer.out))
+                format!("its login shell exited with status {code} before any command was run: {}", last_line(&answer.out))
             }
             (None, other) => other.to_string(),
         });
@@ -284,11 +283,11 @@ impl Trust<'_> {
             None => {
                 let mut host = offer.host.clone();
                 host.user = Some("root".into());
-                self.on_each("looking for the reason", &[host], &command, input)?.pop()
+                self.on_each("diagnosing", &[host], &command, input)?.pop()
             }
         };
         let Some(answer) = answer else {
-            return Ok(Err("it was not tried".into()));
+            return Ok(Err("not attempted".into()));
         };
         if !answer.report.state.is_ok() {
             return Ok(Err(super::reason(&answer)));

@@ -152,7 +152,7 @@ impl Trust<'_> {
         let answers = self.run_here(&[job])?;
         Ok(match answers.first() {
             Some(answer) => told(answer),
-            None => Err("it was not tried".into()),
+            None => Err("not attempted".into()),
         })
     }
 

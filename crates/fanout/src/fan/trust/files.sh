@@ -41,10 +41,10 @@ journal() {
 look() { if [ -e "$1" ]; then cat "$1" >$d/t.old || exit 1; else : >$d/t.old; fi; }
 # replace FILE: replaces FILE by t.new, unless it was changed since look; a symbolic link stays one.
 replace() {
-    f=$(readlink -f "$1") && [ -n "$f" ] || fail "cannot find the place of $PWD/$1"
+    f=$(readlink -f "$1") && [ -n "$f" ] || fail "cannot resolve $PWD/$1"
     rm -f "$f.dsau" && (set -C; : >"$f.dsau") || fail "cannot write $f"
     if [ -e "$f" ]; then
-        cp -p "$f" "$f.dsau" && cmp -s "$f" $d/t.old || { rm -f "$f.dsau"; fail "$f was changed by somebody else meanwhile; run again"; }
+        cp -p "$f" "$f.dsau" && cmp -s "$f" $d/t.old || { rm -f "$f.dsau"; fail "$f was changed concurrently; try again"; }
     fi
     cat $d/t.new >"$f.dsau" && { sync "$f.dsau" 2>/dev/null || :; } && mv -f "$f.dsau" "$f" ||
         { rm -f "$f.dsau"; fail "cannot write $f"; }
@@ -122,7 +122,7 @@ exchanges() { [ ! -e $conf ] || sed -n 's/^ *KexAlgorithms //p' $conf | head -n 
 order() {
     exchanges >$d/t.kex
     if grep -qis '^[[:space:]]*kexalgorithms' $c; then
-        echo "note: KexAlgorithms stands in $PWD/$c already, and stays"
+        echo "note: KexAlgorithms is already set in $PWD/$c and was not changed"
         return
     fi
     "${ssh:-ssh}" -G dsau.invalid 2>/dev/null </dev/null | sed -n 's/^kexalgorithms //p' | tr ',' '\n' >$d/t.allowed
@@ -141,7 +141,7 @@ elsewhere() {
         f=${f%% *}
         case $f in
         '' | */.ssh/known_hosts | */.ssh/dsau/known_hosts.d/*) continue ;;
-        none | /dev/null) echo "note: host keys are not kept by the ssh configuration here" ;;
+        none | /dev/null) echo "note: the ssh configuration here does not store host keys" ;;
         '~/'*) f=${f#??} ;;
         esac
         awk -v n="$n" -v f="$f" '$1 != "host" || $2 != n { print; next }
@@ -364,7 +364,7 @@ locked() {
         add) add ;;
         undo) remove '' ;;
         prune) remove prune ;;
-        *) fail "nothing is called '$verb'" ;;
+        *) fail "unknown command '$verb'" ;;
         esac
     fi
     rm -f $d/t.* 2>/dev/null

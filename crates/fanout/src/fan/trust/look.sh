@@ -10,7 +10,7 @@ files=.ssh/authorized_keys
 sshd=$(PATH=$PATH:/usr/sbin:/sbin command -v sshd) && t=$("$sshd" -T -C "user=$u,host=localhost,addr=127.0.0.1" 2>/dev/null)
 if [ -n "$t" ]; then
     says() { echo "$t" | sed -n "s/^$1 //p"; }
-    [ "$(says pubkeyauthentication)" != no ] || echo "why sshd takes no keys (PubkeyAuthentication no)"
+    [ "$(says pubkeyauthentication)" != no ] || echo "why sshd does not accept keys (PubkeyAuthentication no)"
     [ "$uid" != 0 ] || [ "$(says permitrootlogin)" != no ] || echo "why sshd does not let root log in (PermitRootLogin no)"
     for l in allowusers allowgroups denyusers denygroups; do
         v=$(says $l | tr '\n' ' ')
@@ -23,14 +23,14 @@ if [ -n "$t" ]; then
     esac
 fi
 safe() { # safe PATH: only its owner or root may write to it
-    m=$(stat -L -c '%a %u %U' "$1" 2>/dev/null) || { echo "why $1 cannot be looked at"; return; }
+    m=$(stat -L -c '%a %u %U' "$1" 2>/dev/null) || { echo "why cannot stat $1"; return; }
     set -- "$1" $m
     [ "$3" = "$uid" ] || [ "$3" = 0 ] || echo "why $1 belongs to $4"
     case $2 in
     *[2367] | *[2367]?) [ -n "${lax-}" ] || echo "why $1 can be written by others (mode $2); chmod go-w $1" ;;
     esac
 }
-[ -d "$h" ] || echo "why the home $h is not there"
+[ -d "$h" ] || echo "why the home directory $h does not exist"
 found=no
 while read -r kind blob rest; do
     for f in $files; do

@@ -246,7 +246,7 @@ impl Trust<'_> {
         }
         let input = Input::Spool(Arc::new(Spool::of(text.as_bytes())?));
         let answers = self.on_each(
-            "trying every connection",
+            "testing all connections",
             hosts,
             &ssh::multiline_script(REACH, &[]),
             input,
@@ -302,7 +302,7 @@ fn member(answer: &HostOutput) -> Result<Member, String> {
             .filter_map(move |line| line.strip_prefix(what))
             .filter(|key| PublicKey::parse(key).is_some())
     };
-    let key = part("key ").next().ok_or("it has no usable key of its own")?;
+    let key = part("key ").next().ok_or("it has no usable key pair")?;
     Ok(Member {
         key: key.trim().to_string(),
         host_keys: part("host ").filter_map(PublicKey::parse).collect(),

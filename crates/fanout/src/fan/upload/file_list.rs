@@ -189,7 +189,7 @@ impl FileList {
 
     fn directory(&mut self, dir: &Dir, own: &BStr, path: &BStr, shown: &str, meta: &Meta, depth: usize) {
         if depth >= DEPTH {
-            return self.trouble(path, shown, &format!("deeper than {DEPTH} directories"));
+            return self.trouble(path, shown, &format!("more than {DEPTH} levels of directories"));
         }
         let opened = dir.dir(own).and_then(|dir| dir.names().map(|names| (dir, names)));
         let (inside, names) = match opened {

@@ -322,7 +322,7 @@ fn broken_copy_leaves_the_old_file() {
     let mut damaged = whole.clone();
     damaged[head + 2000] ^= 1;
     let (well, err) = receive(&command, &damaged);
-    assert!(!well && err.contains("the copy is not what was sent"), "{err}");
+    assert!(!well && err.contains("the copy does not match what was sent"), "{err}");
     assert_eq!(fs::read(&target).unwrap(), b"old");
 }
 
@@ -397,7 +397,7 @@ fn large_file_is_resumed() {
     fs::remove_file(&target).unwrap();
     fs::write(&part, "tampered").unwrap();
     let sent = send(std::slice::from_ref(&file), &target, false);
-    assert!(sent.err.contains("the copy is not what was sent"), "{sent:?}");
+    assert!(sent.err.contains("the copy does not match what was sent"), "{sent:?}");
     assert!(!target.exists());
     assert_eq!(left(to.path()), [""; 0], "it is not offered again");
     ok(&send(&[file], &target, false));
@@ -550,7 +550,7 @@ fn link_in_place_of_directory_is_refused() {
     let sent = send(&[tree], to.path(), true);
     assert_eq!(sent.state, State::Exited(1));
     assert!(
-        sent.err.contains("tree/sub: a link is where a directory should be\n"),
+        sent.err.contains("tree/sub: is a symbolic link, not a directory\n"),
         "{}",
         sent.err
     );

@@ -87,7 +87,7 @@ while [ ! "$gid" ] && read -r k x id x; do
     Gid:) gid=$id ;;
     esac
 done </proc/self/status
-[ "$uid" ] && [ "$gid" ] || fail "/proc is not there, which is needed to copy"
+[ "$uid" ] && [ "$gid" ] || fail "/proc is not mounted, but is needed to copy"
 
 # Removes the stage. Large files that did not arrive whole are kept for the next copy, which resumes them.
 leave() {
@@ -135,10 +135,10 @@ part() {
 # move FILE NAME: a rename, from the device $dev.
 ENTER='
     enter() {
-        [ ! -L "$1" ] || { echo "$1: a link is where a directory should be" >&2; return 1; }
+        [ ! -L "$1" ] || { echo "$1: is a symbolic link, not a directory" >&2; return 1; }
         cd -P -- "$1/" || return 1
         [ "$PWD" = "${1:-/}" ] ||
-            { echo "$1: a link is on the way to this directory" >&2; return 1; }
+            { echo "$1: a parent of this directory is a symbolic link" >&2; return 1; }
     }
     label() {
         [ ! -e /sys/fs/selinux/enforce ] || [ ! -e "$2" ] || chcon -h --reference="$2" -- "$1" 2>/dev/null
@@ -264,7 +264,7 @@ put() {
     cd "$stage/d" || exit 1
     alone=
     [ ! "$source" ] || [ ! -f "./$source" ] || [ -L "./$source" ] || alone=1
-    [ ! -s ../m ] || check "$1" || fail "the copy is not what was sent"
+    [ ! -s ../m ] || check "$1" || fail "the copy does not match what was sent"
     bad=0
     [ ! -s ../x ] || before
     if [ "$alone" ]; then

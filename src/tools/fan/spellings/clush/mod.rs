@@ -51,7 +51,7 @@ static TABLE: &[ForeignOption] = &[
     value(
         &["--topology"],
         Mapping::Unsupported(
-            "gateways are named in a list, not in a file",
+            "gateways must be given as a list, not in a file",
             "cexec --gateway LIST divides the hosts among them",
         ),
     ),
@@ -136,7 +136,7 @@ fn run(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     }
     match (sudo, settings.get("command_prefix")) {
         (true, Some(prefix)) if !prefix.contains("sudo") => {
-            return Err(Fail::usage(format!("'{prefix}' cannot be given a password")).hint("only sudo can"));
+            return Err(Fail::usage(format!("'{prefix}' cannot be given a password")).hint("only sudo is supported"));
         }
         (true, _) => command.push("--sudo"),
         (false, Some(prefix)) if !command.words.is_empty() => command.words.insert(0, prefix.into()),
@@ -231,7 +231,7 @@ fn output(command: &mut CommandLine, settings: &Settings, hidden: bool) -> Resul
             continue;
         };
         std::fs::create_dir_all(&dir)
-            .map_err(|e| Fail::new(Exit::Failed, format!("cannot make the directory {dir}")).because(e))?;
+            .map_err(|e| Fail::new(Exit::Failed, format!("cannot create directory {dir}")).because(e))?;
         command.push_value(option, dir);
     }
     Ok(())
@@ -261,7 +261,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
         lists.push(group("*"));
     }
     if lists.is_empty() {
-        return Err(Fail::usage("no hosts are named").hint("-w, -g or -a names them"));
+        return Err(Fail::usage("no hosts given").hint("specify them with -w, -g or -a"));
     }
     for list in command.values("-x") {
         command.push_value("--exclude", of_source(&list));
@@ -375,7 +375,7 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         return Err(Fail::usage("no files to copy"));
     };
     if worker(&command)? || sudo {
-        return Err(Fail::usage("files are copied by ssh, as the user who logs in").hint("-l names another user"));
+        return Err(Fail::usage("files are copied by ssh, as the user who logs in").hint("use -l for another user"));
     }
     // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {

@@ -50,7 +50,7 @@ impl Settings {
             };
             settings.set(key.trim(), value.trim());
             if !KNOWN.contains(&key.trim()) && !WITHOUT_EFFECT.contains(&key.trim()) {
-                stderr_line(&format!("{prog}: -O {key}: there is no such setting"));
+                stderr_line(&format!("{prog}: -O {key}: unknown setting"));
             }
         }
         let dirs = config_dirs(&Paths::from_env());
@@ -115,10 +115,10 @@ impl Settings {
                 Ok(())
             }
             (None, "sshpass" | "password") => {
-                Err(Fail::usage("passwords for ssh are not passed on")
+                Err(Fail::usage("ssh passwords are not supported")
                     .hint("csshsetup(1) asks once and installs a key"))
             }
-            (None, _) => Err(Fail::usage(format!("there is no mode '{name}'"))
+            (None, _) => Err(Fail::usage(format!("unknown mode '{name}'"))
                 .hint(format!("use sudo, or define a section [{wanted}] in clush.conf.d"))),
         }
     }

@@ -251,7 +251,7 @@ fn targets(command: &mut CommandLine, all_exec: bool) -> Result<(), Fail> {
         command.push("--hosts=@*");
     }
     if !command.contains("--hosts") && variable("WCOLL").is_none() {
-        return Err(Fail::new(Exit::Failed, "no hosts are named").hint("name them with -w or -g, or in WCOLL"));
+        return Err(Fail::new(Exit::Failed, "no hosts given").hint("name them with -w or -g, or in WCOLL"));
     }
     Ok(())
 }

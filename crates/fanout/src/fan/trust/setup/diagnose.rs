@@ -87,10 +87,10 @@ impl Setup<'_> {
                     .extend(why.into_iter().map(|why| format!("on the host, {why}"))),
                 Err(why) if password.is_some() => {
                     seen.notes
-                        .push(format!("could not look for the reason on the host: {why}"));
+                        .push(format!("cannot diagnose on the host: {why}"));
                 }
                 Err(_) if !ask && takes_password(seen) => {
-                    seen.notes.push("--ask-password looks for the reason on it".into());
+                    seen.notes.push("use --ask-password to diagnose on the host".into());
                 }
                 Err(_) => {}
             }

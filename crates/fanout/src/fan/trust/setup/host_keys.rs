@@ -43,7 +43,7 @@ impl Setup<'_> {
             } else if !self.options.fingerprints.is_empty() {
                 self.print_keys(index, &keys, &pinned)?;
                 self.results[index] = Some(SetupOutcome::Failed(
-                    "it presents no host key with a given fingerprint".into(),
+                    "none of its host keys matches the given fingerprints".into(),
                 ));
             } else {
                 self.print_keys(index, &keys, &pinned)?;
@@ -185,7 +185,7 @@ impl Setup<'_> {
             Ok(told) => told,
             Err(why) => {
                 self.dialog
-                    .warn(None, &format!("host keys stay where they are: {why}"))?;
+                    .warn(None, &format!("host keys were not moved: {why}"))?;
                 return Ok(());
             }
         };

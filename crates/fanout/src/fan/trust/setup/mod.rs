@@ -177,7 +177,7 @@ impl<'a> Setup<'a> {
             return Ok(None);
         }
         let text = format!(
-            "{}: the connection was closed before login, as sshd does for some seconds after failed logins; trying for a minute",
+            "{}: the connection was closed before login, as sshd does for some seconds after failed logins; retrying for one minute",
             fold(&hosts)
         );
         self.dialog.warn(None, &text)?;

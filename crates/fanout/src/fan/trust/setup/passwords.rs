@@ -71,7 +71,7 @@ impl Setup<'_> {
                 PasswordMethod::None => {
                     let user = login(&self.hosts[index], &self.effective[index], &self.trust.ssh);
                     self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "it refuses our key and takes no password; add this line to .ssh/authorized_keys of {user} \
+                        "it rejects our key and does not accept passwords; add this line to .ssh/authorized_keys of {user} \
                          there: {key}"
                     )));
                 }
@@ -192,7 +192,7 @@ impl Setup<'_> {
                 return Ok(None);
             };
             if answer.is_empty() {
-                self.results[*index].get_or_insert(SetupOutcome::Failed("left out: no password was given".into()));
+                self.results[*index].get_or_insert(SetupOutcome::Failed("skipped: no password was given".into()));
             } else {
                 passwords.insert(*index, answer);
             }
@@ -253,7 +253,7 @@ impl Setup<'_> {
                 (true, _) => SetupOutcome::Done,
                 (false, true) => SetupOutcome::Failed(format!(
                     "the key is installed, but logging in with it fails: {state}; \
-                     'csshsetup --check --ask-password {}' looks for the reason",
+                     'csshsetup --check --ask-password {}' diagnoses this",
                     self.hosts[index]
                 )),
                 (false, false) => SetupOutcome::Failed(format!("the key is installed, but {}", notes.join("; "))),

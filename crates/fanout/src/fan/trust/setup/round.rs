@@ -65,7 +65,7 @@ impl Setup<'_> {
                     }
                     reached.push(index);
                 }
-                Err(why) => self.failure(index, &format!("cannot give it the keys of the others: {why}"))?,
+                Err(why) => self.failure(index, &format!("cannot install the keys of the other hosts: {why}"))?,
             }
         }
         let rows = self.trust.matrix(&self.hosts_at(&reached))?;

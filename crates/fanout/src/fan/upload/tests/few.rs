@@ -68,7 +68,7 @@ fn few_files_do_not_follow_new_links() {
     let said = [&reply.queued().concat(), &b"put few\n"[..], &archive].concat();
     let (well, err) = receive(&upload.command()[0], &said);
     assert!(!well);
-    assert!(err.contains("tree/sub: a link is where a directory should be"), "{err}");
+    assert!(err.contains("tree/sub: is a symbolic link, not a directory"), "{err}");
     assert!(err.contains("'./h'"), "{err}");
     assert_eq!(
         fs::read(there.join("f")).unwrap(),
