@@ -196,7 +196,7 @@ fn harmless(argv: &[BString]) {
     thread_local! {
         static AGENT: clap::Command = {
             let tool = dsau::tools::all().into_iter().find(|tool| tool.name == "cfagent");
-            (tool.expect("there is a cfagent").command)()
+            tool.expect("there is a cfagent").command()
         };
     }
     let words = argv.iter().map(|word| OsStr::from_bytes(word).to_os_string());

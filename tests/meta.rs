@@ -214,14 +214,14 @@ fn man_pages_match_the_options() {
     let mut wrong = Vec::new();
     for tool in dsau::tools::all() {
         let (path, text) = page(tool);
-        let (table, page) = (options(&(tool.command)()), described(&text));
+        let (table, page) = (options(&tool.command()), described(&text));
         // Pages may omit --help and --version.
         let common: BTreeSet<String> = ["--help", "-h", "--version", "-V"].map(String::from).into();
         for option in table.difference(&page).filter(|o| !common.contains(*o)) {
             wrong.push(format!("{}: {option} of --help is not described", path.display()));
         }
         // Pages may omit aliases.
-        let command = (tool.command)();
+        let command = tool.command();
         let aliases: BTreeSet<String> = command
             .get_arguments()
             .flat_map(|arg| arg.get_all_aliases().unwrap_or_default())
@@ -296,7 +296,7 @@ fn fan_out_options_are_documented_and_tested() {
             continue;
         }
         let synopsis = in_synopsis(&page(tool).1);
-        for arg in (tool.command)().get_arguments().filter(|arg| !arg.is_hide_set()) {
+        for arg in tool.command().get_arguments().filter(|arg| !arg.is_hide_set()) {
             let long = arg.get_long().map(|long| format!("--{long}"));
             let short = arg.get_short().map(|short| format!("-{short}"));
             let names: Vec<&String> = long.iter().chain(&short).collect();

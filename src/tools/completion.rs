@@ -13,7 +13,7 @@ const EXAMPLES: &str = "csync_wizard --examples 2>/dev/null | awk '{print $2}'";
 
 /// The completion of a tool, as the shell loads it.
 pub fn generate(shell: Shell, tool: &Tool) -> Vec<u8> {
-    let mut command = (tool.command)().mut_args(|arg| {
+    let mut command = tool.command().mut_args(|arg| {
         if takes_hosts(&arg) {
             arg.value_hint(ValueHint::Hostname)
         } else {

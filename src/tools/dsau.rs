@@ -13,9 +13,10 @@ use dsau_base::diag::{Exit, Fail, Out};
 
 pub static TOOL: Tool = Tool {
     name: "dsau",
+    about: "Run one of the Distributed Systems Administration Utilities",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -30,13 +31,6 @@ struct Options {
     /// The tool and its arguments
     #[arg(value_name = "TOOL", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(super::base(
-        "dsau",
-        "Run one of the Distributed Systems Administration Utilities",
-    ))
 }
 
 fn find(name: &OsStr) -> Option<&'static Tool> {
@@ -108,7 +102,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             format!(
                 "{:<14} {}",
                 tool.name,
-                (tool.command)()
+                tool.command()
                     .get_about()
                     .map(ToString::to_string)
                     .unwrap_or_default()

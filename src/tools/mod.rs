@@ -28,13 +28,28 @@ pub enum InstallDir {
 
 pub struct Tool {
     pub name: &'static str,
+    /// One line for `--help`.
+    pub about: &'static str,
     /// The section of its man page.
     pub section: u8,
     pub place: InstallDir,
-    /// The command line, also used for completions and checks of the man page.
-    pub command: fn() -> clap::Command,
+    /// Adds its options to the command line that all tools share.
+    pub options: fn(clap::Command) -> clap::Command,
     /// `args[0]` is the program name.
     pub main: fn(args: &[OsString]) -> Result<Exit, Fail>,
+}
+
+impl Tool {
+    /// The command line, also used for completions and checks of the man page.
+    pub fn command(&self) -> clap::Command {
+        let shared = clap::Command::new(self.name)
+            .version(env!("CARGO_PKG_VERSION"))
+            .about(self.about)
+            .color(clap::ColorChoice::Never)
+            // The last one of repeated options wins, because scripts and cfservd add options of their own.
+            .args_override_self(true);
+        (self.options)(shared)
+    }
 }
 
 /// All tools, sorted by name.
@@ -77,7 +92,7 @@ pub fn call(tool: &'static Tool, args: &[OsString]) -> Exit {
 /// hint to `--help`, and ends with status 2.
 pub fn parse(tool: &Tool, args: &[OsString]) -> Result<clap::ArgMatches, Fail> {
     use clap::error::ErrorKind;
-    (tool.command)()
+    tool.command()
         .try_get_matches_from(args)
         .map_err(|error| match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
@@ -106,14 +121,4 @@ pub fn parse(tool: &Tool, args: &[OsString]) -> Result<clap::ArgMatches, Fail> {
 /// As [`parse`], into the struct of the tool's options.
 pub fn options<T: clap::FromArgMatches>(tool: &Tool, args: &[OsString]) -> Result<T, Fail> {
     T::from_arg_matches(&parse(tool, args)?).map_err(Fail::usage)
-}
-
-/// The clap settings that all tools share.
-pub fn base(name: &'static str, about: &'static str) -> clap::Command {
-    clap::Command::new(name)
-        .version(env!("CARGO_PKG_VERSION"))
-        .about(about)
-        .color(clap::ColorChoice::Never)
-        // The last one of repeated options wins, because scripts and cfservd add options of their own.
-        .args_override_self(true)
 }

@@ -339,7 +339,7 @@ fn every_option_that_a_document_gives_one_of_our_tools_exists() {
                 let plain = word.trim_matches(['(', ')', '\'', ';']);
                 let plain = plain.rsplit('/').next().unwrap_or(plain);
                 if let Some(found) = dsau::tools::all().into_iter().find(|tool| tool.name == plain) {
-                    tool = Some((found.name, (found.command)()));
+                    tool = Some((found.name, found.command()));
                 } else if matches!(plain, "--" | "|" | "&&" | "#") {
                     tool = None;
                 } else if let (Some(long), Some((name_of, table))) = (plain.strip_prefix("--"), &tool) {

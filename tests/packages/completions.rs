@@ -13,7 +13,7 @@ fn completions_have_every_option() {
     let mut wrong = Vec::new();
     for tool in dsau::tools::all() {
         let texts = ["bash", "zsh", "fish"].map(|shell| (shell, completion(shell, tool.name)));
-        let command = (tool.command)();
+        let command = tool.command();
         for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
             for (shell, text) in &texts {
                 let words: Vec<&str> = text

@@ -28,9 +28,10 @@ use dsau_transfer::fsx::Local;
 
 pub static TOOL: Tool = Tool {
     name: "cfagent",
+    about: "Apply the policy to this machine",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -187,10 +188,6 @@ struct Options {
     /// Print one JSON object per promise; messages go to standard error
     #[arg(long, conflicts_with_all = ["query", "sysadm", "schedule"])]
     json: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cfagent", "Apply the policy to this machine"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

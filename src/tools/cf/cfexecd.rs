@@ -23,9 +23,10 @@ const SYSLOG_LINES: usize = 100;
 
 pub static TOOL: Tool = Tool {
     name: "cfexecd",
+    about: "Run the agent on a schedule and collect its output",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -64,13 +65,6 @@ struct Options {
     /// Give the agent this LD_LIBRARY_PATH
     #[arg(short = 'L', long, value_name = "PATH")]
     ld_library_path: Option<OsString>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cfexecd",
-        "Run the agent on a schedule and collect its output",
-    ))
 }
 
 struct Scheduler {

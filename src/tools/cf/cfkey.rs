@@ -13,9 +13,10 @@ use dsau_transfer::keys::{KeyError, KeyStore, PublicKey};
 
 pub static TOOL: Tool = Tool {
     name: "cfkey",
+    about: "Create, show and check the key pair of this host",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -35,15 +36,12 @@ struct Options {
     quiet: bool,
 }
 
-fn command() -> clap::Command {
+fn add_options(command: clap::Command) -> clap::Command {
     let version = Arg::new("version")
         .short('V')
         .long("version")
         .action(ArgAction::Version);
-    Options::augment_args(crate::tools::base(
-        "cfkey",
-        "Create, show and check the key pair of this host",
-    ))
+    Options::augment_args(command)
     .disable_version_flag(true)
     .arg(version.help("Print the version"))
 }

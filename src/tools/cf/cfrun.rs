@@ -34,9 +34,10 @@ pub(super) use select::folded;
 
 pub static TOOL: Tool = Tool {
     name: "cfrun",
+    about: "Ask hosts to run their agent now",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -103,8 +104,8 @@ struct Options {
     hosts: Vec<String>,
 }
 
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cfrun", "Ask hosts to run their agent now"))
+fn add_options(command: clap::Command) -> clap::Command {
+    Options::augment_args(command)
         .override_usage("cfrun [OPTIONS] [HOST]... [-- AGENT-OPTIONS [-- CLASSES]]")
 }
 

@@ -37,9 +37,10 @@ const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(60);
 
 pub static TOOL: Tool = Tool {
     name: "cfservd",
+    about: "Serve files to agents and start the agent for cfrun",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -78,13 +79,6 @@ pub(super) struct Options {
     /// Give the agent this LD_LIBRARY_PATH
     #[arg(short = 'L', long, value_name = "PATH")]
     ld_library_path: Option<OsString>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cfservd",
-        "Serve files to agents and start the agent for cfrun",
-    ))
 }
 
 /// Users for the network process; the first that exists.

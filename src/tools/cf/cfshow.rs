@@ -19,9 +19,10 @@ use views::{LAST, Query, VIEWS, View};
 
 pub static TOOL: Tool = Tool {
     name: "cfshow",
+    about: "Show the recorded state of this machine",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -55,7 +56,7 @@ struct Options {
     fleet: FleetOptions,
 }
 
-fn command() -> clap::Command {
+fn add_options(command: clap::Command) -> clap::Command {
     let flag = |view: &View| {
         Arg::new(view.option)
             .short(view.short)
@@ -66,7 +67,7 @@ fn command() -> clap::Command {
     let last = last
         .default_missing_value("1")
         .value_parser(clap::value_parser!(u16).range(1..));
-    let views = crate::tools::base("cfshow", "Show the recorded state of this machine")
+    let views = command
         .args(VIEWS.iter().map(|view| flag(view).action(ArgAction::SetTrue)))
         .arg(last.help(LAST.help));
     Options::augment_args(views)

@@ -9,12 +9,12 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::control::{ChangeRequest, Proposal};
 
-/// See cmapplyconf(8).
 pub static TOOL: Tool = Tool {
     name: "cmapplyconf",
+    about: "Check cluster and package files and apply them to all nodes",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -35,11 +35,8 @@ struct Options {
     verbose: bool,
 }
 
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmapplyconf",
-        "Check cluster and package files and apply them to all nodes",
-    ))
+fn add_options(command: clap::Command) -> clap::Command {
+    Options::augment_args(command)
     .mut_group("files", |files| files.required(true))
 }
 

@@ -11,12 +11,12 @@ use dsau_base::sys::Paths;
 use dsau_cluster::control::{ChangeRequest, Packages, Proposal};
 use dsau_cluster::engine::{NodeEvent, Simulation};
 
-/// See cmcheckconf(8).
 pub static TOOL: Tool = Tool {
     name: "cmcheckconf",
+    about: "Check cluster and package files, and the nodes they name",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -35,13 +35,6 @@ struct Options {
     /// Also print what was checked
     #[arg(short)]
     verbose: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmcheckconf",
-        "Check cluster and package files, and the nodes they name",
-    ))
 }
 
 /// Has the cluster fence a node, as after a failure.

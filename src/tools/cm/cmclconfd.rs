@@ -5,21 +5,14 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_cluster::node::NodeAgent;
 
-/// See cmclconfd(8).
 pub static TOOL: Tool = Tool {
     name: "cmclconfd",
+    about: "Serve the cm commands of other nodes on standard input and output",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: |command| command,
     main,
 };
-
-fn command() -> clap::Command {
-    crate::tools::base(
-        "cmclconfd",
-        "Serve the cm commands of other nodes on standard input and output",
-    )
-}
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {
     crate::tools::parse(&TOOL, args)?;

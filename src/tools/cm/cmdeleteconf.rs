@@ -8,12 +8,12 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::control::{ChangeRequest, ControlError, Proposal, distribute, refuse_detached};
 use dsau_cluster::node::protocol::Request;
 
-/// See cmdeleteconf(8).
 pub static TOOL: Tool = Tool {
     name: "cmdeleteconf",
+    about: "Delete packages, or the whole cluster, from the configuration",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -31,13 +31,6 @@ struct Options {
     /// Print progress messages
     #[arg(short)]
     verbose: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmdeleteconf",
-        "Delete packages, or the whole cluster, from the configuration",
-    ))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

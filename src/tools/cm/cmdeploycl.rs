@@ -9,18 +9,14 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 
-/// See cmdeploycl(8).
 pub static TOOL: Tool = Tool {
     name: "cmdeploycl",
+    about: "Create a cluster and start it",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmdeploycl", "Create a cluster and start it"))
-}
 
 #[derive(clap::Args)]
 struct Options {

@@ -7,21 +7,14 @@ use super::cmexec::RemoteCommand;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 
-/// See cmdo(8).
 pub static TOOL: Tool = Tool {
     name: "cmdo",
+    about: "Run a command on each node of the cluster in turn",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmdo",
-        "Run a command on each node of the cluster in turn",
-    ))
-}
 
 #[derive(clap::Args)]
 struct Options {

@@ -12,12 +12,12 @@ use dsau_base::text::{FileError, read_file, read_lines};
 use dsau_cluster::control::scenario::{self, Change};
 use dsau_cluster::status::{self, Selection};
 
-/// See cmeval(8).
 pub static TOOL: Tool = Tool {
     name: "cmeval",
+    about: "Predict which packages would halt and start after a change of state",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -32,13 +32,6 @@ struct Options {
     /// Lines of 'cmviewcl -f line' with the assumed state
     #[arg(required_unless_present = "fail")]
     file: Option<PathBuf>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmeval",
-        "Predict which packages would halt and start after a change of state",
-    ))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

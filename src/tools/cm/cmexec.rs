@@ -12,18 +12,14 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::Host;
 use dsau_cluster::node::root_ssh;
 
-/// See cmexec(8).
 pub static TOOL: Tool = Tool {
     name: "cmexec",
+    about: "Run a command on a node of the cluster",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmexec", "Run a command on a node of the cluster"))
-}
 
 #[derive(clap::Args)]
 struct Options {

@@ -10,12 +10,12 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_cluster::files::{write_cluster, write_package};
 
-/// See cmgetconf(8).
 pub static TOOL: Tool = Tool {
     name: "cmgetconf",
+    about: "Write the applied cluster file, or a package file",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -32,13 +32,6 @@ struct Options {
     comments: String,
     /// The file to create; the default is standard output
     file: Option<PathBuf>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmgetconf",
-        "Write the applied cluster file, or a package file",
-    ))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

@@ -9,12 +9,12 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::control::{detach_cluster, halt_cluster, halt_packages};
 use dsau_cluster::node::Member;
 
-/// See cmhaltcl(8).
 pub static TOOL: Tool = Tool {
     name: "cmhaltcl",
+    about: "Halt the cluster on all its nodes",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -31,10 +31,6 @@ struct Options {
     /// Print progress messages
     #[arg(short)]
     verbose: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmhaltcl", "Halt the cluster on all its nodes"))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

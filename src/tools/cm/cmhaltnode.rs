@@ -9,12 +9,12 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::{ControlError, detach_node, halt_node, halt_packages};
 use dsau_cluster::engine::EngineError;
 
-/// See cmhaltnode(8).
 pub static TOOL: Tool = Tool {
     name: "cmhaltnode",
+    about: "Halt nodes of the cluster",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -34,10 +34,6 @@ struct Options {
     /// The nodes; without one, this node
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmhaltnode", "Halt nodes of the cluster"))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

@@ -8,12 +8,12 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::ControlError;
 
-/// See cmhaltpkg(8).
 pub static TOOL: Tool = Tool {
     name: "cmhaltpkg",
+    about: "Halt running packages and disable their switching",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -36,13 +36,6 @@ struct Options {
     /// The packages
     #[arg(value_name = "PACKAGE", required = true)]
     packages: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmhaltpkg",
-        "Halt running packages and disable their switching",
-    ))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

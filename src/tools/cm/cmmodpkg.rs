@@ -11,12 +11,12 @@ use dsau_cluster::model::PackageConfig;
 use dsau_cluster::node::protocol::Request;
 use dsau_cluster::package::NodeRequest;
 
-/// See cmmodpkg(8).
 pub static TOOL: Tool = Tool {
     name: "cmmodpkg",
+    about: "Change the switching and the maintenance mode of packages",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -61,13 +61,6 @@ struct Action {
 enum Maintenance {
     On,
     Off,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmmodpkg",
-        "Change the switching and the maintenance mode of packages",
-    ))
 }
 
 /// Changes the switching or the maintenance mode, and returns the words for the change.

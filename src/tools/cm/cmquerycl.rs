@@ -17,12 +17,12 @@ use dsau_cluster::model::{AddressFamily, ClusterConfig, FenceDevice, Inert, Node
 use dsau_cluster::node::protocol::NodeInfo;
 use dsau_cluster::node::{connect, root_ssh, this_node};
 
-/// See cmquerycl(8).
 pub static TOOL: Tool = Tool {
     name: "cmquerycl",
+    about: "Create a cluster file from the networks of the nodes",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -79,11 +79,8 @@ enum Format {
     Line,
 }
 
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmquerycl",
-        "Create a cluster file from the networks of the nodes",
-    ))
+fn add_options(command: clap::Command) -> clap::Command {
+    Options::augment_args(command)
     .disable_help_flag(true)
 }
 
@@ -174,7 +171,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let matches = crate::tools::parse(&TOOL, args)?;
     let options = Options::from_arg_matches(&matches).map_err(Fail::usage)?;
     if options.family == Some(None) {
-        super::print(command().render_help().to_string().trim_end());
+        super::print(TOOL.command().render_help().to_string().trim_end());
         return Ok(Exit::Done);
     }
     let luns = luns_by_node(&matches, &options)?;
@@ -305,7 +302,7 @@ mod tests {
     #[test]
     fn lock_lun_belongs_to_the_node_before_it() {
         let luns = |line: &str| {
-            let matches = command().try_get_matches_from(line.split(' ')).unwrap();
+            let matches = TOOL.command().try_get_matches_from(line.split(' ')).unwrap();
             luns_by_node(&matches, &Options::from_arg_matches(&matches).unwrap()).ok()
         };
         let expected = vec![("n1".into(), "/dev/a".into()), ("n2".into(), "/dev/b".into())];

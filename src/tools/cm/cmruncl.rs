@@ -12,12 +12,12 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::{Absent, ClusterNodes, distribute, refuse_detached, run_cluster};
 use dsau_cluster::node::HaltedNodes;
 
-/// See cmruncl(8).
 pub static TOOL: Tool = Tool {
     name: "cmruncl",
+    about: "Start the cluster on all its nodes, or on some",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -36,13 +36,6 @@ struct Options {
     /// Start only the nodes given with -n, without waiting for the others
     #[arg(short = 'n', value_name = "NODE")]
     nodes: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmruncl",
-        "Start the cluster on all its nodes, or on some",
-    ))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

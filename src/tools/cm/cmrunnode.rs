@@ -10,12 +10,12 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::control::{preview_start, run_node};
 use dsau_cluster::node::Member;
 
-/// See cmrunnode(8).
 pub static TOOL: Tool = Tool {
     name: "cmrunnode",
+    about: "Start nodes, which join the cluster or wait for the others",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -31,13 +31,6 @@ struct Options {
     /// The nodes; without one, this node
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmrunnode",
-        "Start nodes, which join the cluster or wait for the others",
-    ))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

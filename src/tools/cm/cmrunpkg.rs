@@ -11,12 +11,12 @@ use dsau_cluster::model::{PackageConfig, PackageType};
 use dsau_cluster::node::protocol::Request;
 use dsau_cluster::package::NodeRequest;
 
-/// See cmrunpkg(8).
 pub static TOOL: Tool = Tool {
     name: "cmrunpkg",
+    about: "Run halted packages on a node",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -42,10 +42,6 @@ struct Options {
     /// The packages
     #[arg(value_name = "PACKAGE", required = true)]
     packages: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmrunpkg", "Run halted packages on a node"))
 }
 
 /// The nodes on which a package is to be started.

@@ -9,21 +9,14 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::status;
 
-/// See cmscancl(8).
 pub static TOOL: Tool = Tool {
     name: "cmscancl",
+    about: "Report the software, networks and configuration of each node",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmscancl",
-        "Report the software, networks and configuration of each node",
-    ))
-}
 
 #[derive(clap::Args)]
 struct Options {

@@ -6,24 +6,17 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::Paths;
 
-/// See cmversion(8).
 pub static TOOL: Tool = Tool {
     name: "cmversion",
+    about: "Print the release of Serviceguard that the cm commands are compatible with",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: |command| command,
     main,
 };
 
 /// Control scripts compare the second and third part, and want at least 11.14.
 const RELEASE: &str = "A.11.19.00";
-
-fn command() -> clap::Command {
-    crate::tools::base(
-        "cmversion",
-        "Print the release of Serviceguard that the cm commands are compatible with",
-    )
-}
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     crate::tools::parse(&TOOL, args)?;

@@ -13,12 +13,12 @@ use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_cluster::history::{self, Event, History, Recorder};
 use dsau_cluster::status::{self, Selection};
 
-/// See cmviewcl(8).
 pub static TOOL: Tool = Tool {
     name: "cmviewcl",
+    about: "Show the state of the cluster, its nodes and packages",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -71,13 +71,6 @@ enum Level {
 enum Format {
     Table,
     Line,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmviewcl",
-        "Show the state of the cluster, its nodes and packages",
-    ))
 }
 
 /// How many events `--json` has without `--history`.

@@ -13,9 +13,10 @@ use dsau_base::template::{self, Language, TemplateError, Values};
 
 pub static TOOL: Tool = Tool {
     name: "crender",
+    about: "Fill in the tokens of a template",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -45,10 +46,6 @@ struct Options {
     /// The template; - reads standard input
     #[arg(value_hint = ValueHint::FilePath)]
     template: PathBuf,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("crender", "Fill in the tokens of a template"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -18,9 +18,10 @@ use dsau_wizard::{NameService, SshRemote, SystemNameService};
 
 pub static TOOL: Tool = Tool {
     name: "csync_dispatcher",
+    about: "Configure members that were added to the master's cluster or deleted from it",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -35,13 +36,6 @@ struct Options {
     /// The unqualified name of the member
     #[arg(value_name = "HOST")]
     member: String,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "csync_dispatcher",
-        "Configure members that were added to the master's cluster or deleted from it",
-    ))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -16,9 +16,10 @@ use dsau_wizard::csync::MasterService;
 
 pub static TOOL: Tool = Tool {
     name: "csync_mon",
+    about: "Serve the master's files on the node that runs the package csync",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -29,13 +30,6 @@ struct Options {
     /// Where the package's file system is mounted
     #[arg(value_name = "DIRECTORY", value_hint = ValueHint::DirPath)]
     mount: PathBuf,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "csync_mon",
-        "Serve the master's files on the node that runs the package csync",
-    ))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -21,9 +21,10 @@ use dsau_wizard::{
 
 pub static TOOL: Tool = Tool {
     name: "csync_wizard",
+    about: "Set up configuration synchronization",
     section: 1,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -65,13 +66,6 @@ struct Options {
     /// Make this system the master of these clients, or add them to it, without asking
     #[arg(value_name = "CLIENT", conflicts_with = "what")]
     clients: Vec<String>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "csync_wizard",
-        "Set up configuration synchronization",
-    ))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -22,9 +22,10 @@ use dsau_fanout::fan::{OutputGroup, Stream, Transcripts};
 
 pub static TOOL: Tool = Tool {
     name: "ccollate",
+    about: "Group output lines by host",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -65,10 +66,6 @@ struct Options {
     /// Read these files instead of standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("ccollate", "Group output lines by host"))
 }
 
 /// The input, sorted by host.

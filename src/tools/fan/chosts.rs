@@ -13,9 +13,10 @@ use dsau_base::hosts::{self, FoldStyle, Host, HostFilter, HostSet, ListError, Li
 
 pub static TOOL: Tool = Tool {
     name: "chosts",
+    about: "Expand, fold, count and combine lists of hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -151,13 +152,6 @@ fn operands(matches: &ArgMatches) -> Vec<(Operation, String)> {
         .into_iter()
         .map(|(_, operation, text)| (operation, text))
         .collect()
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "chosts",
-        "Expand, fold, count and combine lists of hosts",
-    ))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -17,9 +17,10 @@ use dsau_base::diag::{Exit, Fail, stderr_line};
 
 pub static TOOL: Tool = Tool {
     name: "ckill",
+    about: "Signal processes by name on many hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -60,8 +61,8 @@ struct Options {
     names: Vec<String>,
 }
 
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("ckill", "Signal processes by name on many hosts"))
+fn add_options(command: clap::Command) -> clap::Command {
+    Options::augment_args(command)
         // -f is --force.
         .mut_arg("fanout", |arg| arg.short(None))
 }
@@ -69,7 +70,7 @@ fn command() -> clap::Command {
 /// Turns `-HUP` and `-9`, the form of kill(1), into `-s HUP` and `-s 9`. Names in small letters could be options, so they count as
 /// the first argument only.
 fn kill_style(args: &[OsString]) -> Vec<OsString> {
-    let command = command();
+    let command = TOOL.command();
     let takes_value = |arg: &OsString| {
         let text = arg.to_string_lossy();
         command.get_arguments().any(|option| {

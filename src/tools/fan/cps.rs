@@ -20,9 +20,10 @@ use dsau_fanout::ssh;
 
 pub static TOOL: Tool = Tool {
     name: "cps",
+    about: "Show the processes of many hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -62,10 +63,6 @@ enum SortBy {
     Cpu,
     Rss,
     Age,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cps", "Show the processes of many hosts"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -15,9 +15,10 @@ use dsau_base::hosts;
 
 pub static TOOL: Tool = Tool {
     name: "cuptime",
+    about: "Show the uptime and load of many hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -56,10 +57,6 @@ enum SortBy {
     Name,
     Up,
     Users,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cuptime", "Show the uptime and load of many hosts"))
 }
 
 struct HostUptime {

@@ -16,9 +16,10 @@ use dsau_fanout::fan::{Input, Spool};
 
 pub static TOOL: Tool = Tool {
     name: "cwall",
+    about: "Send a message to all logged-in users on many hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -32,13 +33,6 @@ struct Options {
     /// The message [default: standard input]
     #[arg(value_name = "MESSAGE", trailing_var_arg = true)]
     words: Vec<OsString>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cwall",
-        "Send a message to all logged-in users on many hosts",
-    ))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -25,9 +25,10 @@ use dsau_logs::store::Store;
 
 pub static TOOL: Tool = Tool {
     name: "clog",
+    about: "Search and follow the logs of all hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -106,10 +107,6 @@ struct Options {
     #[arg(long, conflicts_with_all = ["follow", "lines", "reverse", "since", "until", "unit", "identifier", "priority"])]
     #[arg(conflicts_with_all = ["facility", "dmesg", "package", "grep", "output"])]
     check: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("clog", "Search and follow the logs of all hosts"))
 }
 
 fn lines(text: &str) -> Result<usize, &'static str> {

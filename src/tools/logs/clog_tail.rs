@@ -15,17 +15,14 @@ use dsau_logs::tail::{self, Journald, Tailer};
 
 pub static TOOL: Tool = Tool {
     name: "clog_tail",
+    about: "Copy text logs and package logs to the journal",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: |command| command,
     main,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-fn command() -> clap::Command {
-    crate::tools::base("clog_tail", "Copy text logs and package logs to the journal")
-}
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     crate::tools::parse(&TOOL, args)?;

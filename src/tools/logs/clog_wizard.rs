@@ -17,9 +17,10 @@ use dsau_wizard::{SshRemote, TextDialog};
 
 pub static TOOL: Tool = Tool {
     name: "clog_wizard",
+    about: "Set up log consolidation",
     section: 1,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -59,10 +60,6 @@ struct Options {
     /// Turn log consolidation off on this system; the logs stay
     #[arg(long, exclusive = true)]
     disable: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("clog_wizard", "Set up log consolidation"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -16,9 +16,10 @@ use dsau_logs::store::{Store, USER};
 
 pub static TOOL: Tool = Tool {
     name: "clogd",
+    about: "Collect the journals of hosts",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -30,10 +31,6 @@ struct Options {
     /// Only create the hosts' directories and set their owner
     #[arg(long)]
     prepare: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("clogd", "Collect the journals of hosts"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

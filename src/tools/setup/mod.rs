@@ -32,9 +32,10 @@ const SERVICES: &[&str] = &[
 /// The command line; `dsau` calls it by name.
 static TOOL: Tool = Tool {
     name: "dsau setup",
+    about: "Install templates, start scripts and manual pages",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -46,13 +47,6 @@ struct Options {
     /// Remove the installed files, except keys, policies and edited settings
     #[arg(long)]
     undo: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(super::base(
-        "dsau setup",
-        "Install templates, start scripts and manual pages",
-    ))
 }
 
 /// Runs `dsau setup`; the first argument is `setup`.

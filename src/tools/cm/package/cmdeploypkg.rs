@@ -12,21 +12,14 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::package::deploy::{DeployError, Deployment, Specification};
 
-/// See cmdeploypkg(8).
 pub static TOOL: Tool = Tool {
     name: "cmdeploypkg",
+    about: "Create, apply and start a highly available service",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmdeploypkg",
-        "Create, apply and start a highly available service",
-    ))
-}
 
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("content").required(true).multiple(true))]

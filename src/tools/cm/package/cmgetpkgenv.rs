@@ -7,21 +7,14 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::files::package_environment;
 
-/// See cmgetpkgenv(8).
 pub static TOOL: Tool = Tool {
     name: "cmgetpkgenv",
+    about: "Print the parameters of a package as shell variables",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmgetpkgenv",
-        "Print the parameters of a package as shell variables",
-    ))
-}
 
 #[derive(clap::Args)]
 struct Options {

@@ -10,12 +10,12 @@ use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::Paths;
 use dsau_cluster::package;
 
-/// See cmhaltserv(8).
 pub static TOOL: Tool = Tool {
     name: "cmhaltserv",
+    about: "Halt a service of a package",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -26,10 +26,6 @@ struct Options {
     verbose: bool,
     /// The name of the service
     service: String,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmhaltserv", "Halt a service of a package"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -13,12 +13,12 @@ use dsau_cluster::control::ProposalError;
 use dsau_cluster::files::{self, BASE_MODULES, Detail, MODULES, TemplateError};
 use dsau_cluster::model::PackageConfig;
 
-/// See cmmakepkg(8).
 pub static TOOL: Tool = Tool {
     name: "cmmakepkg",
+    about: "Write a package file or a control script to fill in",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -53,13 +53,6 @@ struct Options {
     name: Option<String>,
     /// The file to create; the default is standard output
     file: Option<PathBuf>,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmmakepkg",
-        "Write a package file or a control script to fill in",
-    ))
 }
 
 fn main(args: &cm::Args) -> Result<Exit, Fail> {

@@ -11,21 +11,14 @@ use dsau_base::text::read_file;
 use dsau_cluster::files::write_package;
 use dsau_cluster::package::migrate::{MigrateError, migrate};
 
-/// See cmmigratepkg(8).
 pub static TOOL: Tool = Tool {
     name: "cmmigratepkg",
+    about: "Write a modular package file for a legacy package",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmmigratepkg",
-        "Write a modular package file for a legacy package",
-    ))
-}
 
 #[derive(clap::Args)]
 struct Options {

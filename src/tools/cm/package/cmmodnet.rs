@@ -11,12 +11,12 @@ use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::Paths;
 use dsau_cluster::package::address::{self, AddressError};
 
-/// See cmmodnet(8).
 pub static TOOL: Tool = Tool {
     name: "cmmodnet",
+    about: "Add or remove a relocatable IP address",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -43,10 +43,6 @@ struct Change {
     /// Remove the address from this node
     #[arg(short = 'r')]
     _remove: bool,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmmodnet", "Add or remove a relocatable IP address"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

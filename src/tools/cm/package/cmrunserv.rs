@@ -10,12 +10,12 @@ use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::Paths;
 use dsau_cluster::package;
 
-/// See cmrunserv(8).
 pub static TOOL: Tool = Tool {
     name: "cmrunserv",
+    about: "Run a service of a package",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -35,10 +35,6 @@ struct Options {
     /// A line for /bin/sh, as one argument
     #[arg(allow_hyphen_values = true)]
     command: String,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cmrunserv", "Run a service of a package"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

@@ -12,12 +12,12 @@ use dsau_base::sys::Paths;
 use dsau_cluster::control;
 use dsau_cluster::package::{Agent, Parameters, Refusal, Status, metadata, supervisor};
 
-/// See cmserviced(8).
 pub static TOOL: Tool = Tool {
     name: "cmserviced",
+    about: "Run packages for Pacemaker and watch their services",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
 
@@ -41,13 +41,6 @@ struct Options {
     /// An action of the OCF resource agent API; its parameters come from the environment
     #[arg(value_parser = PossibleValuesParser::new(ACTIONS))]
     action: String,
-}
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmserviced",
-        "Run packages for Pacemaker and watch their services",
-    ))
 }
 
 /// OCF_ERR_UNIMPLEMENTED

@@ -7,21 +7,14 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::package::resources::{self, Value};
 
-/// See cmsetresource(8).
 pub static TOOL: Tool = Tool {
     name: "cmsetresource",
+    about: "Set the status or value of a generic resource on this node",
     section: 8,
     place: InstallDir::Sbin,
-    command,
+    options: Options::augment_args,
     main,
 };
-
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base(
-        "cmsetresource",
-        "Set the status or value of a generic resource on this node",
-    ))
-}
 
 #[derive(clap::Args)]
 struct Options {

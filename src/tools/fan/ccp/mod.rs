@@ -34,9 +34,10 @@ const LARGE: u64 = 1 << 20;
 
 pub static TOOL: Tool = Tool {
     name: "ccp",
+    about: "Copy files to many hosts",
     section: 1,
     place: InstallDir::Bin,
-    command,
+    options: add_options,
     main,
 };
 
@@ -82,8 +83,8 @@ struct Options {
     paths: Vec<OsString>,
 }
 
-fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("ccp", "Copy files to many hosts"))
+fn add_options(command: clap::Command) -> clap::Command {
+    Options::augment_args(command)
         .mut_arg("dry_run", |arg| arg.long("list-hosts"))
 }
 

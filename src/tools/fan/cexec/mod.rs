@@ -33,9 +33,10 @@ use run::Invocation;
 
 pub static TOOL: Tool = Tool {
     name: "cexec",
+    about: "Run a command on many hosts",
     section: 1,
     place: InstallDir::Bin,
-    command: options::command,
+    options: <Options as clap::Args>::augment_args,
     main,
 };
 

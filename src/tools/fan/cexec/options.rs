@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, value_parser};
+use clap::value_parser;
 
 use super::gateways::GatewayOptions;
 use super::remote_command::CommandOptions;
@@ -87,10 +87,6 @@ pub(super) struct Options {
     /// The command and its arguments, joined with blanks and read by the remote shell
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     pub words: Vec<OsString>,
-}
-
-pub(super) fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("cexec", "Run a command on many hosts"))
 }
 
 impl Options {

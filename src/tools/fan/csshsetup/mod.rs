@@ -25,9 +25,10 @@ pub(in crate::tools) use terminal::{StepLine, Terminal};
 
 pub static TOOL: Tool = Tool {
     name: "csshsetup",
+    about: "Set up ssh trust with hosts",
     section: 1,
     place: InstallDir::Bin,
-    command: options::command,
+    options: <options::Options as clap::Args>::augment_args,
     main,
 };
 

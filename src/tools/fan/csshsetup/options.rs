@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, value_parser};
+use clap::value_parser;
 
 use dsau_fanout::fan::trust::TYPES;
 
@@ -72,10 +72,6 @@ pub(super) struct Options {
     /// The hosts, as lists: n[1-4], @group
     #[arg(value_name = "HOST")]
     pub lists: Vec<String>,
-}
-
-pub(super) fn command() -> clap::Command {
-    Options::augment_args(crate::tools::base("csshsetup", "Set up ssh trust with hosts"))
 }
 
 /// Accepts only the SHA256 form; no other would ever match.

@@ -173,7 +173,7 @@ impl CommandLine {
 
 /// The option for a prompt, if cexec was built with it.
 fn interactive_option() -> Result<&'static str, Fail> {
-    let command = (super::cexec::TOOL.command)();
+    let command = super::cexec::TOOL.command();
     if command.get_arguments().any(|arg| arg.get_id() == "interactive") {
         Ok("--interactive")
     } else {
