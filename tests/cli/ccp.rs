@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
 
 use support::fake_ssh::Hosts;
+use support::output::err;
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     hosts
@@ -13,10 +14,6 @@ fn run(hosts: &Hosts, args: &[&str]) -> Output {
         .args(args)
         .output()
         .unwrap()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]

@@ -4,22 +4,10 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use support::fake_ssh::Hosts;
+use support::output::{err, sorted_out};
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     hosts.tool("cexec").args(args).output().unwrap()
-}
-
-fn out(output: &Output) -> Vec<String> {
-    let mut lines: Vec<String> = String::from_utf8_lossy(&output.stdout)
-        .lines()
-        .map(str::to_string)
-        .collect();
-    lines.sort();
-    lines
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]
@@ -27,7 +15,7 @@ fn lines_are_prefixed_and_success_is_0() {
     let hosts = Hosts::new();
     let output = run(&hosts, &["-w", "n[1-3]", "echo hello; printf last"]);
     assert_eq!(
-        out(&output),
+        sorted_out(&output),
         [
             "n1: hello",
             "n1: last",
@@ -54,7 +42,7 @@ fn exit_status_is_the_largest_of_all_hosts() {
 fn unreachable_host_does_not_stop_the_others() {
     let hosts = Hosts::new();
     let output = run(&hosts, &["-w", "n1,down1,nix1,noauth1", "echo ok"]);
-    assert_eq!(out(&output), ["n1: ok"]);
+    assert_eq!(sorted_out(&output), ["n1: ok"]);
     let said = err(&output);
     assert!(
         said.contains("cexec: down1: cannot connect: connect to host down1 port 22: Connection refused\n"),
@@ -91,7 +79,7 @@ fn stderr_is_separate_and_prefix_is_optional() {
     let hosts = Hosts::new();
     let output = run(&hosts, &["-w", "n1", "echo a; echo b >&2"]);
     assert_eq!(
-        (out(&output), err(&output).as_str()),
+        (sorted_out(&output), err(&output).as_str()),
         (vec!["n1: a".to_string()], "n1: b\n")
     );
     let output = run(&hosts, &["-N", "-w", "n1", "echo", "a"]);
@@ -105,7 +93,7 @@ fn options_after_the_command_belong_to_it() {
         &hosts,
         &["-w", "n1", "echo", "-w", "x  y", "--json", "'it''s'", "$HOST"],
     );
-    assert_eq!(out(&output), ["n1: -w x y --json its n1"]);
+    assert_eq!(sorted_out(&output), ["n1: -w x y --json its n1"]);
 }
 
 #[test]
@@ -126,7 +114,7 @@ fn gather_shows_equal_output_once() {
 fn json_has_one_object_per_host() {
     let hosts = Hosts::new();
     let output = run(&hosts, &["--json", "-w", "n1,down1", "echo a; echo b >&2; exit 3"]);
-    let mut objects: Vec<serde_json::Value> = out(&output).iter().map(|l| serde_json::from_str(l).unwrap()).collect();
+    let mut objects: Vec<serde_json::Value> = sorted_out(&output).iter().map(|l| serde_json::from_str(l).unwrap()).collect();
     objects.sort_by_key(|object| object["host"].to_string());
     assert_eq!(objects[0]["state"], "unreachable");
     assert!(objects[0]["cause"].as_str().unwrap().starts_with("cannot connect: "));
@@ -143,7 +131,7 @@ fn outdir_has_one_file_per_host() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     let output = run(&hosts, &["-o", path, "-w", "n[1-2]", "echo $HOST; echo e >&2"]);
-    assert_eq!(out(&output), Vec::<String>::new());
+    assert_eq!(sorted_out(&output), Vec::<String>::new());
     assert_eq!(std::fs::read(dir.path().join("n2")).unwrap(), b"n2\n");
     assert!(err(&output).contains("n2: e"));
     let output = run(&hosts, &["-o", "/nowhere", "-w", "n1", "true"]);
@@ -160,7 +148,7 @@ fn stdin_reaches_hosts_only_with_the_option() {
             .write_stdin("one\ntwo\n")
             .output()
             .unwrap();
-        out(&output)
+        sorted_out(&output)
     };
     assert_eq!(
         with(&["--stdin", "-w", "n[1-2]", "cat"]),
@@ -189,7 +177,7 @@ fn command_timeout_kills_the_remote_command() {
         "{}",
         err(&output)
     );
-    let lines = out(&output);
+    let lines = sorted_out(&output);
     let pid = lines[0].strip_prefix("n2: ").unwrap();
     support::wait_for("the end of the remote command", || {
         !std::path::Path::new(&format!("/proc/{pid}")).exists()
@@ -250,33 +238,33 @@ fn default_hosts_have_a_fixed_precedence() {
         .env("CFANOUT_HOSTS", &fanout)
         .output()
         .unwrap();
-    assert_eq!(out(&output), ["w1: x", "w2: x"]);
+    assert_eq!(sorted_out(&output), ["w1: x", "w2: x"]);
     let output = hosts
         .tool("cexec")
         .args(["echo", "x"])
         .env("CFANOUT_HOSTS", &fanout)
         .output()
         .unwrap();
-    assert_eq!(out(&output), ["f1: x", "f2: x"]);
+    assert_eq!(sorted_out(&output), ["f1: x", "f2: x"]);
     let name = nix::unistd::gethostname().unwrap().into_string().unwrap();
     let calls = hosts.called().len();
-    assert_eq!(out(&run(&hosts, &["echo", "x"])), [format!("{name}: x")]);
+    assert_eq!(sorted_out(&run(&hosts, &["echo", "x"])), [format!("{name}: x")]);
     assert_eq!(hosts.called().len(), calls, "the local host is not called over ssh");
     file(
         "root/etc/corosync/corosync.conf",
         "nodelist {\nnode {\nname: c1\n}\nnode {\nring0_addr: c2\n}\n}\n",
     );
-    assert_eq!(out(&run(&hosts, &["echo", "x"])), ["c1: x", "c2: x"]);
-    assert_eq!(out(&run(&hosts, &["-w", "@cluster!c1", "echo", "x"])), ["c2: x"]);
+    assert_eq!(sorted_out(&run(&hosts, &["echo", "x"])), ["c1: x", "c2: x"]);
+    assert_eq!(sorted_out(&run(&hosts, &["-w", "@cluster!c1", "echo", "x"])), ["c2: x"]);
 }
 
 #[test]
 fn dry_run_shows_users_ports_and_exclusions() {
     let hosts = Hosts::new();
-    assert_eq!(out(&run(&hosts, &["-q", "-w", "n[1-4]", "-x", "n[2-3]"])), ["n1", "n4"]);
+    assert_eq!(sorted_out(&run(&hosts, &["-q", "-w", "n[1-4]", "-x", "n[2-3]"])), ["n1", "n4"]);
     assert!(hosts.called().is_empty());
     let output = run(&hosts, &["-l", "joe", "-w", "ann@n1:2222,n2", "echo $SSHUSER $SSHPORT"]);
-    assert_eq!(out(&output), ["n1: ann 2222", "n2: joe 22"]);
+    assert_eq!(sorted_out(&output), ["n1: ann 2222", "n2: joe 22"]);
 }
 
 #[test]
@@ -365,7 +353,7 @@ fn retry_repeats_failed_hosts_of_a_report() {
     let (mut called, output) = repeat("succeeded");
     called.sort();
     assert_eq!(called, ["n1", "n3"]);
-    assert_eq!(out(&output), ["n1: joe a  b", "n3: joe a  b"]);
+    assert_eq!(sorted_out(&output), ["n1: joe a  b", "n3: joe a  b"]);
     // All hosts of the newest report succeeded, so there is nothing to retry.
     let output = run(&hosts, &["--retry", "failed"]);
     assert_eq!(
@@ -387,7 +375,7 @@ fn kept_connections_are_private_and_optional() {
         let mut command = hosts.tool("cexec");
         command.env("DSAU_SSH", &show).env("XDG_RUNTIME_DIR", hosts.dir.path());
         let output = command.args(args).output().unwrap();
-        (out(&output).join("\n"), err(&output), output.status.code())
+        (sorted_out(&output).join("\n"), err(&output), output.status.code())
     };
     let (shown, said, code) = run(&["--mux", "-w", "n1", "true"]);
     assert_eq!((said.as_str(), code), ("", Some(0)));
@@ -539,7 +527,7 @@ fn local_script_runs_on_hosts_without_a_trace() {
         .write_stdin("one\n")
         .output()
         .unwrap();
-    assert_eq!(out(&output), ["n1: 1", "n1: one", "n2: 1", "n2: one"]);
+    assert_eq!(sorted_out(&output), ["n1: 1", "n1: one", "n2: 1", "n2: one"]);
     let output = run(&hosts, &["--script", "/bin/sh", "-w", "n1"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(
@@ -565,7 +553,7 @@ fn retry_of_a_script_needs_its_variables() {
     assert!(err(&output).contains("supply it again with --env A="), "{}", err(&output));
     let output = run(&hosts, &["--retry", "failed", "--report", "1", "--env", "A=new"]);
     assert_eq!(
-        (out(&output), output.status.code()),
+        (sorted_out(&output), output.status.code()),
         (vec!["n2: x new".to_string()], Some(1))
     );
     let output = run(&hosts, &["--retry", "failed", "--report", "9"]);
@@ -584,7 +572,7 @@ fn script_timeout_kills_children() {
     std::fs::write(&script, "sleep 1076 & echo $!; wait\n").unwrap();
     let output = run(&hosts, &["-u", "4", "-w", "n1", "--script", script.to_str().unwrap()]);
     assert_eq!(output.status.code(), Some(124));
-    let pid = out(&output)[0].strip_prefix("n1: ").unwrap().to_string();
+    let pid = sorted_out(&output)[0].strip_prefix("n1: ").unwrap().to_string();
     support::wait_for("the end of the script's child", || {
         !std::path::Path::new(&format!("/proc/{pid}")).exists()
     });
@@ -709,9 +697,9 @@ fn halt_and_batch() {
 fn subst_and_random_order() {
     let hosts = Hosts::new();
     let output = run(&hosts, &["--subst", "-w", "ann@n1,joe@n2", "echo %h %u %n %% %d 5%"]);
-    assert_eq!(out(&output), ["n1: n1 ann 0 % %d 5%", "n2: n2 joe 1 % %d 5%"]);
+    assert_eq!(sorted_out(&output), ["n1: n1 ann 0 % %d 5%", "n2: n2 joe 1 % %d 5%"]);
     let output = run(&hosts, &["-w", "n1", "echo %h"]);
-    assert_eq!(out(&output), ["n1: %h"]);
+    assert_eq!(sorted_out(&output), ["n1: %h"]);
     let shown = |_| run(&hosts, &["-q", "--random", "-w", "n[1-30]"]).stdout;
     let orders: std::collections::HashSet<Vec<u8>> = (0..4).map(shown).collect();
     assert!(orders.len() > 1);
@@ -732,7 +720,7 @@ fn output_is_kept_byte_for_byte() {
     let json = run(&hosts, &["--json", "-w", "n1", "printf key"]);
     assert!(String::from_utf8_lossy(&json.stdout).contains("\"stdout\":\"key\""));
     // Lines of several hosts do not run into each other.
-    assert_eq!(out(&run(&hosts, &["-N", "-w", "n[1-2]", "printf key"])), ["key", "key"]);
+    assert_eq!(sorted_out(&run(&hosts, &["-N", "-w", "n[1-2]", "printf key"])), ["key", "key"]);
 }
 
 #[test]

@@ -3,21 +3,11 @@
 use std::process::Output;
 
 use support::fake_ssh::Hosts;
+use support::output::{err, sorted_out};
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     let dir = hosts.dir.path();
     hosts.tool("cexec").current_dir(dir).args(args).output().unwrap()
-}
-
-fn out(output: &Output) -> Vec<String> {
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let mut lines: Vec<String> = text.lines().map(str::to_string).collect();
-    lines.sort();
-    lines
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 fn write(hosts: &Hosts, path: &str, text: &str) {
@@ -38,7 +28,7 @@ fn one_odd_entry_of_a_file_leaves_the_others() {
     ] {
         write(&hosts, "list", &format!("n1\n{entry}\nn3 # last\n"));
         let output = run(&hosts, &["-w", "^list", "echo x"]);
-        assert_eq!(out(&output), ["n1: x", "n3: x"], "{entry}");
+        assert_eq!(sorted_out(&output), ["n1: x", "n3: x"], "{entry}");
         assert_eq!(output.status.code(), Some(1), "{entry}");
         assert!(
             err(&output).contains(&format!("list:{line}: ")),
@@ -47,7 +37,7 @@ fn one_odd_entry_of_a_file_leaves_the_others() {
         );
         // Nobody is served whom the entry could have taken away.
         let output = run(&hosts, &["-w", "n[1-3]", "-x", "^list", "echo x"]);
-        assert_eq!((output.status.code(), out(&output).len()), (Some(2), 0), "{entry}");
+        assert_eq!((output.status.code(), sorted_out(&output).len()), (Some(2), 0), "{entry}");
     }
     write(&hosts, "list", "n1\n-n;2\nn3\n");
     assert_eq!(run(&hosts, &["-w", "^list", "echo x"]).status.code(), Some(2));
@@ -61,11 +51,11 @@ fn one_odd_group_leaves_the_others() {
     let groups = "web: n[1-2]\nno colon\n  n9\nd b: n3\nup: n4\nhalf: n[1-\ndb: n5 n;6 n7\n";
     write(&hosts, "root/etc/dsau/groups.d/a.groups", groups);
     let output = run(&hosts, &["-w", "@web", "echo x"]);
-    assert_eq!(out(&output), ["n1: x", "n2: x"]);
+    assert_eq!(sorted_out(&output), ["n1: x", "n2: x"]);
     assert!(err(&output).contains("a.groups:2: ") && err(&output).contains("a.groups:4: "));
-    assert_eq!(out(&run(&hosts, &["-w", "@db", "echo x"])), ["n5: x", "n7: x"]);
+    assert_eq!(sorted_out(&run(&hosts, &["-w", "@db", "echo x"])), ["n5: x", "n7: x"]);
     let output = run(&hosts, &["-w", "@*", "echo x"]);
-    assert_eq!(out(&output), ["n1: x", "n2: x", "n5: x", "n7: x"]);
+    assert_eq!(sorted_out(&output), ["n1: x", "n2: x", "n5: x", "n7: x"]);
     assert!(err(&output).contains("a.groups:6: "), "{}", err(&output));
 }
 
@@ -82,7 +72,7 @@ fn exclusion_that_matches_nobody_is_told() {
         ("n[1-2]", "n[2-9]", "", 1),
     ] {
         let output = run(&hosts, &["-w", list, "-x", exclusion, "echo x"]);
-        assert_eq!(out(&output).len(), served, "{list} -x {exclusion}");
+        assert_eq!(sorted_out(&output).len(), served, "{list} -x {exclusion}");
         assert_eq!(output.status.code(), Some(0));
         match told {
             "" => assert_eq!(err(&output), "", "{list} -x {exclusion}"),
@@ -130,13 +120,13 @@ fn retried_hosts_keep_their_numbers() {
     for host in ["n0", "n2", "n3"] {
         std::fs::write(hosts.home(host).join("ok"), "").unwrap();
     }
-    assert_eq!(out(&run(&hosts, &args)), ["n0: 0", "n2: 2", "n3: 3"]);
+    assert_eq!(sorted_out(&run(&hosts, &args)), ["n0: 0", "n2: 2", "n3: 3"]);
     std::fs::write(hosts.home("n4").join("ok"), "").unwrap();
-    assert_eq!(out(&run(&hosts, &["--retry", "failed"])), ["n4: 4"]);
+    assert_eq!(sorted_out(&run(&hosts, &["--retry", "failed"])), ["n4: 4"]);
     // A repetition can be repeated.
-    assert_eq!(out(&run(&hosts, &["--retry", "all"])), ["n4: 4"]);
+    assert_eq!(sorted_out(&run(&hosts, &["--retry", "all"])), ["n4: 4"]);
     assert_eq!(
-        out(&run(&hosts, &["--local", "--subst", "-w", "n[1-2]", "echo %n of %H"])),
+        sorted_out(&run(&hosts, &["--local", "--subst", "-w", "n[1-2]", "echo %n of %H"])),
         ["n1: 0 of n[1-2]", "n2: 1 of n[1-2]"]
     );
 }
@@ -159,7 +149,7 @@ fn sudo_user_has_the_command_and_its_variables() {
         "echo $AS $A $DSAU_HOST; exit 3",
     ];
     let output = hosts.tool("cexec").env("PATH", path).args(args).output().unwrap();
-    assert_eq!(out(&output), ["n1: root,db admin, it's n1"], "{}", err(&output));
+    assert_eq!(sorted_out(&output), ["n1: root,db admin, it's n1"], "{}", err(&output));
     assert_eq!(output.status.code(), Some(3));
 }
 
@@ -212,7 +202,7 @@ fn host_file_may_have_blanks_in_its_path() {
         &hosts,
         &["-q", "-w", "^my hosts/web servers db1", "-x", "^my hosts/down"],
     );
-    assert_eq!(out(&output), ["db1", "web1", "web3"]);
+    assert_eq!(sorted_out(&output), ["db1", "web1", "web3"]);
 }
 
 #[test]
@@ -341,7 +331,7 @@ fn groups_of_the_policy_are_host_groups() {
     write(&hosts, &format!("{inputs}/cfagent.conf"), policy);
     write(&hosts, "root/etc/dsau/groups.d/a.groups", "db: db9\n");
     assert_eq!(
-        out(&run(&hosts, &["-q", "-w", "@web!web2,@db"])),
+        sorted_out(&run(&hosts, &["-q", "-w", "@web!web2,@db"])),
         ["db9", "web1.site.invalid"]
     );
     let output = run(&hosts, &["-q", "-w", "@local"]);

@@ -7,7 +7,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use dsau::fsx::{Select, Source};
 use dsau::sync::{Remote, connect};
@@ -63,14 +62,6 @@ pub fn children(of: u32) -> Vec<u32> {
 fn only_child(of: u32) -> u32 {
     let [child] = children(of).try_into().unwrap();
     child
-}
-
-fn wait_until(what: &str, done: impl Fn() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < support::PATIENCE, "{what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn field(status: &str, name: &str) -> String {
@@ -280,7 +271,7 @@ fn network_process_ignores_signals_and_ends_with_server() {
         stat.contains(") Z ")
     };
     let gone = || called() != "cfservd-net\n" || dead();
-    wait_until("the network process outlives the server", gone);
+    support::wait_for("the network process outlives the server", gone);
 }
 
 #[test]

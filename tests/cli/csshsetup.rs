@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Output;
 
 use support::fake_ssh::Hosts;
+use support::output::text;
 
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f";
 const RSA: &str = "ssh-rsa AAAAB3NzaC1yc2EAAAADAQABAAAAAQM=";
@@ -45,10 +46,6 @@ fn own_dir(hosts: &Hosts) -> PathBuf {
     let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap();
     let home = user.dir.strip_prefix("/").unwrap().to_path_buf();
     hosts.dir.path().join("root").join(home).join(".ssh")
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[test]

@@ -9,11 +9,7 @@ use dsau::wizard::{Action, Answers};
 use predicates::prelude::*;
 
 use support::wizard::Site;
-
-/// Collapses white space.
-fn words(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
+use support::output::words;
 
 /// The session in HP's manual, "Using the Wizard to Configure a Standalone Synchronization Server". Quotes and a path differ:
 /// `share/doc/deviations.md`.

@@ -3,6 +3,7 @@
 use std::process::Output;
 
 use support::fake_ssh::Hosts;
+use support::output::sorted_out;
 
 /// Runs cexec where a host that is logged in to finds the suite, or not.
 fn run(hosts: &Hosts, suite: bool, args: &[&str], input: &str) -> Output {
@@ -15,18 +16,11 @@ fn run(hosts: &Hosts, suite: bool, args: &[&str], input: &str) -> Output {
     command.args(args).write_stdin(input).output().unwrap()
 }
 
-fn out(output: &Output) -> Vec<String> {
-    let text = String::from_utf8_lossy(&output.stdout);
-    let mut lines: Vec<String> = text.lines().map(str::to_string).collect();
-    lines.sort();
-    lines
-}
-
 fn err(output: &Output) -> Vec<String> {
-    let text = String::from_utf8_lossy(&output.stderr);
-    let mut lines: Vec<String> = text.lines().map(str::to_string).collect();
-    lines.sort();
-    lines
+    support::output::sorted(&support::output::err(output))
+        .into_iter()
+        .map(str::to_string)
+        .collect()
 }
 
 #[test]
@@ -40,7 +34,7 @@ fn hosts_are_shared_out_among_gateways_and_answer_as_if_they_were_called_from_he
         "echo out; echo err >&2; exit ${HOST#n}",
     ];
     let output = run(&hosts, true, &args, "");
-    assert_eq!(out(&output), ["n0: out", "n1: out", "n2: out", "n3: out", "n4: out"]);
+    assert_eq!(sorted_out(&output), ["n0: out", "n1: out", "n2: out", "n3: out", "n4: out"]);
     let said = err(&output);
     let cause = "cexec: down9: cannot connect: connect to host down9 port 22: Connection refused, from gateway gw2";
     assert_eq!(said[0], cause);
@@ -65,7 +59,7 @@ fn the_hosts_of_a_gateway_that_cannot_serve_are_served_from_here_and_that_is_sai
     let hosts = Hosts::new();
     let args = ["--gateway", "gw1,down7", "-w", "n[1-4]", "echo ok"];
     let output = run(&hosts, true, &args, "");
-    assert_eq!(out(&output), ["n1: ok", "n2: ok", "n3: ok", "n4: ok"]);
+    assert_eq!(sorted_out(&output), ["n1: ok", "n2: ok", "n3: ok", "n4: ok"]);
     let refused = "cannot connect: connect to host down7 port 22: Connection refused";
     assert_eq!(
         err(&output),
@@ -74,7 +68,7 @@ fn the_hosts_of_a_gateway_that_cannot_serve_are_served_from_here_and_that_is_sai
     assert_eq!(output.status.code(), Some(0));
 
     let output = run(&hosts, false, &["--gateway", "gw1", "-w", "n[1-2]", "echo ok"], "");
-    assert_eq!(out(&output), ["n1: ok", "n2: ok"]);
+    assert_eq!(sorted_out(&output), ["n1: ok", "n2: ok"]);
     let said = err(&output).join("\n");
     assert!(
         said.starts_with("cexec: gateway gw1: ") && said.contains("cexec: not found; 2 hosts"),
@@ -90,13 +84,13 @@ fn the_hosts_of_a_gateway_that_fails_do_not_wait_for_the_other_gateways() {
     let args = ["--gateway", "gw1,down7", "-u", "200", "-w", "n[1-4]", command];
     let output = run(&hosts, true, &args, "");
     assert_eq!(
-        out(&output),
+        sorted_out(&output),
         ["n1: ok", "n2: ok", "n3: ok", "n4: ok"],
         "{:?}",
         err(&output)
     );
     assert_eq!((output.status.code(), err(&output).len()), (Some(0), 1));
-    let listed = out(&run(&hosts, true, &["--reports"], ""));
+    let listed = sorted_out(&run(&hosts, true, &["--reports"], ""));
     assert!(
         listed
             .iter()
@@ -120,7 +114,7 @@ fn the_limit_of_time_is_one_of_each_host_and_not_of_a_gateway() {
         "sleep 2.1; echo ok",
     ];
     let output = run(&hosts, true, &args, "");
-    assert_eq!(out(&output), ["n1: ok", "n2: ok", "n3: ok"], "{:?}", err(&output));
+    assert_eq!(sorted_out(&output), ["n1: ok", "n2: ok", "n3: ok"], "{:?}", err(&output));
     let output = run(
         &hosts,
         true,
@@ -145,7 +139,7 @@ fn what_the_commands_read_and_any_bytes_they_say_go_through_a_gateway_unchanged(
         "one\ntwo\n",
     );
     assert_eq!(
-        out(&output),
+        sorted_out(&output),
         ["n1: one", "n1: two", "n2: one", "n2: two", "n3: one", "n3: two"]
     );
     let command = "printf 'a\\0b\\377\\n'; head -c 300000 /dev/zero | tr '\\0' x; printf end";
@@ -169,7 +163,7 @@ fn what_the_commands_read_and_any_bytes_they_say_go_through_a_gateway_unchanged(
     ];
     let output = run(&hosts, true, &args, "");
     assert_eq!(
-        out(&output),
+        sorted_out(&output),
         ["n1: it's on n1 in a b", "n2: it's on n2 in a b"],
         "{:?}",
         err(&output)
@@ -195,8 +189,8 @@ fn a_gateway_keeps_time_outs_and_batches_and_leaves_one_report_here() {
     );
     let output = run(&hosts, true, &["--reports"], "");
     let counts = "1 succeeded, 1 failed, 0 unreachable";
-    assert_eq!(out(&output).iter().filter(|line| line.contains(counts)).count(), 1);
-    assert_eq!(out(&output).len(), 2, "one report is two lines: {:?}", out(&output));
+    assert_eq!(sorted_out(&output).iter().filter(|line| line.contains(counts)).count(), 1);
+    assert_eq!(sorted_out(&output).len(), 2, "one report is two lines: {:?}", sorted_out(&output));
     let args = [
         "--gateway",
         "gw[1-5]",
@@ -211,7 +205,7 @@ fn a_gateway_keeps_time_outs_and_batches_and_leaves_one_report_here() {
     assert!(
         String::from_utf8_lossy(&output.stdout).contains("n[1-3] (3)"),
         "{:?}",
-        out(&output)
+        sorted_out(&output)
     );
 }
 
@@ -260,6 +254,6 @@ fn hosts_of_a_gateway_that_was_lost_are_not_begun_a_second_time_though_it_named_
             (output.status.code(), err(&output)),
             (Some(status), vec![said.to_string()])
         );
-        assert_eq!(out(&output).len(), usize::from(status == 0));
+        assert_eq!(sorted_out(&output).len(), usize::from(status == 0));
     }
 }

@@ -9,6 +9,7 @@ use rexpect::process::WaitStatus;
 use rexpect::session::{PtySession, spawn_command};
 
 use support::fake_ssh::Hosts;
+use support::output::sorted_out;
 
 const UP: &str = "\x1b[A";
 const LEFT: &str = "\x1b[D";
@@ -65,13 +66,6 @@ fn history(hosts: &Hosts) -> PathBuf {
 fn lines(hosts: &Hosts, args: &[&str], input: &str) -> Output {
     let mut tool = hosts.tool("cexec");
     tool.arg("-i").args(args).write_stdin(input).output().unwrap()
-}
-
-fn sorted(output: &Output) -> Vec<String> {
-    let text = String::from_utf8_lossy(&output.stdout);
-    let mut lines: Vec<String> = text.lines().map(str::to_string).collect();
-    lines.sort();
-    lines
 }
 
 #[test]
@@ -212,7 +206,7 @@ fn without_a_terminal_each_line_of_standard_input_is_a_command_and_the_worst_sta
     let hosts = Hosts::new();
     let input = "# first\n\necho a\nexit ${HOST#n}\n!read x; echo here$x; exit 1\n=n1\n  echo b\n";
     let output = lines(&hosts, &["-w", "n[1-3]"], input);
-    assert_eq!(sorted(&output), ["here", "n1: a", "n1: b", "n2: a", "n3: a"]);
+    assert_eq!(sorted_out(&output), ["here", "n1: a", "n1: b", "n2: a", "n3: a"]);
     assert_eq!(output.status.code(), Some(3));
     // The last line needs no newline, and a good end does not hide what went wrong before.
     let output = lines(&hosts, &["-b", "-w", "n[1-2]"], "exit 7\nquit\nexit 9");
@@ -231,7 +225,7 @@ fn a_line_that_cannot_be_obeyed_ends_the_input_before_anything_goes_to_the_wrong
     let hosts = Hosts::new();
     let output = lines(&hosts, &["-w", "n[1-3]"], "echo a\n=n[2\necho never\n");
     assert_eq!(output.status.code(), Some(2));
-    assert_eq!(sorted(&output), ["n1: a", "n2: a", "n3: a"]);
+    assert_eq!(sorted_out(&output), ["n1: a", "n2: a", "n3: a"]);
     assert_eq!(
         String::from_utf8_lossy(&output.stderr),
         "cexec: '[' without ']'\n    n[2\n     ^\n  \

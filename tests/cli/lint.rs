@@ -6,10 +6,7 @@ use std::process::{Command, Output};
 use dsau::policy::CHECKS;
 
 use support::policy::PolicyFixture;
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
+use support::output::text;
 
 const POLICY: &str = "control:
   actionsequence = ( files )

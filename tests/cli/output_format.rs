@@ -3,6 +3,7 @@
 use std::process::Output;
 
 use support::fake_ssh::Hosts;
+use support::output::{err, out};
 
 fn cexec(hosts: &Hosts, args: &[&str]) -> Output {
     hosts.tool("cexec").args(args).output().unwrap()
@@ -15,14 +16,6 @@ fn ccollate(args: &[&str], input: &str) -> Output {
         .write_stdin(input)
         .output()
         .unwrap()
-}
-
-fn out(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[test]

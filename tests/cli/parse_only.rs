@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
+use support::output::text;
 
 fn check(root: &TempDir, file: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_cfagent"))
@@ -14,10 +15,6 @@ fn check(root: &TempDir, file: &Path) -> Output {
         .env_remove("CFINPUTS")
         .output()
         .unwrap()
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[test]

@@ -5,13 +5,10 @@ use std::path::Path;
 use std::process::Output;
 
 use support::fake_ssh::Hosts;
+use support::output::text;
 
 fn run(hosts: &Hosts, dir: &Path, args: &[&str]) -> Output {
     hosts.tool("ccp").current_dir(dir).args(args).output().unwrap()
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[test]

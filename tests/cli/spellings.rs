@@ -6,6 +6,7 @@ use std::process::Output;
 use assert_cmd::Command;
 
 use support::fake_ssh::Hosts;
+use support::output::{err, out};
 
 /// Groups for both sides.
 const GROUPS: &str = "web: n[1-3]\ndb: n[5,7]\nrack1: n[1-2,5]\nall: n[1-9],x1\n";
@@ -93,14 +94,6 @@ impl Both {
         assert_eq!(sorted(&ours), sorted(&theirs), "{what}");
         assert_eq!(ours.status.code(), theirs.status.code(), "{what}");
     }
-}
-
-fn out(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 fn sorted(output: &Output) -> Vec<String> {

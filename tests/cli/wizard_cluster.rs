@@ -9,14 +9,11 @@ use crate::wizard_crash::{NEVER, killed};
 use crate::wizard_life::{enable, staged, write_draft};
 use support::wizard::Site;
 use support::wizard_cluster::{MEMBERS, PACKAGE};
+use support::output::words;
 
 const MAIN: &str = "var/opt/dsau/cfengine_master/inputs/cf.main";
 const HOSTS: &str = "var/opt/dsau/cfengine_master/inputs/cfrun.hosts";
 const EDIT: &str = "\ntidy:\n /tmp/x pattern=* age=1\n";
-
-pub fn words(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
 
 /// Choice 1 with the package, and these clients.
 pub fn available(clients: &str) -> String {

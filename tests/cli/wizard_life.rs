@@ -8,12 +8,9 @@ use dsau::master::{Master, staging};
 use dsau::wizard::{Action, Answers, WizardError};
 
 use support::wizard::Site;
+use support::output::words;
 
 const INPUTS: &str = "var/opt/dsau/cfengine_master/inputs";
-
-fn words(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
-}
 
 #[test]
 fn an_undo_puts_back_the_newest_backup_and_a_second_one_takes_that_back() {

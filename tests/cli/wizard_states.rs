@@ -5,7 +5,8 @@ use std::fs;
 use dsau::diag::Exit;
 use nix::fcntl::{Flock, FlockArg};
 
-use crate::wizard_cluster::{again, available, highly_available, types, words};
+use crate::wizard_cluster::{again, available, highly_available, types};
+use support::output::words;
 use crate::wizard_crash::{NEVER, killed};
 use support::wizard::Site;
 use support::wizard_cluster::MEMBERS;

@@ -2,16 +2,11 @@
 
 use std::io::Write;
 
-use support::lab::{Lab, Ran, Shared, ended};
+use support::lab::{Lab, Shared, ended};
+use support::output::sorted;
 
 /// Four hosts that the master reaches.
 static HOSTS: Shared = Shared::new(|| Lab::trusted(5));
-
-fn sorted(ran: &Ran) -> Vec<&str> {
-    let mut lines: Vec<&str> = ran.out.lines().collect();
-    lines.sort_unstable();
-    lines
-}
 
 /// Waits until a command with exactly these arguments runs on the first two hosts.
 fn runs(lab: &Lab, words: &str) {
@@ -20,7 +15,7 @@ fn runs(lab: &Lab, words: &str) {
     }
 }
 
-fn gone(lab: &Lab, words: &str) {
+pub fn gone(lab: &Lab, words: &str) {
     for host in ["client1", "client2"] {
         lab.wait(host, &format!("! pgrep -xf '{words}'"));
     }
@@ -54,7 +49,7 @@ fn unknown_host_is_named_and_fails_the_run() {
                 "master",
                 &format!("cexec {option} -w client1,stranger,client2 hostname"),
             );
-            assert_eq!(sorted(&ran), ["client1: client1", "client2: client2"]);
+            assert_eq!(sorted(&ran.out), ["client1: client1", "client2: client2"]);
             let cause = "cexec: stranger: cannot resolve the name: ";
             assert!(ran.err.starts_with(cause), "{}", ran.err);
             assert_eq!((ran.code, ran.err.lines().count()), (code, 1), "{}", ran.err);
@@ -68,7 +63,7 @@ fn command_timeout_ends_the_remote_process() {
         for way in WAYS {
             let line = format!("cexec {way} -S -u 4 -w 'client[1-2]' 'echo begun; sleep 3001 | sleep 3001'");
             let ran = lab.sh("master", &line);
-            assert_eq!(sorted(&ran), ["client1: begun", "client2: begun"], "{way}");
+            assert_eq!(sorted(&ran.out), ["client1: begun", "client2: begun"], "{way}");
             assert_eq!(
                 ran.err.matches(": command time-out after 4 s\n").count(),
                 2,
@@ -120,7 +115,7 @@ fn killed_ssh_is_never_status_0() {
             assert!(told("client2").starts_with(second), "{what}");
             assert_eq!(told("client2").is_empty(), second.is_empty(), "{what}");
             assert_eq!(ran.code, code, "{what}");
-            assert_eq!(sorted(&ran), ["client1: begun", "client2: begun"], "{what}");
+            assert_eq!(sorted(&ran.out), ["client1: begun", "client2: begun"], "{what}");
             gone(lab, "sleep 3002");
         }
         lab.ok("master", "cexec --mux-exit");
@@ -187,7 +182,7 @@ fn missing_newline_is_added() {
         for _ in WAYS {
             let ran = lab.sh("master", "cexec -w 'client[1-4]' 'printf abc; printf def >&2'");
             let wanted: Vec<String> = (1..5).map(|i| format!("client{i}: abc")).collect();
-            assert_eq!(sorted(&ran), wanted);
+            assert_eq!(sorted(&ran.out), wanted);
             assert!(ran.out.ends_with('\n') && ran.err.ends_with(": def\n"), "{}", ran.all());
             assert_eq!(ran.err.matches("def\n").count(), 4);
         }
@@ -215,7 +210,7 @@ fn long_lines_stay_whole() {
         lab.write("master", "/root/long", line);
         let ran = lab.sh("master", "cexec -w 'client[1-4]' --script /root/long");
         assert_eq!((ran.code, ran.err.as_str()), (0, ""));
-        let lines = sorted(&ran);
+        let lines = sorted(&ran.out);
         assert_eq!(lines.len(), 20);
         for line in lines {
             let (host, text) = line.split_once(": ").unwrap();
@@ -244,14 +239,14 @@ fn stdin_pipe_never_blocks() {
                 &format!("cat /root/noise | cexec {way} --stdin -w 'client[1-4]' 'cat | md5sum'"),
             );
             let wanted: Vec<String> = (1..5).map(|i| format!("client{i}: {}", sum.trim_end())).collect();
-            assert_eq!(sorted(&ran), wanted, "{way}: {}", ran.err);
+            assert_eq!(sorted(&ran.out), wanted, "{way}: {}", ran.err);
         }
         // The command does not read all of its input.
         let ran = lab.sh(
             "master",
             "cexec --stdin -w 'client[1-2]' 'head -c 3 >/dev/null; echo ok' </root/noise",
         );
-        assert_eq!((sorted(&ran), ran.code), (vec!["client1: ok", "client2: ok"], 0));
+        assert_eq!((sorted(&ran.out), ran.code), (vec!["client1: ok", "client2: ok"], 0));
     });
 }
 
@@ -265,7 +260,7 @@ fn system_known_hosts_is_used() {
             "mv /etc/ssh/ssh_known_hosts /root/.ssh/known_hosts; ls -A /etc/ssh",
         );
         assert_eq!(
-            (sorted(&ran), ran.code),
+            (sorted(&ran.out), ran.code),
             (vec!["client1: client1", "client2: client2"], 0)
         );
         // The key is in no file: the host is reported and its key is not learned.
@@ -360,7 +355,7 @@ fn started_daemon_survives() {
                 } else {
                     &[]
                 };
-                assert_eq!((sorted(&ran).as_slice(), ran.code, ran.err.as_str()), (wanted, 0, ""));
+                assert_eq!((sorted(&ran.out).as_slice(), ran.code, ran.err.as_str()), (wanted, 0, ""));
                 // Longer than a command survives the end of its connection.
                 std::thread::sleep(std::time::Duration::from_secs(3));
                 runs(lab, "sleep 3005");

@@ -43,10 +43,10 @@ const CLUSTER: &str = r#"
 
 fn cluster() -> Option<Lab> {
     let lab = Lab::of(&["n1:member", "n2:member", "n3:member"])?;
-    lab.write("n1", "/root/ask", "#!/bin/sh\necho lab\n");
+    lab.install_askpass("n1");
     lab.ok(
         "n1",
-        "chmod 755 /root/ask; SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r n[1-3]",
+        "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r n[1-3]",
     );
     lab.write("n1", "/etc/cmcluster/script", SCRIPT);
     lab.write("n1", "/root/setup", CLUSTER);

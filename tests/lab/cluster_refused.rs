@@ -134,10 +134,10 @@ fn mistakes_change_nothing_on_any_node() {
     let Some(lab) = Lab::of(&["n1:member", "n2:member", "n3:member", "client1"]) else {
         return;
     };
-    lab.write("n1", "/root/ask", "#!/bin/sh\necho lab\n");
+    lab.install_askpass("n1");
     lab.ok(
         "n1",
-        "chmod 755 /root/ask; SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r n[1-3]",
+        "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r n[1-3]",
     );
     lab.ok("n1", CLUSTER);
     lab.wait("n3", "cmviewcl -p web | grep -E 'web +up +running'");

@@ -17,8 +17,8 @@ const STATE: &str = "ls /etc/cmcluster/csync 2>/dev/null; cd /var/opt/dsau/cfeng
 pub fn cluster() -> Option<Lab> {
     let lab = Lab::rebooting(&["n1:member", "n2:member", "n3:member", "client1", "client2"])?;
     for member in MEMBERS {
-        lab.write(member, "/root/ask", "#!/bin/sh\necho lab\n");
-        lab.ok(member, &format!("chmod 755 /root/ask; {ASK} client[1-2]"));
+        lab.install_askpass(member);
+        lab.ok(member, &format!("{ASK} client[1-2]"));
     }
     lab.ok("n1", &format!("{ASK} -r n[1-3]"));
     lab.ok(

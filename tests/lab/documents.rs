@@ -40,8 +40,7 @@ fn quickstart_works_as_written() {
     let commands = lines.iter().position(run).unwrap() + 1;
     assert!(commands <= 6, "{commands} commands");
     let Some(lab) = Lab::up(4) else { return };
-    lab.write("master", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("master", "chmod 755 /root/ask");
+    lab.install_askpass("master");
     // The package is installed already, and questions about passwords and host keys are answered without a terminal.
     let ask = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys ";
     let lines: Vec<(String, String)> = lines

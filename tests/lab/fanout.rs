@@ -1,14 +1,14 @@
 //! Fan-out tools on real hosts, with real sshd and passwords, and one dead host.
 
 use support::lab::{Lab, Ran, ended};
+use support::output::sorted;
 
 /// Answers password questions of ssh with the password of the lab.
 pub const ASK: &str = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force";
 
-fn lab(n: usize) -> Option<Lab> {
+pub fn lab(n: usize) -> Option<Lab> {
     let lab = Lab::up(n)?;
-    lab.write("master", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("master", "chmod 755 /root/ask");
+    lab.install_askpass("master");
     Some(lab)
 }
 
@@ -18,12 +18,6 @@ pub fn trusted(n: usize) -> Option<Lab> {
     let last = n - 1;
     lab.ok("master", &format!("{ASK} csshsetup --yes-host-keys 'client[1-{last}]'"));
     Some(lab)
-}
-
-fn sorted(ran: &Ran) -> Vec<String> {
-    let mut lines: Vec<String> = ran.out.lines().map(str::to_string).collect();
-    lines.sort();
-    lines
 }
 
 #[test]
@@ -140,7 +134,7 @@ fn cexec_reports_dead_hosts() {
     lab.kill("client4");
     let ran = lab.sh("master", "cexec -t 6 -w 'client[1-4]' hostname");
     assert_eq!(
-        sorted(&ran),
+        sorted(&ran.out),
         ["client1: client1", "client2: client2", "client3: client3"],
         "{}",
         ran.all()
@@ -156,7 +150,7 @@ fn cexec_reports_dead_hosts() {
         "master",
         "CFANOUT_HOSTS=/root/hosts cexec -b uptime -p >/dev/null; CFANOUT_HOSTS=/root/hosts cexec echo hi",
     );
-    assert_eq!(sorted(&ran), ["client1: hi", "client2: hi"]);
+    assert_eq!(sorted(&ran.out), ["client1: hi", "client2: hi"]);
 }
 
 #[test]
@@ -239,7 +233,7 @@ fn counting(n: usize) -> Option<Lab> {
 }
 
 /// Runs cexec on the master. Returns the result and the number of ssh processes.
-fn cexec(lab: &Lab, line: &str) -> (Ran, usize) {
+pub fn cexec(lab: &Lab, line: &str) -> (Ran, usize) {
     lab.ok("master", ">/root/started");
     let ran = lab.sh("master", &format!("DSAU_SSH=/root/counted cexec {line}"));
     (ran, lab.read("master", "/root/started").lines().count())
@@ -253,9 +247,9 @@ fn second_command_reuses_the_connection() {
     assert_eq!((first.code, started), (3, 2), "{}", first.all());
     let (second, started) = cexec(&lab, line);
     assert_eq!((second.code, started), (3, 0), "{}", second.all());
-    assert_eq!(sorted(&first), sorted(&second));
+    assert_eq!(sorted(&first.out), sorted(&second.out));
     assert_eq!(
-        sorted(&second),
+        sorted(&second.out),
         ["client1: client1", "client1: out", "client2: client2", "client2: out"]
     );
     assert!(second.err.contains("client1: err\n"), "{}", second.err);
@@ -278,7 +272,7 @@ fn second_command_reuses_the_connection() {
         "master",
         "seq 200000 | DSAU_SSH=/root/counted cexec --stdin -w 'client[1-2]' md5sum",
     );
-    assert_eq!(sorted(&ran).iter().filter(|line| line.contains(": ")).count(), 2);
+    assert_eq!(sorted(&ran.out).iter().filter(|line| line.contains(": ")).count(), 2);
     assert_eq!(
         ran.out.matches(lab.ok("master", "seq 200000 | md5sum").trim()).count(),
         2
@@ -298,8 +292,8 @@ fn first_command_connects_directly() {
     let masters = || lab.ok("master", "pgrep -fc '^ssh .*ProxyCommand=-' || true");
     let ran = lab.sh("master", "cexec -w 'client[1-2]' 'hostname; exit 3'");
     assert_eq!(
-        (sorted(&ran), ran.code),
-        (vec!["client1: client1".to_string(), "client2: client2".to_string()], 3)
+        (sorted(&ran.out), ran.code),
+        (vec!["client1: client1", "client2: client2"], 3)
     );
     assert_eq!(masters(), "2\n");
     // Two commands at once leave one connection name, which `--mux-exit` can close.
@@ -336,7 +330,7 @@ fn first_command_connects_directly() {
     lab.write("master", "/root/.ssh/config", old + &more);
     let ran = lab.sh("master", "cexec -w client1,other,client2 hostname");
     assert_eq!(ran.code, 0, "{}", ran.all());
-    assert!(sorted(&ran).contains(&"other: client2".to_string()), "{}", ran.all());
+    assert!(sorted(&ran.out).contains(&"other: client2"), "{}", ran.all());
     assert_eq!(masters(), "1\n");
     // Errors are the same as without a direct connection.
     lab.ok("client1", "pkill -o -x sshd");
@@ -511,9 +505,9 @@ fn gateways_serve_hosts_and_clean_up() {
         "master: master".into(),
         format!("master: {two}"),
     ];
-    let mut wanted = lines.to_vec();
+    let mut wanted: Vec<&str> = lines.iter().map(String::as_str).collect();
     wanted.sort();
-    assert_eq!((sorted(&ran), ran.code), (wanted, 0), "{}", ran.all());
+    assert_eq!((sorted(&ran.out), ran.code), (wanted, 0), "{}", ran.all());
 
     for signal in ["INT", "KILL"] {
         let mut child = lab.spawn("master", &format!("exec {through} 'sleep 1006 | sleep 1007'"));

@@ -73,7 +73,7 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
     let Some(lab) = Lab::rebooting(&["n1:machine", "n2:machine", "n3:machine"]) else {
         return;
     };
-    lab.ok("n1", "printf '#!/bin/sh\\necho lab\\n' >/root/ask; chmod 755 /root/ask");
+    lab.install_askpass("n1");
     type_in(&lab, "The cluster");
     lab.write("n3", "/root/trapd.conf", "authCommunity log public\n");
     lab.ok(

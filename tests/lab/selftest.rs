@@ -34,8 +34,7 @@ fn hosts_resolve_each_other() {
 #[test]
 fn ssh_works_with_password_and_key() {
     let Some(lab) = Lab::up(2) else { return };
-    lab.write("client1", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("client1", "chmod 755 /root/ask");
+    lab.install_askpass("client1");
     let ssh = "ssh -o StrictHostKeyChecking=accept-new master";
     let asked = lab.sh("client1", &format!("{ssh} -o BatchMode=yes hostname"));
     assert_ne!(asked.code, 0, "no key yet");

@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use support::lab::{Lab, Ran, Shared, ended};
+use support::output::sorted;
 
 static CLUSTER: Shared = Shared::new(cluster);
 
@@ -22,12 +23,6 @@ pub fn cluster() -> Option<Lab> {
 
 pub fn hosts() -> impl Iterator<Item = String> {
     (1..=16).map(|i| format!("client{i}"))
-}
-
-fn sorted(ran: &Ran) -> Vec<&str> {
-    let mut lines: Vec<&str> = ran.out.lines().collect();
-    lines.sort_unstable();
-    lines
 }
 
 /// The message about a host on standard error.
@@ -90,7 +85,7 @@ fn manual_commands_work_on_sixteen_hosts() {
         let mut wanted: Vec<String> = hosts().map(|host| format!("{host}: {host}")).collect();
         wanted.sort_unstable();
         assert_eq!(
-            (sorted(&ran), ran.code),
+            (sorted(&ran.out), ran.code),
             (wanted.iter().map(String::as_str).collect(), 0)
         );
         lab.write("master", "/root/csync", "#!/bin/sh\necho package\n");
@@ -219,7 +214,7 @@ fn seven_failures_are_reported_by_name() {
         // First over new connections, then over shared ones.
         for _ in 0..2 {
             let ran = lab.sh("master", "bash /root/troubles");
-            assert_eq!(sorted(&ran), served, "{}", ran.err);
+            assert_eq!(sorted(&ran.out), served, "{}", ran.err);
             named(&ran, "cexec", "command time-out after 30 s");
             assert!(told(&ran, "cexec", "client15").starts_with("command time-out after 30 s"), "{}", ran.err);
             assert!(told(&ran, "cexec", "client16").starts_with("exit status 1"), "{}", ran.err);
@@ -234,7 +229,7 @@ fn seven_failures_are_reported_by_name() {
         let first = first["file"].as_str().unwrap();
         let again = |which: &str, more: &str| {
             let ran = lab.sh("master", &format!("cexec -t 15 -u 30 {more} --retry {which} --report {first}"));
-            (sorted(&ran).join(" "), ran.code, ran.err)
+            (sorted(&ran.out).join(" "), ran.code, ran.err)
         };
         assert_eq!(again("failed", "--dry-run").0, "client13 client15 client16");
         assert_eq!(again("unreachable", "--dry-run").0, "client10 client11 client12");

@@ -3,7 +3,12 @@
 use std::io::{Read, Write};
 use std::process::Child;
 
-use support::lab::{Lab, Ran, Shared, ended};
+use crate::behaviour::gone;
+use crate::fanout::cexec;
+use support::lab::{Lab, Shared, ended};
+use support::output::sorted;
+use crate::behaviour::gone;
+use crate::fanout::cexec;
 
 /// Two hosts where `op` may use sudo with a password. The master counts the starts of ssh.
 static HOSTS: Shared = Shared::new(|| {
@@ -25,25 +30,6 @@ static HOSTS: Shared = Shared::new(|| {
 
 /// Connection modes, and the number of ssh processes for two hosts.
 const WAYS: [(&str, usize); 3] = [("--no-mux", 2), ("--mux", 2), ("--mux", 0)];
-
-/// Runs cexec on the master. Returns the result and the number of ssh processes.
-fn cexec(lab: &Lab, line: &str) -> (Ran, usize) {
-    lab.ok("master", ">/root/started");
-    let ran = lab.sh("master", &format!("DSAU_SSH=/root/counted cexec {line}"));
-    (ran, lab.read("master", "/root/started").lines().count())
-}
-
-fn sorted(text: &str) -> Vec<&str> {
-    let mut lines: Vec<&str> = text.lines().collect();
-    lines.sort_unstable();
-    lines
-}
-
-fn gone(lab: &Lab, words: &str) {
-    for host in ["client1", "client2"] {
-        lab.wait(host, &format!("! pgrep -xf '{words}'"));
-    }
-}
 
 /// Reads from a terminal until it shows the text.
 fn see(child: &mut Child, wanted: &str) {

@@ -5,18 +5,10 @@ use std::process::Stdio;
 use rexpect::session::spawn_command;
 
 use support::lab::Lab;
+use crate::fanout::{ASK, lab};
 
-/// Answers password questions of ssh with the password of the lab.
-const ASK: &str = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force";
 
 const PASSWORD: &str = "lab";
-
-fn lab(n: usize) -> Option<Lab> {
-    let lab = Lab::up(n)?;
-    lab.write("master", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("master", "chmod 755 /root/ask");
-    Some(lab)
-}
 
 /// Runs a shell line on a terminal and answers its questions. Returns the screen output.
 fn typed(lab: &Lab, line: &str, answers: &[(&str, &str)]) -> String {

@@ -17,8 +17,7 @@ const INPUTS: &str = "/var/opt/dsau/cfengine/inputs";
 /// A master that can log in to the named clients.
 fn lab(n: usize, trusted: &[&str]) -> Option<Lab> {
     let lab = Lab::up(n)?;
-    lab.write("master", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("master", "chmod 755 /root/ask");
+    lab.install_askpass("master");
     trust(&lab, trusted);
     Some(lab)
 }

@@ -10,8 +10,7 @@ const DEAD: [usize; 2] = [7, 19];
 #[test]
 fn retry_configures_returned_clients() {
     let Some(lab) = Lab::up(CLIENTS + 1) else { return };
-    lab.write("master", "/root/ask", "#!/bin/sh\necho lab\n");
-    lab.ok("master", "chmod 755 /root/ask");
+    lab.install_askpass("master");
     lab.ok(
         "master",
         &format!("SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys 'client[1-{CLIENTS}]'"),

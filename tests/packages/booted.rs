@@ -12,13 +12,15 @@ const PROGRAMS: &[&str] = &[
     "dbus-daemon",
 ];
 
+fn run_script(script: &str) {
+    if able(PROGRAMS) {
+        with_systemd(deb(), script);
+    }
+}
+
 #[test]
 fn install_configure_and_survive_a_power_cut() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    with_systemd(
-        deb(),
+    run_script(
         r#"
         boot
         host '
@@ -48,11 +50,7 @@ fn install_configure_and_survive_a_power_cut() {
 
 #[test]
 fn upgrade_restarts_only_running_services() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    with_systemd(
-        deb(),
+    run_script(
         r#"
         boot
         host '
@@ -99,11 +97,7 @@ fn upgrade_restarts_only_running_services() {
 
 #[test]
 fn server_is_sandboxed_but_not_its_agent() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    with_systemd(
-        deb(),
+    run_script(
         r#"
         boot
         host '
@@ -134,11 +128,7 @@ CONF
 
 #[test]
 fn broken_configuration_is_not_started_again() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    with_systemd(
-        deb(),
+    run_script(
         r#"
         boot
         host '

@@ -6,6 +6,12 @@ use crate::harness::{VERSION, able, deb, on_a_machine, project, run};
 
 const PROGRAMS: &[&str] = &["dpkg-buildpackage", "dh", "unshare", "strip"];
 
+fn run_script(script: &str) {
+    if able(PROGRAMS) {
+        on_a_machine(deb(), script);
+    }
+}
+
 #[test]
 fn lintian_is_clean() {
     if !able(&[PROGRAMS, &["lintian"]].concat()) {
@@ -36,11 +42,7 @@ fn lintian_is_clean() {
 
 #[test]
 fn versions_match_the_project() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         same "$(dpkg-query -W -f '${Version}' dsau)" "$VERSION-1" "the version of the package"
@@ -54,11 +56,7 @@ fn versions_match_the_project() {
 
 #[test]
 fn configuration_survives_until_purge() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         rests cfservd "nobody configured it"
@@ -91,11 +89,7 @@ fn configuration_survives_until_purge() {
 
 #[test]
 fn purge_skips_mounts_and_links() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         mkdir -p $master /srv/keys
@@ -112,11 +106,7 @@ fn purge_skips_mounts_and_links() {
 
 #[test]
 fn upgrade_restarts_only_running_services() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         live
@@ -153,11 +143,7 @@ fn upgrade_restarts_only_running_services() {
 
 #[test]
 fn policy_rc_d_is_obeyed() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         live
@@ -172,11 +158,7 @@ fn policy_rc_d_is_obeyed() {
 
 #[test]
 fn init_script_follows_debian_policy() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         there /etc/rc2.d/S*cfservd /etc/rc0.d/K*cfservd
@@ -198,11 +180,7 @@ fn init_script_follows_debian_policy() {
 
 #[test]
 fn spellings_package_conflicts_with_the_originals() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         dpkg -i /packages/dsau_*.deb
         if dpkg-query -W -f '${Status}' pdsh 2>/dev/null | grep -q 'ok installed'; then
@@ -223,11 +201,7 @@ fn spellings_package_conflicts_with_the_originals() {
 
 #[test]
 fn completion_coexists_with_cfengine() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        deb(),
+    run_script(
         r#"
         there /usr/share/bash-completion/completions/cfagent
         dpkg -i /packages/dsau_*.deb

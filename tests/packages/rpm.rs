@@ -6,6 +6,12 @@ use crate::harness::{able, on_a_machine, project, rpm, run};
 
 const PROGRAMS: &[&str] = &["rpmbuild", "rpm", "unshare", "strip"];
 
+fn run_script(script: &str) {
+    if able(PROGRAMS) {
+        on_a_machine(rpm(), script);
+    }
+}
+
 #[test]
 fn rpmlint_is_clean() {
     if !able(&[PROGRAMS, &["rpmlint"]].concat()) {
@@ -32,11 +38,7 @@ const RPM: &str = "
 
 #[test]
 fn versions_and_file_list_match() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        rpm(),
+    run_script(
         &format!(
             "{RPM}{}",
             r#"
@@ -57,11 +59,7 @@ fn versions_and_file_list_match() {
 
 #[test]
 fn configuration_survives_upgrade_and_removal() {
-    if !able(PROGRAMS) {
-        return;
-    }
-    on_a_machine(
-        rpm(),
+    run_script(
         &format!(
             "{RPM}{}",
             r#"

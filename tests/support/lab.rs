@@ -48,8 +48,8 @@ impl From<Output> for Ran {
     fn from(output: Output) -> Self {
         Ran {
             code: output.status.code().unwrap_or(255),
-            out: String::from_utf8_lossy(&output.stdout).into_owned(),
-            err: String::from_utf8_lossy(&output.stderr).into_owned(),
+            out: crate::output::out(&output),
+            err: crate::output::err(&output),
         }
     }
 }
@@ -241,14 +241,9 @@ impl Lab {
         ran.out
     }
 
-    /// Starts the `lab` command with these words.
-    pub fn command_of(&self, words: &str) -> Child {
-        let mut command = lab();
-        command
-            .args(["-n", &self.name])
-            .args(words.split_whitespace())
-            .spawn()
-            .unwrap()
+    /// Installs `/root/ask`, an `SSH_ASKPASS` program that gives the password of all hosts.
+    pub fn install_askpass(&self, host: &str) {
+        self.ok(host, "printf '#!/bin/sh\\necho lab\\n' >/root/ask && chmod 755 /root/ask");
     }
 
     /// Waits until a shell line succeeds.

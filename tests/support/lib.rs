@@ -6,6 +6,7 @@ pub mod agent;
 pub mod fake_ssh;
 pub mod lab;
 pub mod lab_site;
+pub mod output;
 pub mod policy;
 pub mod server;
 pub mod sync;
@@ -20,12 +21,12 @@ pub use testkit::project;
 /// How long a test waits for something that must happen: far longer than a slow and busy machine takes.
 pub const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Waits until something is true. `what` completes the sentence "waited in vain for".
+/// Waits until something is true. `what` completes the sentence "timed out waiting for".
 #[track_caller]
 pub fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
-        assert!(start.elapsed() < PATIENCE, "waited in vain for {what}");
+        assert!(start.elapsed() < PATIENCE, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
