@@ -30,10 +30,6 @@ impl ModeChange {
         }
     }
 
-    pub fn asks_for(self, bit: u32) -> bool {
-        self.set & bit != 0
-    }
-
     /// Parses comma-separated parts, numeric (`644`, `+2000`, `-002`) or symbolic (`u=rwx,og+rx`). The error is the message
     /// of cfengine 2.
     pub(crate) fn parse(text: &[u8]) -> Result<ModeChange, String> {

@@ -222,8 +222,13 @@ impl Effects<'_> {
 
     /// Reports an invalid attribute.
     pub fn bad_attr(&mut self, job: &Job, bad: &BadAttr) {
+        self.rule_error(job, &bad.0);
+    }
+
+    /// Reports an error with the position of its rule.
+    pub fn rule_error(&mut self, job: &Job, error: &str) {
         let pos = &job.rule.pos;
-        self.report.error(format_args!("{}:{}: {}", pos.file, pos.line, bad.0));
+        self.report.error(format_args!("{}:{}: {error}", pos.file, pos.line));
     }
 
     /// Only root writes to the system log, and not in a dry run.

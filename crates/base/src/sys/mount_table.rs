@@ -10,8 +10,14 @@ use bstr::{BString, ByteSlice, ByteVec};
 /// A line of proc_pid_mountinfo(5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
+    /// The kernel reuses these numbers, so they are valid within one table only.
+    pub id: u32,
+    pub parent: u32,
     /// The number of the device: `7:0`.
     pub device: BString,
+    /// The directory of the file system that is visible here; `/` except for bind mounts and subvolumes.
+    pub root: BString,
+    pub writable: bool,
     /// `host:/path`, a device, or a word.
     pub source: BString,
     /// The mount point.
@@ -48,7 +54,7 @@ impl Mounts {
     }
 
     /// The mounts of another process, which may have a mount namespace of its own.
-    pub fn of_process(pid: u32) -> io::Result<Mounts> {
+    pub fn of_process(pid: i32) -> io::Result<Mounts> {
         std::fs::read(format!("/proc/{pid}/mountinfo")).map(|text| Mounts::parse(&text))
     }
 
@@ -58,13 +64,20 @@ impl Mounts {
         // options.
         let mount = |line: &[u8]| {
             let mut fields = line.split_str(" ");
-            let (device, target) = (fields.nth(2)?, unescape(fields.nth(1)?));
+            let mut number = || fields.next()?.to_str().ok()?.parse().ok();
+            let (id, parent) = (number()?, number()?);
+            let (device, root, target) = (fields.next()?, unescape(fields.next()?), unescape(fields.next()?));
+            let writable = fields.next()?.starts_with(b"rw");
             fields.find(|field| *field == b"-")?;
             let (kind, source) = (fields.next()?, fields.next()?);
             let mut options = fields.next().unwrap_or_default().split_str(",");
             let user = options.find_map(|option| option.strip_prefix(b"user_id="));
             Some(Mount {
+                id,
+                parent,
                 device: device.into(),
+                root,
+                writable,
                 source: unescape(source),
                 target,
                 kind: kind.into(),

@@ -9,22 +9,18 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 
-use dsau_base::sys::mount_table;
+use dsau_base::sys::mount_table::{self, Mounts};
 
-/// A line of mountinfo, see proc(5).
+/// A [`mount_table::Mount`] as it is stored in the record of a start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Mount {
-    /// The kernel reuses these numbers, so they are valid within one table only.
     #[serde(skip)]
     pub id: u32,
     #[serde(skip)]
     pub parent: u32,
-    /// `7:0`
     pub device: String,
-    /// The directory of the file system that is visible here; `/` except for bind mounts and subvolumes.
     pub root: String,
     pub point: String,
-    /// `/dev/vg/lvol1`, `server:/export`, `tmpfs`
     pub source: String,
     pub writable: bool,
 }
@@ -41,35 +37,22 @@ impl Mount {
     }
 }
 
-fn parse(mountinfo: &str) -> Vec<Mount> {
-    let mount = |line: &str| {
-        let (mount, super_block) = line.split_once(" - ")?;
-        let mut fields = mount.split(' ');
-        Some(Mount {
-            id: fields.next()?.parse().ok()?,
-            parent: fields.next()?.parse().ok()?,
-            device: fields.next()?.to_string(),
-            root: unescape(fields.next()?),
-            point: unescape(fields.next()?),
-            writable: fields.next()?.starts_with("rw"),
-            source: unescape(super_block.split(' ').nth(1)?),
-        })
+fn convert(mounts: Mounts) -> Vec<Mount> {
+    let mount = |mount: mount_table::Mount| Mount {
+        id: mount.id,
+        parent: mount.parent,
+        device: mount.device.to_string(),
+        root: mount.root.to_string(),
+        point: mount.target.to_string(),
+        source: mount.source.to_string(),
+        writable: mount.writable,
     };
-    mountinfo.lines().filter_map(mount).collect()
-}
-
-fn unescape(field: &str) -> String {
-    mount_table::unescape(field.as_bytes()).to_string()
+    mounts.0.into_iter().map(mount).collect()
 }
 
 /// The mounts of this process, in the order of mounting.
 pub(super) fn table() -> Vec<Mount> {
-    table_of("self")
-}
-
-fn table_of(pid: &str) -> Vec<Mount> {
-    let bytes = fs::read(format!("/proc/{pid}/mountinfo")).unwrap_or_default();
-    parse(&String::from_utf8_lossy(&bytes))
+    convert(Mounts::read().unwrap_or_default())
 }
 
 /// The mounts directly below or on top of one, the last one first.
@@ -89,7 +72,7 @@ pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let options: Vec<&str> = fields.get(3)?.split(',').collect();
         let manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
-        (!manual && !fields[0].starts_with('#')).then(|| unescape(fields[1].trim_end_matches('/')))
+        (!manual && !fields[0].starts_with('#')).then(|| mount_table::unescape(fields[1].trim_end_matches('/').as_bytes()).to_string())
     };
     fstab.lines().filter_map(point).collect()
 }
@@ -113,7 +96,7 @@ pub(super) fn describe(pid: i32) -> String {
 pub(super) fn other_namespaces(device: &str) -> Vec<(i32, Vec<Mount>)> {
     let mut seen = BTreeSet::from_iter(namespace("self"));
     let first = processes().filter(|pid| namespace(&pid.to_string()).is_some_and(|namespace| seen.insert(namespace)));
-    let tables = first.map(|pid| (pid, table_of(&pid.to_string())));
+    let tables = first.map(|pid| (pid, convert(Mounts::of_process(pid).unwrap_or_default())));
     tables
         .filter(|(_, table)| table.iter().any(|mount| mount.device == device))
         .collect()
@@ -157,10 +140,10 @@ mod tests {
 
     #[test]
     fn mount_table_is_read() {
-        let table = parse(
-            "21 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw\n22 21 0:5 / /proc rw - proc proc rw\n\
+        let table = convert(Mounts::parse(
+            b"21 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw\n22 21 0:5 / /proc rw - proc proc rw\n\
              30 21 7:0 / /my\\040data rw - ext4 /dev/loop0 rw\n31 30 7:0 /x /other ro master:3 - ext4 /dev/loop0 rw\n",
-        );
+        ));
         let disks = table.iter().filter(|mount| mount.is_disk());
         let disks: Vec<_> = disks.map(|mount| (mount.point.as_str(), mount.writable)).collect();
         assert_eq!(disks, [("/", true), ("/my data", true), ("/other", false)]);

@@ -1,6 +1,5 @@
-//! Commands on many hosts at once, over [`crate::ssh`]. [`run_on`] is the simple way: an argv, a standard input and a list of
-//! hosts give status, standard output and standard error of each host. [`run`] is the general one, with a [`Job`] for each
-//! host and a [`Sink`] that gets output and results as they come.
+//! Commands on many hosts at once, over [`crate::ssh`]. [`run`] takes a [`Job`] for each host and a [`Sink`] that gets output and
+//! results as they come; [`collect()`] keeps them in memory instead.
 //!
 //! | module | job |
 //! |---|---|
@@ -38,7 +37,7 @@ pub mod upload;
 mod window;
 mod wrapper;
 
-pub use collect::{HostOutput, collect, collect_with_progress, run_on};
+pub use collect::{HostOutput, collect, collect_with_progress};
 pub use job::{Input, Job, Options, Start};
 pub use result::{Report, State, worst};
 pub use run::run;

@@ -374,27 +374,3 @@ fn run_after_a_signal_is_cancelled() {
         .expect("it waits for nothing");
     assert_eq!(states, [State::Cancelled]);
 }
-
-#[test]
-fn run_on_gives_the_output_of_each_host() {
-    let dir = tempfile::tempdir().unwrap();
-    let program = dir.path().join("ssh");
-    // Runs the command here, with its words joined as ssh does it.
-    let script = "#!/bin/sh\nwhile [ \"$1\" != -- ]; do shift; done\nshift 2\nexec /bin/sh -c \"$*\"\n";
-    dsau_base::sys::samples::write_program(&program, script);
-    let ssh = ssh::Ssh {
-        program,
-        ..ssh::Ssh::default()
-    };
-    let hosts = ["a", "b"].map(|name| Host::named(name).unwrap());
-    let argv = ["sh", "-c", "cat; echo \"$1\" >&2; exit 3", "x", "a  'b' $HOME"];
-    for stdin in [&b""[..], b"some\ntext\n"] {
-        let outputs = run_on(&hosts, &argv, stdin, &ssh, &Options::default()).unwrap();
-        assert_eq!(outputs.len(), 2);
-        for output in outputs {
-            assert_eq!(output.report.state, State::Exited(3));
-            assert_eq!(output.out, stdin);
-            assert_eq!(output.err, b"a  'b' $HOME\n");
-        }
-    }
-}

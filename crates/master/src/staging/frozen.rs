@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BStr, ByteSlice};
 
 use super::view::class_name;
 use super::{CANDIDATE, StagingError};
@@ -85,20 +85,7 @@ fn entries(state: &TreeState) -> Vec<Entry> {
     for object in state.objects.values().filter(|object| object.kind == ObjectKind::File) {
         *links.entry((object.inode, object.ctime, &object.digest)).or_default() += 1;
     }
-    let top = Entry {
-        path: BString::default(),
-        kind: Kind::Dir,
-        mode: 0o755,
-        uid: 0,
-        gid: 0,
-        size: 0,
-        mtime: 0,
-        ctime: 0,
-        inode: (0, 0),
-        nlink: 1,
-        target: BString::default(),
-        digest: None,
-    };
+    let top = Entry { mode: 0o755, ..Entry::bare("", Kind::Dir) };
     let objects = state.objects.iter().map(|(key, object)| Entry {
         path: path_of(key),
         kind: match object.kind {

@@ -94,8 +94,7 @@ impl Entry {
     }
 
     /// An entry of which only path and kind matter.
-    #[cfg(test)]
-    pub fn sample(path: &str, kind: Kind) -> Entry {
+    pub fn bare(path: &str, kind: Kind) -> Entry {
         Entry {
             path: path.into(),
             kind,

@@ -225,7 +225,7 @@ mod tests {
         let deadline = || Deadline::after(Duration::from_secs(10));
         let entry = Entry {
             size: SIZE as u64,
-            ..Entry::sample("f", Kind::File)
+            ..Entry::bare("f", Kind::File)
         };
         let top = tempfile::tempdir().unwrap();
         let dir = Dir::open(top.path()).unwrap();

@@ -53,7 +53,7 @@ mod tests {
             } else {
                 Kind::Link
             };
-            order.takes(&Entry::sample(path.trim_end_matches('/'), kind))
+            order.takes(&Entry::bare(path.trim_end_matches('/'), kind))
         })
     }
 

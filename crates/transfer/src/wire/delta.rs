@@ -62,7 +62,7 @@ mod tests {
         proptest::collection::btree_map("[ab.]{1,2}(/[ab]){0,2}", 0..3u64, 0..12).prop_map(|files| {
             let entry = |(path, size): (String, u64)| Entry {
                 size,
-                ..Entry::sample(&path, Kind::File)
+                ..Entry::bare(&path, Kind::File)
             };
             let mut entries: Vec<Entry> = files.into_iter().map(entry).collect();
             entries.sort_by(|a, b| {

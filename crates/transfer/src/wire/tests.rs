@@ -254,7 +254,7 @@ fn invalid_ranges_are_refused() {
 #[test]
 fn manifest_path_outside_root_is_refused() {
     let mut bytes = Vec::new();
-    let entry = Entry::sample("../x", Kind::File);
+    let entry = Entry::bare("../x", Kind::File);
     Reply::Entries(vec![entry]).encode(1, &mut bytes).unwrap();
     let (header, payload) = read_frame(&mut &bytes[..], MAX_REPLY).unwrap().unwrap();
     assert_eq!(Reply::decode(header, payload), Err(WireError::Value("a path")));

@@ -1,6 +1,7 @@
 # shellcheck shell=sh
-# Trusts the key on standard input for root at the addresses $@.
+# Trusts the key on standard input for root at the addresses $@. Continues if the connection is lost.
 set -eu
+trap '' HUP PIPE
 R=${DSAU_ROOT:-}
 keys=$R/var/opt/dsau/cfengine/ppkeys
 umask 077

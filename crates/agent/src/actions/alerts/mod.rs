@@ -53,10 +53,7 @@ fn run(run: &mut Run<'_>, job: &Job) {
         None => Err(format!("{} is not a valid function in alerts", job.object)),
     };
     if let Err(why) = result {
-        let pos = &job.rule.pos;
-        run.effects
-            .report
-            .error(format_args!("{}:{}: {why}", pos.file, pos.line));
+        run.effects.rule_error(job, &why);
         run.record(job, Outcome::Failed);
     }
 }

@@ -47,10 +47,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         match check_mail_server(run, &job) {
             Ok(outcome) => run.record(&job, outcome),
             Err(why) => {
-                let pos = &job.rule.pos;
-                run.effects
-                    .report
-                    .error(format_args!("{}:{}: {why}", pos.file, pos.line));
+                run.effects.rule_error(&job, &why);
                 run.record(&job, Outcome::Failed);
             }
         }

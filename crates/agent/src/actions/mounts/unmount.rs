@@ -33,10 +33,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         Ok(true) => run.record(job, Outcome::Repaired),
         Ok(false) => run.record(job, Outcome::Kept),
         Err(why) => {
-            let pos = &job.rule.pos;
-            run.effects
-                .report
-                .error(format_args!("{}:{}: {why}", pos.file, pos.line));
+            run.effects.rule_error(job, &why);
             run.record(job, Outcome::Failed);
         }
     }

@@ -62,10 +62,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             Ok(Some(true)) => run.record(&job, Outcome::Repaired),
             Ok(Some(false)) => run.record(&job, Outcome::Kept),
             Err(why) => {
-                let pos = &job.rule.pos;
-                run.effects
-                    .report
-                    .error(format_args!("{}:{}: {why}", pos.file, pos.line));
+                run.effects.rule_error(&job, &why);
                 run.record(&job, Outcome::Failed);
             }
         }
