@@ -255,7 +255,7 @@ fn invalid_or_unrequested_packing_is_refused() {
             ON,
             wire::FEATURES,
             frame(&good, 1 << 30, 0),
-            "is over the limit of 131081",
+            "exceeds the limit of 131081",
         ),
         (
             ON,

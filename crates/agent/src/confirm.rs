@@ -19,6 +19,7 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{AgentLock, Store};
+use dsau_base::text::counted;
 
 /// Exists below the state directory while a confirmation is pending.
 pub const STATE: &str = "confirm/state";
@@ -295,10 +296,10 @@ pub struct Expired {
 impl fmt::Display for Expired {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Expired { revision, files, .. } = self;
-        let noun = if *files == 1 { "file" } else { "files" };
+        let files = counted(files, "file");
         write!(
             f,
-            "revision {revision} was not confirmed in time: reverted {files} {noun}"
+            "revision {revision} was not confirmed in time: reverted {files}"
         )
     }
 }

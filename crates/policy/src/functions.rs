@@ -9,6 +9,7 @@ use super::ast::Call;
 use super::call::MAX_ARGS;
 use super::source::did_you_mean;
 use super::{Context, World, class_functions as classes, values};
+use dsau_base::text::counted;
 
 pub(super) struct Function {
     /// Matched in any case.
@@ -142,7 +143,7 @@ impl Env<'_> {
     pub fn args(&self, call: &Call, wanted: usize) -> Result<Vec<BString>, String> {
         if call.args.len() != wanted || call.args.len() > MAX_ARGS {
             let given = call.args.len();
-            return Err(format!("{} takes {wanted} arguments, not {given}", call.name));
+            return Err(format!("{} takes {}, not {given}", call.name, counted(wanted, "argument")));
         }
         Ok(call.args.iter().map(|arg| self.expand(arg)).collect())
     }

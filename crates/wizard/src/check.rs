@@ -25,6 +25,7 @@ use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::remote::ScriptOutput;
 use super::staging;
+use dsau_base::text::counted;
 
 /// Seconds of clock difference. More breaks copies that compare times, and confuses readers of logs.
 const MAX_CLOCK_SKEW: u64 = 5;
@@ -287,10 +288,10 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
         Some(_) => {}
     }
     if let Some(failed @ 1..) = health.failed {
-        trouble.push(format!("the last run failed to keep {}", promises(failed)));
+        trouble.push(format!("the last run failed to keep {}", counted(failed, "promise")));
     }
     if let Some(drift @ 1..) = health.drift {
-        trouble.push(format!("a run would repair {}", promises(drift)));
+        trouble.push(format!("a run would repair {}", counted(drift, "promise")));
     }
     health.ok = trouble.is_empty();
     health.trouble = trouble;
@@ -307,10 +308,6 @@ fn seconds_since(moment: &str, now: SystemTime) -> Option<u64> {
     let at: jiff::Timestamp = moment.parse().ok()?;
     let at = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(at.as_second()).ok()?);
     Some(now.duration_since(at).unwrap_or_default().as_secs())
-}
-
-fn promises(number: u64) -> String {
-    format!("{number} {}", if number == 1 { "promise" } else { "promises" })
 }
 
 /// A duration in one unit.

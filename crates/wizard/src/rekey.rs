@@ -22,6 +22,7 @@ use super::names::ResolvedHost;
 use super::question;
 use super::recover::Interrupted;
 use super::text;
+use dsau_base::text::counted;
 
 impl Wizard<'_> {
     /// Asks for confirmation.
@@ -138,8 +139,8 @@ impl Wizard<'_> {
         }
         let done = fleet.succeeded().count();
         self.dialog.say(&format!(
-            "New keys are in use on the master server and on {done} managed client{}.",
-            if done == 1 { "" } else { "s" }
+            "New keys are in use on the master server and on {}.",
+ counted(done, "managed client")
         ))?;
         Ok(fleet.exit())
     }

@@ -19,6 +19,7 @@ use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, PendingChange, Undo};
 use dsau_transfer::fsx::{BackupsMade, Dir, Sync};
+use dsau_base::text::counted;
 
 /// Why a run ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,7 +190,7 @@ impl Effects<'_> {
             match dsau_transfer::fsx::sweep(dir) {
                 Ok(0) | Err(_) => {}
                 Ok(count) => self.report.verbose(format_args!(
-                    "Removed {count} temporary files left by an interrupted run"
+                    "Removed {} left by an interrupted run", counted(count, "temporary file")
                 )),
             }
         }

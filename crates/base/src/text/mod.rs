@@ -38,6 +38,12 @@ pub use similar::{did_you_mean, distance};
 
 use std::borrow::Cow;
 
+/// A number with a noun whose plural ends in "s": `1 host`, `2 hosts`.
+pub fn counted(number: impl ToString, noun: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
+}
+
 /// Splits a list at commas, semicolons and blanks.
 pub fn words(list: &str) -> impl Iterator<Item = &str> {
     list.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace())

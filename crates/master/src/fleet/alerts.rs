@@ -8,6 +8,7 @@ use std::path::Path;
 use super::names::Fold;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_transfer::state::Store;
+use dsau_base::text::counted;
 
 const FILE: &str = "alerts";
 /// Causes that one message lists.
@@ -77,7 +78,7 @@ fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert
         (count(HostState::Silent), "silent"),
         (recovered.len(), "recovered"),
     ];
-    let part = |(count, what): (usize, &str)| format!("{count} host{} {what}", if count == 1 { "" } else { "s" });
+    let part = |(count, what): (usize, &str)| format!("{} {what}", counted(count, "host"));
     let parts: Vec<String> = counts.into_iter().filter(|(count, _)| *count > 0).map(part).collect();
     if parts.is_empty() {
         return None;

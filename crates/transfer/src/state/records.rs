@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
+use dsau_base::text::counted;
 
 /// Escapes a name of any bytes reversibly, as a key of a JSON object.
 pub fn key_of(name: &[u8]) -> String {
@@ -150,9 +151,8 @@ impl std::fmt::Display for RunSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} {}: {} kept, {} repaired, {} failed, {} skipped, in {}.{:03} s",
-            self.promises(),
-            if self.promises() == 1 { "promise" } else { "promises" },
+            "{}: {} kept, {} repaired, {} failed, {} skipped, in {}.{:03} s",
+            counted(self.promises(), "promise"),
             self.kept,
             self.repaired,
             self.failed,

@@ -196,7 +196,7 @@ proptest! {
 fn oversized_frame_is_refused_by_its_header() {
     let head = [0xff, 0xff, 0xff, 0xff, 2, 0, 0, 0, 1];
     let error = read_frame(&mut &head[..], MAX_REQUEST).unwrap_err();
-    assert_eq!(error.to_string(), "a frame of 4294967295 is over the limit of 65536");
+    assert_eq!(error.to_string(), "a frame of 4294967295 exceeds the limit of 65536");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::calls::{CallResult, FailureKind};
 use super::select::folded;
 use dsau_base::hosts::CfrunHost;
 use dsau_master::fleet::{PromiseNote, RunReport};
+use dsau_base::text::counted;
 
 /// The summary names the hosts with a policy if there are at most this many.
 const MAX_NAMED_HOSTS: usize = 5;
@@ -154,8 +155,7 @@ impl Outcome {
             let described = if notes.is_empty() { "" } else { ":" };
             lines.push(match failed {
                 0 => format!("cfrun: {}{described}", names(numbers)),
-                1 => format!("cfrun: {} could not keep 1 promise{described}", names(numbers)),
-                _ => format!("cfrun: {} could not keep {failed} promises{described}", names(numbers)),
+                _ => format!("cfrun: {} could not keep {}{described}", names(numbers), counted(failed, "promise")),
             });
             lines.extend(
                 notes

@@ -26,6 +26,7 @@ use crate::method_call::{bundle, spool};
 use crate::{Action, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
 use dsau_policy::{Body, Rule, Section, inert};
 use method_rule::{MethodRule, MethodServer};
+use dsau_base::text::counted;
 
 pub static ACTION: Action = Action {
     name: "methods",
@@ -97,9 +98,9 @@ fn tidy_up(run: &mut Run<'_>, promises: &dyn Promises) {
             Ok(room) => {
                 let count = room.sweep(now);
                 if count > 0 {
-                    let calls = if count == 1 { "call" } else { "calls" };
+                    let calls = counted(count, "expired method call");
                     run.effects.report.verbose(format_args!(
-                        "Removed {count} expired method {calls} from {}",
+                        "Removed {calls} from {}",
                         path.display()
                     ));
                 }

@@ -8,12 +8,13 @@ use crate::files::Problem;
 use crate::model::Pos;
 use crate::node::MemberError;
 use dsau_base::text::FileError;
+use dsau_base::text::counted;
 
 /// Why a change is refused. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposalError {
     /// Errors in the files, each with its place.
-    #[error("{} {}; nothing was changed", .0.len(), if .0.len() == 1 { "error" } else { "errors" })]
+    #[error("{}; nothing was changed", counted(.0.len(), "error"))]
     Files(Vec<Problem>),
     /// A file cannot be read.
     #[error(transparent)]

@@ -5,6 +5,7 @@ use std::io;
 use super::{Setup, SetupOutcome};
 use crate::fan::trust;
 use crate::fan::trust::files::Verb;
+use dsau_base::text::counted;
 
 impl Setup<'_> {
     /// Collects the keys of all hosts, distributes them, and tests every connection.
@@ -143,7 +144,7 @@ impl Setup<'_> {
             }
         }
         for name in gone {
-            let text = format!("{name}: no longer a member; removed from {} hosts", good.len());
+            let text = format!("{name}: no longer a member; removed from {}", counted(good.len(), "host"));
             self.dialog.say(None, &text)?;
         }
         Ok(())
