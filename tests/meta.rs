@@ -411,3 +411,13 @@ fn changelog_starts_with_the_package_version() {
     let head = log.lines().find(|line| line.starts_with("## ")).unwrap();
     assert!(head.contains(env!("CARGO_PKG_VERSION")), "{head}");
 }
+
+#[test]
+fn public_functions_have_typed_errors() {
+    let untyped = regex::Regex::new(r"pub fn (\w+)[^{;]*-> Result<[^{;]*, (String|&\S* ?str)>\s*(where|\{)").unwrap();
+    for file in rust_files(&root().join("crates")) {
+        let text = fs::read_to_string(&file).unwrap();
+        let found = untyped.captures(&text).map(|found| found[1].to_string());
+        assert_eq!(found, None, "{} returns text as an error", file.display());
+    }
+}

@@ -16,7 +16,7 @@ pub fn label(command: &[u8]) -> &BStr {
 }
 
 /// Sets what all actions with commands have in common: user, group, umask, directories, environment.
-pub fn surround(run: &mut Run<'_>, job: &Job, command: &mut Command) -> Result<(), String> {
+pub(crate) fn surround(run: &mut Run<'_>, job: &Job, command: &mut Command) -> Result<(), String> {
     command.umask = Some(number(&run.query, job, "umask", 8)?.unwrap_or_else(|| run.query.umask()));
     let path = |name: &str| run.query.value(job, name).map(|path| path.as_path().to_path_buf());
     let mut login = Vec::new();
@@ -67,7 +67,7 @@ pub fn all_classes(run: &mut Run<'_>) -> BString {
 }
 
 /// A number among the attributes of a rule.
-pub fn number(query: &Query<'_>, job: &Job, name: &str, radix: u32) -> Result<Option<u32>, String> {
+pub(crate) fn number(query: &Query<'_>, job: &Job, name: &str, radix: u32) -> Result<Option<u32>, String> {
     let Some(text) = query.value(job, name) else {
         return Ok(None);
     };

@@ -140,7 +140,7 @@ impl Env<'_> {
         self.context.expand(text.as_ref())
     }
 
-    pub fn args(&self, call: &Call, wanted: usize) -> Result<Vec<BString>, String> {
+    pub(crate) fn args(&self, call: &Call, wanted: usize) -> Result<Vec<BString>, String> {
         if call.args.len() != wanted || call.args.len() > MAX_ARGS {
             let given = call.args.len();
             return Err(format!("{} takes {}, not {given}", call.name, counted(wanted, "argument")));
@@ -149,7 +149,7 @@ impl Env<'_> {
     }
 
     /// The argument of a function that takes everything between its brackets.
-    pub fn whole(&self, call: &Call) -> Result<BString, String> {
+    pub(crate) fn whole(&self, call: &Call) -> Result<BString, String> {
         if call.whole.is_empty() {
             Err(format!("{} needs an argument", call.name))
         } else {
@@ -158,7 +158,7 @@ impl Env<'_> {
     }
 
     /// Whether a command exits with 0. False if it cannot be started.
-    pub fn returns_zero(&mut self, command: &BStr, shell: bool) -> Result<bool, String> {
+    pub(crate) fn returns_zero(&mut self, command: &BStr, shell: bool) -> Result<bool, String> {
         absolute(command, shell)?;
         match self.world.run(command, shell) {
             Ok(output) => {

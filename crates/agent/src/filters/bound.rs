@@ -5,7 +5,7 @@ use jiff::ToSpan;
 use jiff::civil::DateTime;
 
 /// Bytes, nanoseconds since the epoch, or seconds of processor time.
-pub fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, String> {
+pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, String> {
     let text = value.to_str_lossy();
     let text = text.trim();
     if text.eq_ignore_ascii_case("inf") {

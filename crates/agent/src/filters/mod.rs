@@ -45,13 +45,13 @@ enum Test {
 /// The columns of ps for one process, by criterion.
 pub type Columns<'a> = dyn Fn(&str) -> Option<BString> + 'a;
 
-pub fn named(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
+pub(crate) fn named(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
     by_name(query, &query.values(job, "filter"))
 }
 
 /// As [`named`], for rules that remove things or end processes. A filter that does not exist is an error here; elsewhere it lets
 /// everything pass, as in cfengine 2.
-pub fn named_strictly(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
+pub(crate) fn named_strictly(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
     let names = query.values(job, "filter");
     let exists = |name: &&BString| {
         let mut filters = query.rules(Section::Filters).into_iter();
@@ -63,7 +63,7 @@ pub fn named_strictly(query: &Query<'_>, job: &Job) -> Result<Filters, String> {
     }
 }
 
-pub fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, String> {
+pub(crate) fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, String> {
     let mut filters = Vec::new();
     if names.is_empty() {
         return Ok(Filters::default());

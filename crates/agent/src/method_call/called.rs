@@ -29,7 +29,7 @@ pub struct Called {
 }
 
 impl Called {
-    pub fn open(paths: &Paths, digest: &[u8], now: i64) -> Result<Called, String> {
+    pub(crate) fn open(paths: &Paths, digest: &[u8], now: i64) -> Result<Called, String> {
         let digest = std::str::from_utf8(digest)
             .ok()
             .filter(|text| bundle::is_digest(text.as_bytes()));
@@ -88,7 +88,7 @@ impl Called {
     }
 
     /// Checks that the policy is that of the method, and takes as many arguments.
-    pub fn check(&self, context: &Context) -> Result<(), String> {
+    pub(crate) fn check(&self, context: &Context) -> Result<(), String> {
         let file = self.policy.0.display();
         let name = context.get("MethodName").map(|name| context.expand(name.as_bstr()));
         match name {
@@ -111,7 +111,7 @@ impl Called {
     }
 
     /// A parameter that is a path becomes a private file with the argument as content.
-    pub fn write_files(&self, context: &Context) -> Result<(), String> {
+    pub(crate) fn write_files(&self, context: &Context) -> Result<(), String> {
         let words = context.list("MethodParameters");
         let files = words
             .iter()
@@ -155,7 +155,7 @@ impl Called {
     }
 
     /// Adds a class that `ReturnClasses(…)` gives.
-    pub fn return_class(&mut self, class: &BString) -> Result<(), String> {
+    pub(crate) fn return_class(&mut self, class: &BString) -> Result<(), String> {
         let classes = &mut self.answer.classes;
         if classes.contains(class) {
             return Ok(());

@@ -22,7 +22,7 @@ pub struct SpoolDir {
 impl SpoolDir {
     /// Opens a directory and refuses it if others can write to it. `make`: makes it if it is missing. `report`: warns if
     /// others can read it.
-    pub fn open(path: &std::path::Path, make: bool, report: Option<&mut Report<'_>>) -> Result<SpoolDir, String> {
+    pub(crate) fn open(path: &std::path::Path, make: bool, report: Option<&mut Report<'_>>) -> Result<SpoolDir, String> {
         let shown = path.display();
         let told = |error: std::io::Error| format!("{shown}: {error}");
         let place = if make {
@@ -53,7 +53,7 @@ impl SpoolDir {
     }
 
     /// The subdirectory of a host; made if it is missing.
-    pub fn of_host(&self, host: &BStr) -> Result<SpoolDir, String> {
+    pub(crate) fn of_host(&self, host: &BStr) -> Result<SpoolDir, String> {
         let told = |error: std::io::Error| format!("{host}: {error}");
         if self.dir.look(host).map_err(told)?.is_none() {
             self.dir.mkdir(host, 0o700).map_err(told)?;
@@ -67,7 +67,7 @@ impl SpoolDir {
     }
 
     /// Atomic, and readable by nobody else.
-    pub fn put(&self, name: &BStr, bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn put(&self, name: &BStr, bytes: &[u8]) -> Result<(), String> {
         let wanted = Wanted {
             carry: false,
             ..Wanted::default()

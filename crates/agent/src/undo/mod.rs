@@ -194,7 +194,7 @@ impl Undo {
     }
 
     /// Why nothing is logged any more. Given once.
-    pub fn take_failure(&self) -> Option<String> {
+    pub(crate) fn take_failure(&self) -> Option<String> {
         self.0.borrow_mut().trouble.take()
     }
 

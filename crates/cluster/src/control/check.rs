@@ -11,7 +11,7 @@ use crate::plan;
 const CLOCKS: u64 = 5;
 
 /// One sentence for each thing that does not fit between the nodes and the file.
-pub fn check_nodes(
+pub(super) fn check_nodes(
     nodes: &ClusterNodes,
     infos: &[NodeInfo],
     cluster: &ClusterConfig,

@@ -23,7 +23,7 @@ pub use halt::{halt_cluster, halt_node, halt_packages};
 pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;
 pub use packages::{Packages, running_on};
-pub use proposal::{ChangeRequest, Proposal, ProposalError};
+pub use proposal::{ChangeRequest, Proposal, ProposalError, Unfenced};
 pub use start::{Absent, preview_start, run_cluster, run_node, waiting};
 pub use votes::keep_votes;
 

@@ -19,7 +19,7 @@ use crate::node::{MemberError, connect, root_ssh, this_node};
 use dsau_base::sys::Paths;
 use dsau_base::text::format_error;
 
-pub use error::ProposalError;
+pub use error::{ProposalError, Unfenced};
 
 /// The size of Corosync's key.
 const AUTH_KEY: usize = 256;
@@ -261,20 +261,16 @@ impl Proposal {
         })
     }
 
-    /// The risk of running packages on nodes that cannot be fenced, in one sentence. None if there is no such node or no package, or
+    /// The risk of running packages on nodes that cannot be fenced. None if there is no such node or no package, or
     /// if the applied configuration has the same risk.
-    pub fn risk(&self) -> Option<String> {
+    pub fn risk(&self) -> Option<Unfenced> {
         let at_risk = |configuration: &Configuration| {
             let unfenced = files::unfenced_nodes(&configuration.cluster);
             (!unfenced.is_empty() && !configuration.packages.is_empty()).then(|| unfenced.join(", "))
         };
         let nodes = at_risk(&self.change.after.1)?;
         let before = self.change.before.as_ref().and_then(|(_, before)| at_risk(before));
-        (before.as_ref() != Some(&nodes)).then(|| {
-            format!(
-                "{nodes} cannot be fenced: a node that resumes after a hang could write to a disk that another one uses"
-            )
-        })
+        (before.as_ref() != Some(&nodes)).then_some(Unfenced(nodes))
     }
 
     /// Applies the change to all nodes, or to none. If another command was faster, the change is prepared again on top of the other

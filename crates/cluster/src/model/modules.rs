@@ -355,7 +355,7 @@ impl PackageConfig {
     }
 
     /// The generic resource that keeps it off a node, in words. `attribute` gives the attributes of the node.
-    pub fn unmet_resource<'a>(&self, attribute: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
+    pub(crate) fn unmet_resource<'a>(&self, attribute: impl Fn(&str) -> Option<&'a str>) -> Option<String> {
         let mut needed = self.resources().filter(|resource| resource.before_start);
         needed.find_map(
             |resource| match attribute(&GenericResource::attribute(&resource.name)) {

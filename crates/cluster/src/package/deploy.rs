@@ -70,8 +70,8 @@ pub enum DeployError {
     #[error("{}", .0.join("; "))]
     Lacking(Vec<String>),
     /// Nodes cannot be fenced.
-    #[error("{0}")]
-    Unfenced(String),
+    #[error(transparent)]
+    Unfenced(crate::control::Unfenced),
     /// Its file cannot be created.
     #[error("cannot create {}: {why}", .path.display(), why = dsau_base::diag::plain(&.error.to_string()))]
     File {
@@ -277,7 +277,7 @@ impl Deployment {
         }
         match proposal.risk() {
             Some(risk) if !unfenced => return Err(DeployError::Unfenced(risk)),
-            risk => risk.iter().for_each(|risk| warn(risk)),
+            risk => risk.iter().for_each(|risk| warn(&risk.to_string())),
         }
         Ok(Deployment {
             file,

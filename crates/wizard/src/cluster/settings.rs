@@ -55,7 +55,7 @@ pub(super) struct Field {
 
 impl Field {
     /// The value as it is kept, or what is wrong with it.
-    pub fn check(&self, value: &str) -> Result<String, String> {
+    pub(crate) fn check(&self, value: &str) -> Result<String, String> {
         (self.check)(value)
     }
 }

@@ -8,7 +8,7 @@ pub enum Value<'a> {
 }
 
 /// Fills the one place of a format. The error is one clause.
-pub fn format(format: &str, value: Value<'_>) -> Result<String, String> {
+pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
     let (mut out, mut rest, mut used) = (String::new(), format, 0);
     while let Some((before, after)) = rest.split_once('%') {
         out.push_str(before);

@@ -100,7 +100,7 @@ pub struct OnDisk<'a> {
 
 impl OnDisk<'_> {
     /// Saves the content atomically, with a backup; mode and owner stay. A dry run only reports it.
-    pub fn save(&mut self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> Result<(), String> {
+    pub(crate) fn save(&mut self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> Result<(), String> {
         let shown = self.place.path.display().to_string();
         if run.effects.dry {
             run.effects

@@ -15,7 +15,7 @@ use dsau_base::sys::process::{self, Argv, Command};
 const EXPIRE_AFTER: i64 = 120;
 
 /// `None` in a dry run if `rpc_in` does not exist yet.
-pub fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, String> {
+pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, String> {
     let shown = asked.shown();
     if run.effects.dry {
         run.effects
@@ -48,7 +48,7 @@ pub fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, Stri
     execute(run, &call).map(Some)
 }
 
-pub fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
+pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     let spool_dir = SpoolDir::open(&spool::incoming(run.query.paths), true, None)?;
     let bytes = call.encode();
     if bytes.len() > bundle::LIMIT {
@@ -95,7 +95,7 @@ pub fn until(run: &Run<'_>, asked: &MethodRule) -> i64 {
 }
 
 /// Refuses a method that calls itself, directly or through others.
-pub fn check_recursion(chain: Vec<BString>, asked: &MethodRule) -> Result<Vec<BString>, String> {
+pub(crate) fn check_recursion(chain: Vec<BString>, asked: &MethodRule) -> Result<Vec<BString>, String> {
     let way = || bstr::join(" calls ", &chain).to_str_lossy().into_owned();
     if chain.contains(&asked.name) {
         return Err(format!("{} calls {}: infinite recursion", way(), asked.name));

@@ -46,7 +46,7 @@ pub struct MethodRule {
 }
 
 impl MethodRule {
-    pub fn of(query: &Query<'_>, job: &Job) -> Result<MethodRule, String> {
+    pub(crate) fn of(query: &Query<'_>, job: &Job) -> Result<MethodRule, String> {
         if !matches!(job.rule.body, Body::Call(_)) {
             return Err("a method is written Name(arguments), without quotes around it".into());
         }

@@ -15,7 +15,7 @@ use dsau_transfer::fsx::{Entry, Kind, Select, Source, SourceError};
 pub const AT_ONCE: usize = 64;
 
 /// The name of a file, and its content or an error.
-pub type Fetched = (BString, Result<Vec<u8>, String>);
+pub(crate) type Fetched = (BString, Result<Vec<u8>, String>);
 
 /// In lower case, with a domain. Invalid names are left out.
 pub fn listed(query: &Query<'_>) -> Vec<BString> {
@@ -56,7 +56,7 @@ pub fn left_for(query: &Query<'_>, host: &BStr) -> PathBuf {
 }
 
 /// The calls that a peer left and `fits` accepts.
-pub fn calls(run: &mut Run<'_>, peer: &BStr, dir: &Path, fits: &dyn Fn(&BStr) -> bool) -> Result<Vec<Fetched>, String> {
+pub(crate) fn calls(run: &mut Run<'_>, peer: &BStr, dir: &Path, fits: &dyn Fn(&BStr) -> bool) -> Result<Vec<Fetched>, String> {
     // With a slash at its end, because a server grants access to the directory and not to those above it.
     let dir = &dir.join("");
     let found = ask(run, peer, |source| {
@@ -76,7 +76,7 @@ pub fn calls(run: &mut Run<'_>, peer: &BStr, dir: &Path, fits: &dyn Fn(&BStr) ->
 }
 
 /// One file of a peer; `None`: it does not exist yet.
-pub fn fetch_file(run: &mut Run<'_>, peer: &BStr, dir: &Path, name: &BStr) -> Result<Option<Vec<u8>>, String> {
+pub(crate) fn fetch_file(run: &mut Run<'_>, peer: &BStr, dir: &Path, name: &BStr) -> Result<Option<Vec<u8>>, String> {
     let path = dir.join(name.as_path());
     let found = ask(run, peer, |source| {
         let entries = source.manifest(&path, &Select::default())?;

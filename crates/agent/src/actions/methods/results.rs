@@ -136,7 +136,7 @@ pub fn waiting(run: &Run<'_>, key: &str) -> Option<PendingCall> {
     methods.waiting.get(key).cloned()
 }
 
-pub fn answered(run: &Run<'_>) -> Result<BTreeMap<String, i64>, String> {
+pub(crate) fn answered(run: &Run<'_>) -> Result<BTreeMap<String, i64>, String> {
     let store = run.effects.state.store().ok_or("no state directory is available")?;
     let (methods, _) = store
         .read::<Methods>(Methods::FILE)
@@ -157,7 +157,7 @@ fn change(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) {
 }
 
 /// Changes the file. After an error the call must not run.
-pub fn write_down(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -> Result<(), String> {
+pub(crate) fn write_down(run: &mut Run<'_>, change: impl FnOnce(&mut Methods)) -> Result<(), String> {
     let store = run
         .effects
         .state

@@ -68,7 +68,7 @@ fn add_mount(run: &mut Run<'_>, want: &WantedMount) -> Result<Outcome, String> {
 
 /// Adds the line of a file system, or changes its type and options to those of the policy. True: it changed. The error is
 /// that another file system has its place.
-pub fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -> Result<bool, String> {
+pub(crate) fn line(run: &mut Run<'_>, want: &WantedMount, tab: &mut FstabFile) -> Result<bool, String> {
     let entry = &want.entry;
     let shown = tab.shown();
     let there = tab.table.entries().find(|(_, known)| known.target == entry.target);

@@ -42,7 +42,7 @@ pub fn split(source: &[u8]) -> Option<(&BStr, &BStr)> {
 }
 
 /// The file system of a rule; `None`: it is our own, or that of a server we do not use.
-pub fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, String> {
+pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, String> {
     let (source, target) = (&job.object, &job.other);
     let (host, path) = split(source).ok_or_else(|| format!("{source} is not of the form host:/path"))?;
     let whole = target.starts_with(b"/") && target.as_path().components().all(|part| part.as_os_str() != "..");

@@ -33,7 +33,7 @@ pub fn candidates(query: &Query<'_>, text: &BStr) -> Vec<BString> {
 }
 
 /// The first path that exists. A server that does not answer counts as one that lacks it.
-pub fn first(run: &mut Run<'_>, text: &BStr) -> Result<BString, String> {
+pub(crate) fn first(run: &mut Run<'_>, text: &BStr) -> Result<BString, String> {
     let all = candidates(&run.query, text);
     if let [only] = all.as_slice() {
         return Ok(only.clone());
@@ -62,7 +62,7 @@ fn is_there(run: &mut Run<'_>, path: &BString) -> bool {
 
 /// The directory whose children are linked into `from`. It is on the first file system of a binary server, in the order of
 /// `mountables:`, whose path ends in a component of `from`; the last component is tried first.
-pub fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, String> {
+pub(crate) fn children_of(run: &mut Run<'_>, from: &BStr) -> Result<PathBuf, String> {
     let servers = binary_servers(&run.query);
     let mut resources = mountables(&run.query);
     resources.retain(|(host, _)| servers.iter().any(|server| same_host(&run.query, server, host)));

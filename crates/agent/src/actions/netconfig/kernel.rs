@@ -61,7 +61,7 @@ impl Address {
 /// Replaces an address without ever leaving the interface without one, which would remove its routes: a second form of the
 /// address is added first. After an error the old address is restored. The kernel removes further addresses of the same
 /// network with the first one; they are added again.
-pub fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, all: &[Address]) -> Result<(), String> {
+pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, all: &[Address]) -> Result<(), String> {
     let with = |mask: Ipv4Addr, broadcast: Option<Ipv4Addr>| Address {
         mask,
         broadcast,
@@ -97,7 +97,7 @@ pub fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, all: &[Ad
     result
 }
 
-pub fn ip(words: &[&str]) -> Result<(), String> {
+pub(crate) fn ip(words: &[&str]) -> Result<(), String> {
     let program = IP.iter().find(|path| std::path::Path::new(path).exists());
     let program = program.ok_or("ip(8) is not installed (package iproute2)")?;
     let mut line: Vec<BString> = vec![(*program).into()];

@@ -83,7 +83,7 @@ impl Acl {
     }
 
     /// Refuses bytes that the kernel would not have written.
-    pub fn decode(bytes: &[u8]) -> Result<Acl, &'static str> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Acl, &'static str> {
         let (version, entries) = bytes.split_first_chunk::<4>().ok_or("truncated access list")?;
         if u32::from_le_bytes(*version) != VERSION {
             return Err("unknown version of access list");

@@ -101,3 +101,8 @@ impl From<MemberError> for ProposalError {
         ProposalError::Control(error.into())
     }
 }
+
+/// Packages would run on these nodes, which have no fence device.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} cannot be fenced: a node that resumes after a hang could write to a disk that another one uses")]
+pub struct Unfenced(pub(super) String);
