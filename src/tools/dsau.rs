@@ -102,10 +102,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             format!(
                 "{:<14} {}",
                 tool.name,
-                tool.command()
-                    .get_about()
-                    .map(ToString::to_string)
-                    .unwrap_or_default()
+                tool.command().get_about().map(ToString::to_string).unwrap_or_default()
             )
         };
         let _ = out.line(text);

@@ -114,7 +114,10 @@ fn gather_shows_equal_output_once() {
 fn json_has_one_object_per_host() {
     let hosts = Hosts::new();
     let output = run(&hosts, &["--json", "-w", "n1,down1", "echo a; echo b >&2; exit 3"]);
-    let mut objects: Vec<serde_json::Value> = sorted_out(&output).iter().map(|l| serde_json::from_str(l).unwrap()).collect();
+    let mut objects: Vec<serde_json::Value> = sorted_out(&output)
+        .iter()
+        .map(|l| serde_json::from_str(l).unwrap())
+        .collect();
     objects.sort_by_key(|object| object["host"].to_string());
     assert_eq!(objects[0]["state"], "unreachable");
     assert!(objects[0]["cause"].as_str().unwrap().starts_with("cannot connect: "));
@@ -261,7 +264,10 @@ fn default_hosts_have_a_fixed_precedence() {
 #[test]
 fn dry_run_shows_users_ports_and_exclusions() {
     let hosts = Hosts::new();
-    assert_eq!(sorted_out(&run(&hosts, &["-q", "-w", "n[1-4]", "-x", "n[2-3]"])), ["n1", "n4"]);
+    assert_eq!(
+        sorted_out(&run(&hosts, &["-q", "-w", "n[1-4]", "-x", "n[2-3]"])),
+        ["n1", "n4"]
+    );
     assert!(hosts.called().is_empty());
     let output = run(&hosts, &["-l", "joe", "-w", "ann@n1:2222,n2", "echo $SSHUSER $SSHPORT"]);
     assert_eq!(sorted_out(&output), ["n1: ann 2222", "n2: joe 22"]);
@@ -550,7 +556,11 @@ fn retry_of_a_script_needs_its_variables() {
     assert!(!String::from_utf8_lossy(&list.stdout).contains("secret"));
     let output = run(&hosts, &["--retry", "failed"]);
     assert_eq!(output.status.code(), Some(3));
-    assert!(err(&output).contains("supply it again with --env A="), "{}", err(&output));
+    assert!(
+        err(&output).contains("supply it again with --env A="),
+        "{}",
+        err(&output)
+    );
     let output = run(&hosts, &["--retry", "failed", "--report", "1", "--env", "A=new"]);
     assert_eq!(
         (sorted_out(&output), output.status.code()),
@@ -720,7 +730,10 @@ fn output_is_kept_byte_for_byte() {
     let json = run(&hosts, &["--json", "-w", "n1", "printf key"]);
     assert!(String::from_utf8_lossy(&json.stdout).contains("\"stdout\":\"key\""));
     // Lines of several hosts do not run into each other.
-    assert_eq!(sorted_out(&run(&hosts, &["-N", "-w", "n[1-2]", "printf key"])), ["key", "key"]);
+    assert_eq!(
+        sorted_out(&run(&hosts, &["-N", "-w", "n[1-2]", "printf key"])),
+        ["key", "key"]
+    );
 }
 
 #[test]

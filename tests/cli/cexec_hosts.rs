@@ -37,7 +37,11 @@ fn one_odd_entry_of_a_file_leaves_the_others() {
         );
         // Nobody is served whom the entry could have taken away.
         let output = run(&hosts, &["-w", "n[1-3]", "-x", "^list", "echo x"]);
-        assert_eq!((output.status.code(), sorted_out(&output).len()), (Some(2), 0), "{entry}");
+        assert_eq!(
+            (output.status.code(), sorted_out(&output).len()),
+            (Some(2), 0),
+            "{entry}"
+        );
     }
     write(&hosts, "list", "n1\n-n;2\nn3\n");
     assert_eq!(run(&hosts, &["-w", "^list", "echo x"]).status.code(), Some(2));

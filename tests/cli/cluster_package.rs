@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use support::wait_for;
 
 /// Two services with restarts as in older control scripts; what happens is written down in `steps`.
 const CONTROL: &str = r#"#!/bin/sh
@@ -141,14 +142,6 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = fs::remove_file(self.path("halt_fails"));
         let _ = self.command("stop").output();
-    }
-}
-
-pub(crate) fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + support::PATIENCE;
-    while !done() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

@@ -8,8 +8,8 @@ use dsau::diag::Exit;
 use dsau::wizard::{Action, Answers};
 use predicates::prelude::*;
 
-use support::wizard::Site;
 use support::output::words;
+use support::wizard::Site;
 
 /// The session in HP's manual, "Using the Wizard to Configure a Standalone Synchronization Server". Quotes and a path differ:
 /// `share/doc/deviations.md`.

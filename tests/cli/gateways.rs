@@ -34,7 +34,10 @@ fn hosts_are_shared_out_among_gateways_and_answer_as_if_they_were_called_from_he
         "echo out; echo err >&2; exit ${HOST#n}",
     ];
     let output = run(&hosts, true, &args, "");
-    assert_eq!(sorted_out(&output), ["n0: out", "n1: out", "n2: out", "n3: out", "n4: out"]);
+    assert_eq!(
+        sorted_out(&output),
+        ["n0: out", "n1: out", "n2: out", "n3: out", "n4: out"]
+    );
     let said = err(&output);
     let cause = "cexec: down9: cannot connect: connect to host down9 port 22: Connection refused, from gateway gw2";
     assert_eq!(said[0], cause);
@@ -114,7 +117,12 @@ fn the_limit_of_time_is_one_of_each_host_and_not_of_a_gateway() {
         "sleep 2.1; echo ok",
     ];
     let output = run(&hosts, true, &args, "");
-    assert_eq!(sorted_out(&output), ["n1: ok", "n2: ok", "n3: ok"], "{:?}", err(&output));
+    assert_eq!(
+        sorted_out(&output),
+        ["n1: ok", "n2: ok", "n3: ok"],
+        "{:?}",
+        err(&output)
+    );
     let output = run(
         &hosts,
         true,
@@ -189,8 +197,16 @@ fn a_gateway_keeps_time_outs_and_batches_and_leaves_one_report_here() {
     );
     let output = run(&hosts, true, &["--reports"], "");
     let counts = "1 succeeded, 1 failed, 0 unreachable";
-    assert_eq!(sorted_out(&output).iter().filter(|line| line.contains(counts)).count(), 1);
-    assert_eq!(sorted_out(&output).len(), 2, "one report is two lines: {:?}", sorted_out(&output));
+    assert_eq!(
+        sorted_out(&output).iter().filter(|line| line.contains(counts)).count(),
+        1
+    );
+    assert_eq!(
+        sorted_out(&output).len(),
+        2,
+        "one report is two lines: {:?}",
+        sorted_out(&output)
+    );
     let args = [
         "--gateway",
         "gw[1-5]",

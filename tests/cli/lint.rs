@@ -5,8 +5,8 @@ use std::process::{Command, Output};
 
 use dsau::policy::CHECKS;
 
-use support::policy::PolicyFixture;
 use support::output::text;
+use support::policy::PolicyFixture;
 
 const POLICY: &str = "control:
   actionsequence = ( files )

@@ -8,7 +8,8 @@ use dsau::cluster::package::{NodeRequest, answer};
 use dsau::sys::Paths;
 
 use crate::cluster_package::holdings::scenario;
-use crate::cluster_package::{Node, alive, apply, install_engine, wait_for};
+use crate::cluster_package::{Node, alive, apply, install_engine};
+use support::wait_for;
 
 const HEAD: &str = "package_name csync\nnode_name *\nscript_log_file @/var/adm/cmcluster/log/csync.log\n";
 const ONE: &str = "service_name one\nservice_cmd @/service\n";

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use tempfile::TempDir;
 use support::output::text;
+use tempfile::TempDir;
 
 fn check(root: &TempDir, file: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_cfagent"))

@@ -7,9 +7,9 @@ use dsau::wizard::{Action, Answers};
 
 use crate::wizard_crash::{NEVER, killed};
 use crate::wizard_life::{enable, staged, write_draft};
+use support::output::words;
 use support::wizard::Site;
 use support::wizard_cluster::{MEMBERS, PACKAGE};
-use support::output::words;
 
 const MAIN: &str = "var/opt/dsau/cfengine_master/inputs/cf.main";
 const HOSTS: &str = "var/opt/dsau/cfengine_master/inputs/cfrun.hosts";

@@ -7,8 +7,8 @@ use dsau::diag::Exit;
 use dsau::master::{Master, staging};
 use dsau::wizard::{Action, Answers, WizardError};
 
-use support::wizard::Site;
 use support::output::words;
+use support::wizard::Site;
 
 const INPUTS: &str = "var/opt/dsau/cfengine_master/inputs";
 
@@ -43,10 +43,7 @@ fn an_undo_puts_back_the_newest_backup_and_a_second_one_takes_that_back() {
     assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
     assert!(site.runs("c2"));
     let (_, screen) = site.silent(|wizard| wizard.retry());
-    assert!(
-        screen.contains("All requested clients are configured."),
-        "{screen}"
-    );
+    assert!(screen.contains("All requested clients are configured."), "{screen}");
 }
 
 #[test]

@@ -6,8 +6,8 @@ use dsau::diag::Exit;
 use nix::fcntl::{Flock, FlockArg};
 
 use crate::wizard_cluster::{again, available, highly_available, types};
-use support::output::words;
 use crate::wizard_crash::{NEVER, killed};
+use support::output::words;
 use support::wizard::Site;
 use support::wizard_cluster::MEMBERS;
 

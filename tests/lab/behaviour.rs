@@ -230,7 +230,11 @@ fn stdin_pipe_never_blocks() {
         assert_eq!(ran.out, "client1: client1\ntyped\n", "{}", ran.err);
         let ran = lab.sh("master", "cexec hostname");
         assert_eq!(ran.out, "master: master\n", "{}", ran.err);
-        assert!(ran.err.contains("no hosts given: using this machine only"), "{}", ran.err);
+        assert!(
+            ran.err.contains("no hosts given: using this machine only"),
+            "{}",
+            ran.err
+        );
         lab.ok("master", "head -c 3000000 /dev/urandom >/root/noise");
         let sum = lab.ok("master", "md5sum </root/noise");
         for way in WAYS {
@@ -355,7 +359,10 @@ fn started_daemon_survives() {
                 } else {
                     &[]
                 };
-                assert_eq!((sorted(&ran.out).as_slice(), ran.code, ran.err.as_str()), (wanted, 0, ""));
+                assert_eq!(
+                    (sorted(&ran.out).as_slice(), ran.code, ran.err.as_str()),
+                    (wanted, 0, "")
+                );
                 // Longer than a command survives the end of its connection.
                 std::thread::sleep(std::time::Duration::from_secs(3));
                 runs(lab, "sleep 3005");

@@ -4,9 +4,8 @@ use std::process::Stdio;
 
 use rexpect::session::spawn_command;
 
-use support::lab::Lab;
 use crate::fanout::{ASK, lab};
-
+use support::lab::Lab;
 
 const PASSWORD: &str = "lab";
 

@@ -38,10 +38,9 @@ const RPM: &str = "
 
 #[test]
 fn versions_and_file_list_match() {
-    run_script(
-        &format!(
-            "{RPM}{}",
-            r#"
+    run_script(&format!(
+        "{RPM}{}",
+        r#"
         as_rpm -i /packages/dsau-[0-9]*.rpm
         rpm -V --nodeps dsau || fail "what is installed is not what the database says"
         same "$(rpm -q --qf '%{VERSION}' dsau)" "$VERSION" "the version of the package"
@@ -53,16 +52,14 @@ fn versions_and_file_list_match() {
         as_rpm -i --replacefiles /packages/dsau-spellings-*.rpm
         same "$(readlink -f /usr/bin/pdsh)" /opt/dsau/bin/dsau pdsh
         [ -z "$(rpm -qal | sort | uniq -d)" ] || fail "files of both packages: $(rpm -qal | sort | uniq -d)""#
-        ),
-    );
+    ));
 }
 
 #[test]
 fn configuration_survives_upgrade_and_removal() {
-    run_script(
-        &format!(
-            "{RPM}{}",
-            r#"
+    run_script(&format!(
+        "{RPM}{}",
+        r#"
         as_rpm -i /packages/dsau-[0-9]*.rpm
         rests cfservd "nobody configured it"
         live
@@ -87,6 +84,5 @@ fn configuration_survives_upgrade_and_removal() {
         as_rpm -i /packages/dsau-[0-9]*.rpm
         untouched "over another installation"
         modes"#
-        ),
-    );
+    ));
 }

@@ -243,7 +243,10 @@ impl Lab {
 
     /// Installs `/root/ask`, an `SSH_ASKPASS` program that gives the password of all hosts.
     pub fn install_askpass(&self, host: &str) {
-        self.ok(host, "printf '#!/bin/sh\\necho lab\\n' >/root/ask && chmod 755 /root/ask");
+        self.ok(
+            host,
+            "printf '#!/bin/sh\\necho lab\\n' >/root/ask && chmod 755 /root/ask",
+        );
     }
 
     /// Waits until a shell line succeeds.

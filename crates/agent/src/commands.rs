@@ -75,7 +75,9 @@ pub(crate) fn number(query: &Query<'_>, job: &Job, name: &str, radix: u32) -> Re
         .to_str()
         .ok()
         .and_then(|text| u32::from_str_radix(text.trim(), radix).ok());
-    value.map(Some).ok_or_else(|| format!("invalid value for {name}: {text}"))
+    value
+        .map(Some)
+        .ok_or_else(|| format!("invalid value for {name}: {text}"))
 }
 
 #[cfg(test)]

@@ -17,9 +17,9 @@ use crate::services::{self, Change, Spec, Status, Watch};
 use crate::undo::{Journal, Scope, Undo};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
+use dsau_base::text::counted;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::{AgentLock, Store};
-use dsau_base::text::counted;
 
 /// Exists below the state directory while a confirmation is pending.
 pub const STATE: &str = "confirm/state";
@@ -297,10 +297,7 @@ impl fmt::Display for Expired {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Expired { revision, files, .. } = self;
         let files = counted(files, "file");
-        write!(
-            f,
-            "revision {revision} was not confirmed in time: reverted {files}"
-        )
+        write!(f, "revision {revision} was not confirmed in time: reverted {files}")
     }
 }
 

@@ -370,7 +370,10 @@ impl<'a> AgentRun<'a> {
         check_access(&mut parts.report, &program.context)?;
         if !options.if_class.is_empty() && !options.if_class.iter().any(|class| program.context.has(class)) {
             let classes = bstr::join(" ", &options.if_class);
-            let text = format!("nothing relevant to do here: none of the classes {} is defined", classes.as_bstr());
+            let text = format!(
+                "nothing relevant to do here: none of the classes {} is defined",
+                classes.as_bstr()
+            );
             parts.report.say(Level::Silent, text);
             self.not_concerned = true;
             return Ok(());

@@ -264,10 +264,7 @@ impl Evaluation<'_> {
     fn store(&mut self, own: Option<&str>, name: &BString, text: BString, pos: Pos) {
         self.program.held += text.len();
         if self.program.held > MAX_VALUE_BYTES {
-            let message = format!(
-                "the variables of this policy exceed {} MiB",
-                MAX_VALUE_BYTES >> 20
-            );
+            let message = format!("the variables of this policy exceed {} MiB", MAX_VALUE_BYTES >> 20);
             return self.error(pos, message, None);
         }
         match own {
@@ -322,7 +319,8 @@ impl Evaluation<'_> {
             Some(FunctionKind::Class(work)) => {
                 let holds = self.call(&call.pos, |env| work(call, env))? != call.negated;
                 let hint = format!("'classes: {variable} = ( {name}(...) )' sets a class");
-                let text = format!("{name} in control: sets the variable {variable} to {holds}; it does not define a class");
+                let text =
+                    format!("{name} in control: sets the variable {variable} to {holds}; it does not define a class");
                 self.warn_with(call.pos.clone(), text, Some(hint));
                 return Some(Some(holds.to_string().into()));
             }

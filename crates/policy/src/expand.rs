@@ -29,7 +29,10 @@ pub struct TooMany;
 
 impl std::fmt::Display for TooMany {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the lists in this string expand to more than {MAX_PRODUCTS} combinations")
+        write!(
+            f,
+            "the lists in this string expand to more than {MAX_PRODUCTS} combinations"
+        )
     }
 }
 

@@ -143,7 +143,11 @@ impl Env<'_> {
     pub(crate) fn args(&self, call: &Call, wanted: usize) -> Result<Vec<BString>, String> {
         if call.args.len() != wanted || call.args.len() > MAX_ARGS {
             let given = call.args.len();
-            return Err(format!("{} takes {}, not {given}", call.name, counted(wanted, "argument")));
+            return Err(format!(
+                "{} takes {}, not {given}",
+                call.name,
+                counted(wanted, "argument")
+            ));
         }
         Ok(call.args.iter().map(|arg| self.expand(arg)).collect())
     }

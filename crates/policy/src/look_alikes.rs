@@ -117,8 +117,10 @@ impl Cleaner {
     /// Text in typographic quotes becomes quoted text, so that one error is reported and not one for each word.
     fn quote(&mut self, rest: &[u8], len: usize, name: &str) -> usize {
         self.pad();
-        self.quotes
-            .push((self.out.len(), format!("syntax error: {name} is not a valid quote character")));
+        self.quotes.push((
+            self.out.len(),
+            format!("syntax error: {name} is not a valid quote character"),
+        ));
         self.out.resize(self.out.len() + len - 1, b' ');
         self.out.push(b'"');
         let line = &rest[..rest.find_byte(b'\n').unwrap_or(rest.len())];

@@ -314,9 +314,9 @@ impl<'a> Parser<'a> {
                 Some(text)
             }
             Quoted::Open => {
-                let hint = self
-                    .spans_lines
-                    .map(|line| format!("the string that starts on line {line} spans several lines; is its closing quote missing?"));
+                let hint = self.spans_lines.map(|line| {
+                    format!("the string that starts on line {line} spans several lines; is its closing quote missing?")
+                });
                 self.error(pos, "syntax error: unterminated string", hint);
                 None
             }

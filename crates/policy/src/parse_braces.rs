@@ -60,7 +60,8 @@ impl<'a> Parser<'a> {
             // A list follows, so this is a name with a character that names do not have.
             let name: BString = run[..whole].into();
             let bad = name[len..].chars().next().unwrap_or_default();
-            let message = format!("syntax error: invalid character '{bad}' in name '{name}' (expected letters, digits and '_')");
+            let message =
+                format!("syntax error: invalid character '{bad}' in name '{name}' (expected letters, digits and '_')");
             let hint = format!("did you mean '{}'?", super::canonify(&name));
             self.error(pos, message, Some(hint));
             self.cursor.at += whole;

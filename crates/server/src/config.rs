@@ -350,7 +350,10 @@ impl ConfigReader<'_> {
                     longer => BString::from(longer.trim_end_with(|c| c == '/')),
                 };
                 if !path.starts_with(b"/") || path.split_str("/").any(|part| part == b"..") {
-                    self.error(rule.pos.clone(), format!("{path} must be an absolute path without '..'"));
+                    self.error(
+                        rule.pos.clone(),
+                        format!("{path} must be an absolute path without '..'"),
+                    );
                     continue;
                 }
                 if list == ListKind::Forbids && path.find_byteset("*?").is_some() {

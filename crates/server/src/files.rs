@@ -322,7 +322,8 @@ impl<'a> AccessView<'a> {
         if self.readable(map_root, mode, uid) {
             return Ok(());
         }
-        let log = format!("{path} belongs to user {uid} and is not world-readable, and this host is not listed in root=");
+        let log =
+            format!("{path} belongs to user {uid} and is not world-readable, and this host is not listed in root=");
         Err(refused(path, log))
     }
 

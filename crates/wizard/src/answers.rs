@@ -96,7 +96,10 @@ impl Answers {
                 if is_name(plain) {
                     Ok(plain.to_string())
                 } else {
-                    Err(bad(format!("'{}' is not a valid host name", text::visible(value.as_bytes()))))
+                    Err(bad(format!(
+                        "'{}' is not a valid host name",
+                        text::visible(value.as_bytes())
+                    )))
                 }
             };
             match setting.key {

@@ -67,8 +67,7 @@ impl Wizard<'_> {
                 "5" => self.display(),
                 "9" => return Ok(()),
                 _ => {
-                    self.dialog
-                        .say("\nPlease enter one of the menu numbers.\n")?;
+                    self.dialog.say("\nPlease enter one of the menu numbers.\n")?;
                     continue;
                 }
             };

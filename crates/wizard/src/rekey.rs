@@ -140,7 +140,7 @@ impl Wizard<'_> {
         let done = fleet.succeeded().count();
         self.dialog.say(&format!(
             "New keys are in use on the master server and on {}.",
- counted(done, "managed client")
+            counted(done, "managed client")
         ))?;
         Ok(fleet.exit())
     }

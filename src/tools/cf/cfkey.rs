@@ -42,8 +42,8 @@ fn add_options(command: clap::Command) -> clap::Command {
         .long("version")
         .action(ArgAction::Version);
     Options::augment_args(command)
-    .disable_version_flag(true)
-    .arg(version.help("Print the version"))
+        .disable_version_flag(true)
+        .arg(version.help("Print the version"))
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
@@ -63,11 +63,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         if quiet {
             return Ok(Exit::Done);
         }
-        say(&format!(
-            "{}: key pair is in order, {}",
-            base.display(),
-            key.fingerprint()
-        ))
+        say(&format!("{}: key pair is valid, {}", base.display(), key.fingerprint()))
     } else {
         if given.is_none() {
             store.prepare().map_err(|e| Fail::new(Exit::Failed, e))?;

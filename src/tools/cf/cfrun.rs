@@ -105,8 +105,7 @@ struct Options {
 }
 
 fn add_options(command: clap::Command) -> clap::Command {
-    Options::augment_args(command)
-        .override_usage("cfrun [OPTIONS] [HOST]... [-- AGENT-OPTIONS [-- CLASSES]]")
+    Options::augment_args(command).override_usage("cfrun [OPTIONS] [HOST]... [-- AGENT-OPTIONS [-- CLASSES]]")
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {

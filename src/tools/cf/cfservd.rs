@@ -129,8 +129,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let server = Server::bind(config, identity, store, port, Timeouts::default())
         .map_err(|e| Fail::new(Exit::Failed, format!("cannot listen on TCP port {port} of {bound}")).because(e))?;
     if !options.no_fork && !options.debug {
-        nix::unistd::daemon(false, false)
-            .map_err(|e| Fail::new(Exit::Internal, "cannot daemonize").because(e))?;
+        nix::unistd::daemon(false, false).map_err(|e| Fail::new(Exit::Internal, "cannot daemonize").because(e))?;
         dsau_base::log::to_syslog();
     }
     pid_file.note();

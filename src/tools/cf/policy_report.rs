@@ -74,8 +74,9 @@ impl PolicyQuery {
                     let mut explained = policy::explain(program, word.as_bstr());
                     if explained.about == policy::About::Class {
                         let named = hosts.iter().filter(|host| gives_class(host, word));
-                        let named: Vec<String> =
-                            named.map(|host| format!("it is defined on {host} by its host name")).collect();
+                        let named: Vec<String> = named
+                            .map(|host| format!("it is defined on {host} by its host name"))
+                            .collect();
                         explained.known |= !named.is_empty();
                         explained.facts.extend(named);
                     }

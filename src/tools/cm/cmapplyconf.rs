@@ -36,8 +36,7 @@ struct Options {
 }
 
 fn add_options(command: clap::Command) -> clap::Command {
-    Options::augment_args(command)
-    .mut_group("files", |files| files.required(true))
+    Options::augment_args(command).mut_group("files", |files| files.required(true))
 }
 
 fn main(args: &super::Args) -> Result<Exit, Fail> {

@@ -80,8 +80,7 @@ enum Format {
 }
 
 fn add_options(command: clap::Command) -> clap::Command {
-    Options::augment_args(command)
-    .disable_help_flag(true)
+    Options::augment_args(command).disable_help_flag(true)
 }
 
 /// The lock LUN of each named node, if several are given: each `-L` belongs to the `-n` before it.

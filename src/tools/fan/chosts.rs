@@ -342,8 +342,8 @@ fn arrange(given: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
         list = places.into_iter().map(|at| list[at].clone()).collect();
     }
     if let Some(wanted) = given.pick {
-        list =
-            pick(list, wanted as usize).map_err(|e| Fail::new(Exit::Internal, "cannot get random numbers").because(e))?;
+        list = pick(list, wanted as usize)
+            .map_err(|e| Fail::new(Exit::Internal, "cannot get random numbers").because(e))?;
     }
     Ok(list)
 }

@@ -17,8 +17,8 @@ use self::layout::{Content, Entry};
 use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::sys::{Paths, replace_link};
-use dsau_transfer::fsx::{self, Wanted};
 use dsau_base::text::counted;
+use dsau_transfer::fsx::{self, Wanted};
 
 /// Tells an installation of this command from one of a package.
 const MARK: &str = "/opt/dsau/share/installed-by-dsau-setup";
@@ -88,7 +88,10 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     let _ = Out::stdout().line(match changed {
         0 => "Everything is installed.".to_string(),
-        _ => format!("Installed {} under /opt/dsau, /usr, /etc and /var/opt/dsau.", counted(changed, "file")),
+        _ => format!(
+            "Installed {} under /opt/dsau, /usr, /etc and /var/opt/dsau.",
+            counted(changed, "file")
+        ),
     });
     Ok(Exit::Done)
 }

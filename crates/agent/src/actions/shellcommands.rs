@@ -115,10 +115,9 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let exit = match result {
         Ok(outcome) => {
             if outcome.timed_out {
-                run.effects.report.error(format_args!(
-                    "Shellcommand {} timed out after {limit} s",
-                    job.object
-                ));
+                run.effects
+                    .report
+                    .error(format_args!("Shellcommand {} timed out after {limit} s", job.object));
             } else if outcome.status != 0 {
                 run.effects.report.verbose(format_args!(
                     "Shellcommand {} ended with status {}",

@@ -187,7 +187,9 @@ fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
     for (what, meta) in [("it", meta), ("its directory", place.dir.self_meta().map_err(told)?)] {
         let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
         if !ours || meta.mode() & 0o022 != 0 {
-            return Err(format!("{shown} is not run: {what} is owned by another user or writable by others"));
+            return Err(format!(
+                "{shown} is not run: {what} is owned by another user or writable by others"
+            ));
         }
     }
     let mut text = Vec::new();

@@ -22,7 +22,11 @@ pub struct SpoolDir {
 impl SpoolDir {
     /// Opens a directory and refuses it if others can write to it. `make`: makes it if it is missing. `report`: warns if
     /// others can read it.
-    pub(crate) fn open(path: &std::path::Path, make: bool, report: Option<&mut Report<'_>>) -> Result<SpoolDir, String> {
+    pub(crate) fn open(
+        path: &std::path::Path,
+        make: bool,
+        report: Option<&mut Report<'_>>,
+    ) -> Result<SpoolDir, String> {
         let shown = path.display();
         let told = |error: std::io::Error| format!("{shown}: {error}");
         let place = if make {

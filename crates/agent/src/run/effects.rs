@@ -18,8 +18,8 @@ use crate::outcome::{Counts, Outcome, PromiseOutcome, Tally};
 use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, PendingChange, Undo};
-use dsau_transfer::fsx::{BackupsMade, Dir, Sync};
 use dsau_base::text::counted;
+use dsau_transfer::fsx::{BackupsMade, Dir, Sync};
 
 /// Why a run ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -190,7 +190,8 @@ impl Effects<'_> {
             match dsau_transfer::fsx::sweep(dir) {
                 Ok(0) | Err(_) => {}
                 Ok(count) => self.report.verbose(format_args!(
-                    "Removed {} left by an interrupted run", counted(count, "temporary file")
+                    "Removed {} left by an interrupted run",
+                    counted(count, "temporary file")
                 )),
             }
         }

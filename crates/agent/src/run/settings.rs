@@ -33,7 +33,9 @@ pub(super) fn apply(run: &mut Run<'_>) {
     }
     if let Some(word) = query.setting("Sync") {
         effects.sync = Sync::named(&word).unwrap_or_else(|| {
-            report.error(format_args!("Sync must be off, rename or full, not {word}; using rename"));
+            report.error(format_args!(
+                "Sync must be off, rename or full, not {word}; using rename"
+            ));
             Sync::default()
         });
     }

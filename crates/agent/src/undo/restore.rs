@@ -104,7 +104,9 @@ impl Restore {
         let now = place.look()?;
         match self.judge(change, &place, now.as_ref())? {
             Verdict::Already => return Ok(Restored::Already),
-            Verdict::Changed(why) if !force => return Err(io::Error::other(format!("it has just been changed: {why}"))),
+            Verdict::Changed(why) if !force => {
+                return Err(io::Error::other(format!("it has just been changed: {why}")));
+            }
             Verdict::Lost(why) => return Err(io::Error::other(why)),
             Verdict::Can | Verdict::Changed(_) => {}
         }

@@ -26,7 +26,10 @@ pub(super) fn check_nodes(
         };
         if info.protocol != VERSION {
             let own = env!("CARGO_PKG_VERSION");
-            wrong.push(format!("node {name} has dsau {}, but this node has {own}", info.version));
+            wrong.push(format!(
+                "node {name} has dsau {}, but this node has {own}",
+                info.version
+            ));
         }
         if !info.missing.is_empty() {
             wrong.push(format!("node {name} lacks packages: {}", info.missing.join(" ")));

@@ -319,7 +319,8 @@ impl Proposal {
         // Its connections hold the locks.
         drop(self.nodes);
         let undone = Proposal::of(texts, &self.paths, &|_| {}).and_then(|undo| undo.apply(say));
-        undone.inspect_err(|_| log::warn!("cannot change package {package}: {error}; its new file remains in effect"))?;
+        undone
+            .inspect_err(|_| log::warn!("cannot change package {package}: {error}; its new file remains in effect"))?;
         let config = before.packages.iter().find(|config| *config.name == package);
         let log = config.map(PackageConfig::log_file).unwrap_or_default();
         Err(ProposalError::Online { package, log, error })

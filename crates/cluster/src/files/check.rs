@@ -156,7 +156,9 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             notes.errors.push(problem(&node.name.pos, wrong));
         }
         if config.nodes.len() > LOCK_LUN_NODES_MAX {
-            let wrong = format!("a CLUSTER_LOCK_LUN supports at most {LOCK_LUN_NODES_MAX} nodes; larger clusters need a QS_HOST");
+            let wrong = format!(
+                "a CLUSTER_LOCK_LUN supports at most {LOCK_LUN_NODES_MAX} nodes; larger clusters need a QS_HOST"
+            );
             notes.errors.push(problem(&lun.pos, wrong));
         } else if config.nodes.len() == 4 {
             let warning =

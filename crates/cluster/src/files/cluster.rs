@@ -219,7 +219,9 @@ impl Reader {
             let agent = entry.word()?;
             let fits = agent.chars().all(|c| c.is_ascii_alphanumeric() || "_-/.".contains(c));
             if !fits {
-                return Err(entry.wrong(format!("FENCE_AGENT must be a program such as fence_ipmilan, not '{agent}'")));
+                return Err(entry.wrong(format!(
+                    "FENCE_AGENT must be a program such as fence_ipmilan, not '{agent}'"
+                )));
             }
             let device = FenceDevice {
                 agent: entry.spanned(agent.to_string()),

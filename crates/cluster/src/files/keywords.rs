@@ -120,10 +120,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
         "An address outside the cluster, such as a router's, that is polled.",
     ),
     used("MAX_CONFIGURED_PACKAGES", "The maximum number of packages."),
-    used(
-        "WEIGHT_NAME",
-        "A capacity that packages use by default.",
-    ),
+    used("WEIGHT_NAME", "A capacity that packages use by default."),
     used("WEIGHT_DEFAULT", "The amount that they use."),
     used(
         "USER_NAME",

@@ -183,9 +183,7 @@ fn file_system(fs: &mut FileSystem, entry: &Entry) -> Result<(), Problem> {
         "FS_SERVER" => fs.server = value,
         "FS_TYPE" => fs.kind = value,
         "FS_MOUNT_OPT" if !value.is_empty() && !value.starts_with('-') => {
-            let wrong = entry.wrong(format!(
-                "FS_MOUNT_OPT must begin with a mount option, not '{value}'"
-            ));
+            let wrong = entry.wrong(format!("FS_MOUNT_OPT must begin with a mount option, not '{value}'"));
             return Err(wrong.with_hint(Some(format!("write \"-o {value}\""))));
         }
         "FS_MOUNT_OPT" => fs.mount_options = value,

@@ -61,7 +61,9 @@ impl NodeAgent {
             let reply = match serde_json::from_slice(&line) {
                 Ok(request) => self.answer(&request),
                 Err(error) => Reply::Failed {
-                    why: format!("the request is not understood here ({error}); do all nodes have the same version of dsau?"),
+                    why: format!(
+                        "the request is not understood here ({error}); do all nodes have the same version of dsau?"
+                    ),
                 },
             };
             let mut reply = serde_json::to_vec(&reply).map_err(io::Error::other)?;

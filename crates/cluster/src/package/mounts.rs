@@ -72,7 +72,8 @@ pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let options: Vec<&str> = fields.get(3)?.split(',').collect();
         let manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
-        (!manual && !fields[0].starts_with('#')).then(|| mount_table::unescape(fields[1].trim_end_matches('/').as_bytes()).to_string())
+        (!manual && !fields[0].starts_with('#'))
+            .then(|| mount_table::unescape(fields[1].trim_end_matches('/').as_bytes()).to_string())
     };
     fstab.lines().filter_map(point).collect()
 }

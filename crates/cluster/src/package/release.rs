@@ -179,7 +179,8 @@ impl<'a> Release<'a> {
                 break;
             }
             let Err(why) = tool::run_within(STORAGE_TIMEOUT, &["umount", "--no-canonicalize", "--", point]) else {
-                self.log.line(&format!("Unmounted {point}, which the script had left behind"));
+                self.log
+                    .line(&format!("Unmounted {point}, which the script had left behind"));
                 self.unmounted_any.set(true);
                 break;
             };

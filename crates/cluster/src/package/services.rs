@@ -305,10 +305,7 @@ impl Services {
             .map(|(name, _)| name.as_str())
             .collect();
         if !failed.is_empty() {
-            return Err(format!(
-                "failed during package startup: service {}",
-                failed.join(", ")
-            ));
+            return Err(format!("failed during package startup: service {}", failed.join(", ")));
         }
         table.stage = Stage::Up;
         Ok(())

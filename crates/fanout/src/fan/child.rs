@@ -208,9 +208,7 @@ impl Child {
         } else {
             (None, None, launch.argv.clone())
         };
-        let (program, arguments) = argv
-            .split_first()
-            .ok_or_else(|| io::Error::other("empty command"))?;
+        let (program, arguments) = argv.split_first().ok_or_else(|| io::Error::other("empty command"))?;
         let mut command = Command::new(program);
         command.args(arguments).envs(launch.env.iter().cloned());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());

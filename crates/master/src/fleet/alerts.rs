@@ -7,8 +7,8 @@ use std::path::Path;
 
 use super::names::Fold;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
-use dsau_transfer::state::Store;
 use dsau_base::text::counted;
+use dsau_transfer::state::Store;
 
 const FILE: &str = "alerts";
 /// Causes that one message lists.

@@ -35,9 +35,11 @@ pub fn openmetrics(hosts: &[HostView]) -> String {
         "The revision of the last run, with staging.",
         |host| i64::try_from(host.revision?).ok(),
     );
-    each("dsau_host_seen_timestamp_seconds", "Time of the last contact.", |host| {
-        (host.seen > 0).then_some(host.seen)
-    });
+    each(
+        "dsau_host_seen_timestamp_seconds",
+        "Time of the last contact.",
+        |host| (host.seen > 0).then_some(host.seen),
+    );
     each(
         "dsau_host_changed_timestamp_seconds",
         "The last run that changed something.",

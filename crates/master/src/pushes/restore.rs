@@ -84,8 +84,9 @@ pub(super) fn restore(
         if let Some(current) = current.filter(|current| old.as_ref() != Some(current))
             && contents.open(&current).is_err()
         {
-            let why =
-                format!("{path} would be lost: its content is not in the history (it may be too large); move it aside first");
+            let why = format!(
+                "{path} would be lost: its content is not in the history (it may be too large); move it aside first"
+            );
             return Err(io::Error::other(why));
         }
         if let Some(old) = old

@@ -85,7 +85,10 @@ fn entries(state: &TreeState) -> Vec<Entry> {
     for object in state.objects.values().filter(|object| object.kind == ObjectKind::File) {
         *links.entry((object.inode, object.ctime, &object.digest)).or_default() += 1;
     }
-    let top = Entry { mode: 0o755, ..Entry::bare("", Kind::Dir) };
+    let top = Entry {
+        mode: 0o755,
+        ..Entry::bare("", Kind::Dir)
+    };
     let objects = state.objects.iter().map(|(key, object)| Entry {
         path: path_of(key),
         kind: match object.kind {

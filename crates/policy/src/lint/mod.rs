@@ -68,14 +68,20 @@ pub static CHECKS: &[Check] = &[
     ("unused-class", "a class that is defined but never used"),
     ("no-turn", "rules whose action is not in the action sequence"),
     ("unset-variable", "a variable that is used and never set"),
-    ("variable-too-late", "a variable that is passed to a function before it is set"),
+    (
+        "variable-too-late",
+        "a variable that is passed to a function before it is set",
+    ),
     ("unused-variable", "a variable that is set and never used"),
     ("contradiction", "conflicting promises for the same object"),
     (
         "edited-copy",
         "a file that is edited and then overwritten by a copy on every run",
     ),
-    ("made-and-removed", "an object that one rule creates and another removes"),
+    (
+        "made-and-removed",
+        "an object that one rule creates and another removes",
+    ),
     ("shadowed-admit", "an admit rule that an earlier one shadows"),
     ("denied-admit", "an admit rule that a deny rule cancels"),
     ("open-admit", "sensitive files that any host can read"),
@@ -86,10 +92,7 @@ pub static CHECKS: &[Check] = &[
         "recursive-mode",
         "a rule that sets one mode on everything in a system directory",
     ),
-    (
-        "clears-system",
-        "a tidy or purge that empties a system directory",
-    ),
+    ("clears-system", "a tidy or purge that empties a system directory"),
     (
         "unknown-value",
         "an invalid value of a setting or attribute, or an undefined filter",

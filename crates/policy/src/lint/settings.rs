@@ -82,7 +82,10 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             };
             let value = lint.program.context.expand(written.as_bstr());
             if let Some(hint) = values.hint_for(&value) {
-                let message = format!("{} does not accept the value '{value}', so this has no effect", assignment.name);
+                let message = format!(
+                    "{} does not accept the value '{value}', so this has no effect",
+                    assignment.name
+                );
                 found.push((pos.clone(), message, hint));
             }
         }

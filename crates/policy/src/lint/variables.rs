@@ -111,9 +111,8 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             String::new()
         };
         let message = format!("{written} is used{times}, but nothing sets '{name}'");
-        let hint = near.or_else(|| {
-            Some("set it in control: or in the environment; otherwise it is left unexpanded".into())
-        });
+        let hint =
+            near.or_else(|| Some("set it in control: or in the environment; otherwise it is left unexpanded".into()));
         lint.say("unset-variable", severity, &pos, message, hint);
     }
 }

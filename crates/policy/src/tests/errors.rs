@@ -94,10 +94,7 @@ fn unclosed_bracket_is_reported_at_its_start() {
         errors("editfiles:\n  { /f\n    AppendIfNoSuchLine \"x\"\n  { /g\n  }\nfiles:\n  /x\n"),
         ["2:3: syntax error: missing closing brace"]
     );
-    assert_eq!(
-        errors("files:\n  \"/x\n"),
-        ["2:3: syntax error: unterminated string"]
-    );
+    assert_eq!(errors("files:\n  \"/x\n"), ["2:3: syntax error: unterminated string"]);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bstr::ByteSlice;
-use serde::{Deserialize, Serialize};
 use dsau_base::text::counted;
+use serde::{Deserialize, Serialize};
 
 /// Escapes a name of any bytes reversibly, as a key of a JSON object.
 pub fn key_of(name: &[u8]) -> String {

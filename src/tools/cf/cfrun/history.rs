@@ -145,9 +145,7 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
             .freeze(Retention::History)
             .and_then(|tree| log.record(push, &tree))
             .map_err(cannot(&failed))?;
-        stderr_line(&format!(
-            "cfrun: edits since the last push are saved as {number}"
-        ));
+        stderr_line(&format!("cfrun: edits since the last push are saved as {number}"));
     }
     let changed = log.restore(target).map_err(cannot(&failed))?;
     stderr_line(&format!(

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::calls::{CallResult, FailureKind};
 use super::select::folded;
 use dsau_base::hosts::CfrunHost;
-use dsau_master::fleet::{PromiseNote, RunReport};
 use dsau_base::text::counted;
+use dsau_master::fleet::{PromiseNote, RunReport};
 
 /// The summary names the hosts with a policy if there are at most this many.
 const MAX_NAMED_HOSTS: usize = 5;
@@ -155,7 +155,11 @@ impl Outcome {
             let described = if notes.is_empty() { "" } else { ":" };
             lines.push(match failed {
                 0 => format!("cfrun: {}{described}", names(numbers)),
-                _ => format!("cfrun: {} could not keep {}{described}", names(numbers), counted(failed, "promise")),
+                _ => format!(
+                    "cfrun: {} could not keep {}{described}",
+                    names(numbers),
+                    counted(failed, "promise")
+                ),
             });
             lines.extend(
                 notes

@@ -161,7 +161,11 @@ impl Policy {
             Ok(_) => {
                 self.seen = before;
                 self.update_stamps();
-                error!("{} no longer exists: keeping the policy loaded on {}", self.entry, time(&self.since));
+                error!(
+                    "{} no longer exists: keeping the policy loaded on {}",
+                    self.entry,
+                    time(&self.since)
+                );
             }
             Err(errors) => self.refuse(&errors),
         }

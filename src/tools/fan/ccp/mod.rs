@@ -84,8 +84,7 @@ struct Options {
 }
 
 fn add_options(command: clap::Command) -> clap::Command {
-    Options::augment_args(command)
-        .mut_arg("dry_run", |arg| arg.long("list-hosts"))
+    Options::augment_args(command).mut_arg("dry_run", |arg| arg.long("list-hosts"))
 }
 
 /// Sources with a common target directory or file.

@@ -66,7 +66,10 @@ pub(super) fn show(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
         .find(|measure| name.eq_ignore_ascii_case(measure.name.as_bytes()))
     else {
         let names: Vec<&str> = MEASURES.iter().map(|measure| measure.name).collect();
-        return Err(format!("ShowState: unknown measure {name}; available: {}", names.join(", ")));
+        return Err(format!(
+            "ShowState: unknown measure {name}; available: {}",
+            names.join(", ")
+        ));
     };
     let history = read::<History>(run, History::FILE)?;
     let past = history.measures.get(measure.name).copied().unwrap_or_default();

@@ -140,7 +140,9 @@ impl Source for Rendered<'_> {
                     self.contents.insert(root.join(entry.path.as_path()), content);
                     entries.push(entry);
                 }
-                Err(why) => self.unread.push((entry.path, format!("{why}; the old file is unchanged"))),
+                Err(why) => self
+                    .unread
+                    .push((entry.path, format!("{why}; the old file is unchanged"))),
             }
         }
         // Parents come before their children, and names of one directory are sorted.

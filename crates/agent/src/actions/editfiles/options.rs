@@ -96,9 +96,12 @@ impl EditOptions {
             for command in block.commands {
                 if let Some(Op::Setting(setting)) = table::find(command.name) {
                     let arg = world.expand(command.arg.as_bstr());
-                    options
-                        .set(setting, arg)
-                        .map_err(|arg| BadAttr(format!("{}: invalid value for {}: \"{arg}\"", command.pos, command.name)))?;
+                    options.set(setting, arg).map_err(|arg| {
+                        BadAttr(format!(
+                            "{}: invalid value for {}: \"{arg}\"",
+                            command.pos, command.name
+                        ))
+                    })?;
                 }
             }
         }

@@ -24,9 +24,9 @@ use bstr::{BString, ByteSlice};
 use crate::method_call::bundle::Reply;
 use crate::method_call::{bundle, spool};
 use crate::{Action, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
+use dsau_base::text::counted;
 use dsau_policy::{Body, Rule, Section, inert};
 use method_rule::{MethodRule, MethodServer};
-use dsau_base::text::counted;
 
 pub static ACTION: Action = Action {
     name: "methods",
@@ -99,10 +99,9 @@ fn tidy_up(run: &mut Run<'_>, promises: &dyn Promises) {
                 let count = room.sweep(now);
                 if count > 0 {
                     let calls = counted(count, "expired method call");
-                    run.effects.report.verbose(format_args!(
-                        "Removed {calls} from {}",
-                        path.display()
-                    ));
+                    run.effects
+                        .report
+                        .verbose(format_args!("Removed {calls} from {}", path.display()));
                 }
             }
             Err(why) => run.effects.report.error(why),

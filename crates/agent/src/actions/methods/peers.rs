@@ -56,7 +56,12 @@ pub fn left_for(query: &Query<'_>, host: &BStr) -> PathBuf {
 }
 
 /// The calls that a peer left and `fits` accepts.
-pub(crate) fn calls(run: &mut Run<'_>, peer: &BStr, dir: &Path, fits: &dyn Fn(&BStr) -> bool) -> Result<Vec<Fetched>, String> {
+pub(crate) fn calls(
+    run: &mut Run<'_>,
+    peer: &BStr,
+    dir: &Path,
+    fits: &dyn Fn(&BStr) -> bool,
+) -> Result<Vec<Fetched>, String> {
     // With a slash at its end, because a server grants access to the directory and not to those above it.
     let dir = &dir.join("");
     let found = ask(run, peer, |source| {

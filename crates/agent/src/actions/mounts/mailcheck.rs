@@ -81,9 +81,7 @@ fn check_mail_server(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         .cloned()
         .unwrap_or_else(|| SPOOL.into());
     if !spool.starts_with(b"/") {
-        return Err(format!(
-            "maildir in the resource file is not an absolute path: {spool}"
-        ));
+        return Err(format!("maildir in the resource file is not an absolute path: {spool}"));
     }
     from_server(run, job, &spool)
 }

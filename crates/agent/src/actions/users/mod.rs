@@ -121,8 +121,7 @@ fn keep(run: &mut Run<'_>, job: &Job) {
         (Ok(()), true) => run.record(job, Outcome::Repaired),
         (Err(error), _) => {
             let object = format!("user {}", job.object);
-            if error.is_missing_object() && run.may_follow(job, &object, format_args!("changed (currently: {error})"))
-            {
+            if error.is_missing_object() && run.may_follow(job, &object, format_args!("changed (currently: {error})")) {
                 return;
             }
             run.effects

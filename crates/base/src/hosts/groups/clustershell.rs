@@ -184,9 +184,7 @@ pub fn sections(path: &Path) -> Result<Vec<Section>, FileError> {
             });
             continue;
         }
-        let section = sections
-            .last_mut()
-            .ok_or_else(|| at("key outside of a [section]"))?;
+        let section = sections.last_mut().ok_or_else(|| at("key outside of a [section]"))?;
         if line.starts_with(char::is_whitespace)
             && let Some((_, value)) = section.keys.last_mut()
         {
@@ -357,10 +355,7 @@ mod tests {
             of("a:\n  b: {c: d}\n").unwrap_err(),
             "2: the hosts of a group must be a string or a list of strings"
         );
-        assert_eq!(
-            of("a:\n  b: 'c\n").unwrap_err(),
-            "2: unterminated quote"
-        );
+        assert_eq!(of("a:\n  b: 'c\n").unwrap_err(), "2: unterminated quote");
         assert_eq!(of("  b: c\n").unwrap_err(), "1: group outside of a source");
         assert_eq!(
             of("a:\n\tb: c\n").unwrap_err(),

@@ -131,8 +131,9 @@ impl Groups {
                 })?;
                 let answer = self.ask(&source, Query::List, &line)?;
                 let text = String::from_utf8(answer);
-                let text =
-                    text.map_err(|_| ListError::new(format!("the output of source '{}' is not valid UTF-8", source.name)))?;
+                let text = text.map_err(|_| {
+                    ListError::new(format!("the output of source '{}' is not valid UTF-8", source.name))
+                })?;
                 let mut names = Vec::new();
                 for word in text.split_whitespace() {
                     // A command may print its groups folded: `rack[1-3]`.

@@ -107,9 +107,7 @@ impl StagingDir {
         let wrong = self.wrong.iter().chain(self.sums.keys());
         for path in wrong {
             let shown = path.strip_prefix(b"f").unwrap_or(path).as_bstr();
-            troubles.push(format!(
-                "{name}{shown}: file changed while being copied; skipped"
-            ));
+            troubles.push(format!("{name}{shown}: file changed while being copied; skipped"));
             let (dir, own) = self.dir.parent_of(path.as_bstr())?;
             dir.unlink(own)?;
         }

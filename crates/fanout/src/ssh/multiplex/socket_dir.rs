@@ -34,6 +34,8 @@ pub(super) fn make_private(dir: &Path) -> io::Result<()> {
     if ours {
         Ok(())
     } else {
-        Err(io::Error::other("must be a directory owned by this user, with mode 0700"))
+        Err(io::Error::other(
+            "must be a directory owned by this user, with mode 0700",
+        ))
     }
 }

@@ -115,8 +115,7 @@ impl Settings {
                 Ok(())
             }
             (None, "sshpass" | "password") => {
-                Err(Fail::usage("ssh passwords are not supported")
-                    .hint("csshsetup(1) asks once and installs a key"))
+                Err(Fail::usage("ssh passwords are not supported").hint("csshsetup(1) asks once and installs a key"))
             }
             (None, _) => Err(Fail::usage(format!("unknown mode '{name}'"))
                 .hint(format!("use sudo, or define a section [{wanted}] in clush.conf.d"))),

@@ -86,8 +86,7 @@ impl Setup<'_> {
                     .why
                     .extend(why.into_iter().map(|why| format!("on the host, {why}"))),
                 Err(why) if password.is_some() => {
-                    seen.notes
-                        .push(format!("cannot diagnose on the host: {why}"));
+                    seen.notes.push(format!("cannot diagnose on the host: {why}"));
                 }
                 Err(_) if !ask && takes_password(seen) => {
                     seen.notes.push("use --ask-password to diagnose on the host".into());

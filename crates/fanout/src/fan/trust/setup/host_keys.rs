@@ -184,8 +184,7 @@ impl Setup<'_> {
         let told = match self.trust.here(Verb::Add, &group, &text)? {
             Ok(told) => told,
             Err(why) => {
-                self.dialog
-                    .warn(None, &format!("host keys were not moved: {why}"))?;
+                self.dialog.warn(None, &format!("host keys were not moved: {why}"))?;
                 return Ok(());
             }
         };

@@ -144,7 +144,10 @@ impl Setup<'_> {
             }
         }
         for name in gone {
-            let text = format!("{name}: no longer a member; removed from {}", counted(good.len(), "host"));
+            let text = format!(
+                "{name}: no longer a member; removed from {}",
+                counted(good.len(), "host")
+            );
             self.dialog.say(None, &text)?;
         }
         Ok(())
