@@ -22,7 +22,7 @@ use super::session::{Refusal, denied};
 use super::trees::{self, TreeCache, TreeSnapshot};
 use dsau_master::pushes::{WORK_FILES, is_work_file};
 use dsau_master::staging::RevisionView;
-use dsau_transfer::fsx::{Digests, Dir, Entry, Kind, Select};
+use dsau_transfer::fsx::{Digests, Dir, Entry, Select};
 use dsau_transfer::wire::{Code, FileRequest, WireError};
 
 pub use send::{check_sent, copy_checked};
@@ -245,7 +245,9 @@ impl<'a> AccessView<'a> {
         let is_staged = matches!(root, Root::Staged { .. });
         let is_whole = is_staged || !self.withheld().any(|withheld| covers(root.real(), withheld));
         let own = match self.access.decide_tree(&self.resolved, root.real(), self.peer) {
-            Some(map_root) if is_whole && tree.entries.iter().all(|entry| self.shown(map_root, entry)) => None,
+            Some(map_root) if is_whole && tree.private_owners.iter().all(|uid| self.readable(map_root, 0, *uid)) => {
+                None
+            }
             _ => Some(self.part(root, asked, &tree)?),
         };
         Ok(ClientManifest { tree, own, is_staged })
@@ -281,7 +283,7 @@ impl<'a> AccessView<'a> {
     /// Whether the client may see the digest. The digest of a file that it may not read would confirm a guess at the
     /// content.
     fn shown(&self, map_root: bool, entry: &Entry) -> bool {
-        entry.digest.is_none() || entry.kind != Kind::File || self.readable(map_root, entry.mode, entry.uid)
+        !trees::is_private(entry) || self.readable(map_root, entry.mode, entry.uid)
     }
 
     fn visible(&self, root: &Root, path: &BStr) -> bool {

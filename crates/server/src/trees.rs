@@ -9,6 +9,7 @@
 //!
 //! Requests that arrive before a scan begins share that scan.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -32,11 +33,18 @@ pub struct TreeSnapshot {
     pub entries: Vec<Entry>,
     /// What could not be read: path below the root and cause.
     pub unread: Vec<(BString, String)>,
+    /// The owners of files that have a digest and are not world-readable. Whoever may read their files may see all entries.
+    pub private_owners: BTreeSet<u32>,
     select: Select,
     /// Equal stamps prove that the tree is equal.
     stable: bool,
     clock: Moment,
     digest: OnceLock<Result<[u8; 32], wire::WireError>>,
+}
+
+/// Whether an entry reveals something about content that not everybody may read.
+pub fn is_private(entry: &Entry) -> bool {
+    entry.digest.is_some() && entry.kind == Kind::File && entry.mode & 0o004 == 0
 }
 
 impl TreeSnapshot {
@@ -52,6 +60,11 @@ impl TreeSnapshot {
         let settled =
             |entry: &Entry| !matches!(entry.kind, Kind::Dir | Kind::Link) || Stamp::of_entry(entry).settled(began);
         TreeSnapshot {
+            private_owners: entries
+                .iter()
+                .filter(|entry| is_private(entry))
+                .map(|entry| entry.uid)
+                .collect(),
             stable: stable && unread.is_empty() && entries.iter().all(settled),
             entries,
             unread,
