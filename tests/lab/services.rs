@@ -78,6 +78,8 @@ fn sshd_and_nginx_survive_bad_changes() {
     lab.sh("host", &format!("{AGENT} -Dcrash; sync"));
     lab.kill("host");
     lab.boot("host");
+    // Until systemd gives up, one of its own attempts could start sshd right after the revert.
+    lab.wait("host", "systemctl is-failed ssh.service");
     agent(&lab, "", 1, &["PermitRootLogn", "Started service sshd"]);
 
     lab.ok(
