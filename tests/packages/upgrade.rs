@@ -36,9 +36,12 @@ fn released(kind: &str) -> Option<PathBuf> {
         set -eu
         [ -d source ] || mkdir source
         git -C \"$0\" archive \"$1\" | tar -x -C source
-        # The two versions have most dependencies in common.
-        mkdir -p source/target/debug
-        [ -e source/target/debug/deps ] || cp -al \"$3\"/deps \"$3\"/build \"$3\"/.fingerprint source/target/debug
+        # The two versions have most dependencies in common. Cargo rewrites its records in place, so those cannot be links.
+        if [ ! -d source/target/debug ]; then
+            mkdir -p source/target/debug
+            cp -al \"$3\"/deps source/target/debug
+            cp -a \"$3\"/build \"$3\"/.fingerprint source/target/debug
+        fi
         cd source
         cargo build --locked --bin dsau --bin cfservd
         strip target/debug/dsau target/debug/cfservd
