@@ -1,0 +1,16 @@
+# shellcheck shell=bash
+# For tests of upgrades. Sourced with the caller's arguments; needs HERE. Sets 'old' to the installation in $1, or builds that of the
+# previous release.
+OLD_COMMIT=68218e7
+TARGET=$HERE/../../target
+old=${1:-$TARGET/$OLD_COMMIT/target/lab-root}
+if [ $# = 0 ] && [ ! -d "$old" ]; then
+    mkdir -p "$TARGET/$OLD_COMMIT"
+    git -C "$HERE/../.." archive "$OLD_COMMIT" | tar -x -C "$TARGET/$OLD_COMMIT"
+    make -C "$TARGET/$OLD_COMMIT" lab-root
+fi
+
+# install_new HOST: replaces its files by those of 'make lab-root', as the package would.
+install_new() {
+    tar -c -C "$TARGET/lab-root" opt usr | on "$1" 'tar -x -C / --keep-directory-symlink --no-overwrite-dir'
+}
