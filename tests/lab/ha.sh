@@ -43,16 +43,16 @@ wrong() {
 # run_scenarios CHECK NAME...: calls each function, then CHECK, and exits with 1 if one failed. Every command that fails
 # outside a condition counts, so a scenario whose fault could not be injected does not pass.
 run_scenarios() {
-    local check=$1 begun before
+    local check=$1 scenario_start failed_before
     shift
     echo "set up in $SECONDS s"
     set +e -E
     trap '[ "$BASH_SUBSHELL" != 0 ] || wrong "line $LINENO failed: $BASH_COMMAND"' ERR
     for scenario; do
-        begun=$SECONDS before=$failed
+        scenario_start=$SECONDS failed_before=$failed
         "$scenario"
         "$check"
-        printf '%-30s %4d s  %s\n' "$scenario" $((SECONDS - begun)) "$([ "$failed" = "$before" ] && echo passed || echo FAILED)"
+        printf '%-30s %4d s  %s\n' "$scenario" $((SECONDS - scenario_start)) "$([ "$failed" = "$failed_before" ] && echo passed || echo FAILED)"
     done
     trap - ERR
     set -e +E
