@@ -26,6 +26,8 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, bind};
 
 const SERVER: Ipv4Addr = Ipv4Addr::LOCALHOST;
+/// Outside the range of ephemeral ports; the benchmark has a network of its own.
+const PORT: u16 = 5308;
 const STACK: usize = 256 * 1024;
 
 const LARGE: usize = 256 << 20;
@@ -38,7 +40,6 @@ struct Bench {
     root: tempfile::TempDir,
     files: usize,
     rounds: usize,
-    port: u16,
 }
 
 struct Running(Child);
@@ -144,12 +145,11 @@ impl Bench {
             self.tree().with_file_name("large").display()
         );
         fs::write(server.inputs().join("cfservd.conf"), policy).unwrap();
-        self.port = TcpListener::bind((SERVER, 0)).unwrap().local_addr().unwrap().port();
     }
 
     fn start(&self) -> Running {
         let child = Command::new(&self.cfservd)
-            .args(["-F", "--port", &self.port.to_string()])
+            .args(["-F", "--port", &PORT.to_string()])
             .args(
                 std::env::var("CFSERVD_ARGS")
                     .iter()
@@ -159,8 +159,10 @@ impl Bench {
             .stderr(Stdio::from(fs::File::create(self.log()).unwrap()))
             .spawn()
             .unwrap();
-        let running = Running(child);
-        while TcpStream::connect((SERVER, self.port)).is_err() {
+        let mut running = Running(child);
+        while TcpStream::connect((SERVER, PORT)).is_err() {
+            let log = fs::read_to_string(self.log()).unwrap();
+            assert!(running.0.try_wait().unwrap().is_none(), "cfservd exited: {log}");
             thread::sleep(Duration::from_millis(10));
         }
         thread::sleep(SETTLED);
@@ -183,7 +185,7 @@ impl Bench {
     fn options(&self, client: usize) -> Options {
         Options {
             paths: self.paths(&format!("c{client}")),
-            port: self.port,
+            port: PORT,
             connect: Duration::from_secs(60),
             timeout: Duration::from_secs(60),
             bind: Some(address(client)),
@@ -227,8 +229,9 @@ impl Bench {
                         .unwrap()
                 };
                 let running: Vec<_> = (0..clients).map(one).collect();
-                barrier.wait();
+                // Before the clients are released: they may keep this thread from running.
                 begun = Instant::now();
+                barrier.wait();
                 running.into_iter().map(|thread| thread.join().unwrap()).collect()
             });
             walls.push(begun.elapsed().as_secs_f64());
@@ -260,7 +263,7 @@ impl Bench {
         let connected = |client: usize| {
             let options = Options {
                 paths: self.paths(&format!("c{client}")),
-                port: self.port,
+                port: PORT,
                 timeout: Duration::from_secs(60),
                 bind: Some(address(client)),
                 ..Options::default()
@@ -319,7 +322,7 @@ impl Bench {
         let running = self.start();
         let options = Options {
             paths: self.paths("c0"),
-            port: self.port,
+            port: PORT,
             bind: Some(address(0)),
             ..Options::default()
         };
@@ -417,7 +420,7 @@ impl Bench {
     fn tcp(&self, from: IpAddr) -> nix::Result<TcpStream> {
         let fd = socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
         bind(fd.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(from, 0)))?;
-        let server = SocketAddr::new(SERVER.into(), self.port);
+        let server = SocketAddr::new(SERVER.into(), PORT);
         socket::connect(fd.as_raw_fd(), &SockaddrStorage::from(server))?;
         Ok(TcpStream::from(fd))
     }
@@ -458,7 +461,6 @@ fn main() {
         root: place.unwrap(),
         files,
         rounds,
-        port: 0,
     };
     match part.as_str() {
         "crowd" => {
