@@ -48,6 +48,9 @@ pub struct PromiseEvent {
     /// Why it failed or was skipped, in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// It was skipped because of its lock (`IfElapsed`).
+    #[serde(skip)]
+    pub locked: bool,
     /// Only for a promise with more than one object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub objects: Option<ObjectCounts>,

@@ -66,6 +66,8 @@ pub struct Effects<'a> {
 
 /// A promise that has begun.
 pub(crate) struct OpenPromise {
+    /// Its lock (`IfElapsed`) kept it from running.
+    pub locked: bool,
     pub action: &'static str,
     /// The lock to set at the end; none where locks do not count.
     pub key: Option<String>,
@@ -87,6 +89,7 @@ impl OpenPromise {
             since: Instant::now(),
             objects: Tally::default(),
             left: false,
+            locked: false,
             why: None,
             earlier: None,
         }

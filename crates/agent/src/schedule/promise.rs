@@ -77,6 +77,9 @@ impl Schedule {
                 let text = format!("Nothing promised for [{object}] ({elapsed}/{minutes} minutes elapsed)");
                 run.effects.report.verbose(text);
                 run.effects.left(job);
+                if let Some(begun) = run.effects.begun.get_mut(&job.id) {
+                    begun.locked = true;
+                }
                 note_unchecked(run, action.name, job);
                 self.end(run, job);
                 return false;
@@ -207,6 +210,7 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         class: job.rule.class.text().to_str_lossy().into_owned(),
         outcome,
         why: begun.why,
+        locked: begun.locked && outcome == PromiseOutcome::Skipped,
         objects: (kept + repaired + failed > 1).then_some(ObjectCounts { kept, repaired, failed }),
         seconds: seconds(took),
         dry: effects.dry,

@@ -10,9 +10,6 @@ use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
 use dsau_agent::report::Listing;
 use dsau_master::fleet::{PromiseNote, ReportedRevision, RunReport, SourceDigest};
 
-/// The end of the reason of a promise that its lock (`IfElapsed`) keeps from running.
-const LOCKED: &str = "minutes elapsed)";
-
 /// The last results of promises, by [`promise_name`]. A promise that its lock skips keeps them: it has neither recovered nor
 /// got newer files.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -110,7 +107,7 @@ impl Notes {
     }
 
     pub fn promise(&mut self, promise: &PromiseEvent) {
-        if promise.outcome == PromiseOutcome::Skipped && promise.why.as_ref().is_some_and(|why| why.ends_with(LOCKED)) {
+        if promise.locked {
             return self.keep_earlier(promise_name(promise));
         }
         if !self.open_sources.is_empty() {
