@@ -87,9 +87,9 @@ impl RunReport {
     }
 
     /// Adds a promise that was repaired. Beyond the limit it is only counted.
-    pub fn add_change(&mut self, note: PromiseNote) {
+    pub fn add_change(&mut self, note: impl FnOnce() -> PromiseNote) {
         if self.changes.len() < MAX_NOTES {
-            self.changes.push(note)
+            self.changes.push(note())
         } else {
             self.left_out += 1
         }
@@ -179,7 +179,7 @@ mod tests {
         for number in 0..100 {
             let long = "ü".repeat(2000);
             report.add_failure(PromiseNote::new(format!("cf.main:{number}"), &long, &long));
-            report.add_change(PromiseNote::new("r", "p", "t"));
+            report.add_change(|| PromiseNote::new("r", "p", "t"));
         }
         assert_eq!((report.failures.len(), report.left_out), (MAX_NOTES, 120));
         let bytes = report.encode();

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use bstr::{BString, ByteSlice};
+use bstr::BString;
 use serde::{Deserialize, Serialize};
 
 use crate::pushes::is_work_file;
@@ -99,7 +99,7 @@ pub(super) fn counted<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) -
         if below.is_some_and(|rest| rest.starts_with(b"/")) {
             return false;
         }
-        let name = entry.path.rsplit_str("/").next().unwrap_or_default();
+        let name = entry.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let is_ignored = name == HOST_LIST || is_work_file(name) || entry.kind == Kind::Socket;
         if is_ignored {
             ignored = Some(&entry.path);
@@ -108,10 +108,17 @@ pub(super) fn counted<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) -
     })
 }
 
+/// Bytes that are hashed at once: enough for the SIMD code of BLAKE3, and few enough for the cache of the processor.
+const PIECE: usize = 64 * 1024;
+
 /// The number of entries that count, and their digest.
 pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, String) {
-    let (mut objects, mut bytes) = (0, Vec::new());
+    let (mut objects, mut bytes, mut hasher) = (0, Vec::new(), blake3::Hasher::new());
     for entry in counted(entries, classes) {
+        if bytes.len() >= PIECE {
+            hasher.update(&bytes[..PIECE]);
+            bytes.drain(..PIECE);
+        }
         objects += 1;
         for text in [&entry.path, &entry.target] {
             bytes.extend_from_slice(text);
@@ -121,7 +128,10 @@ pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, Str
             bytes.extend(number.to_le_bytes());
         }
         match (entry.kind, entry.digest) {
-            (Kind::File, Some(digest)) => bytes.extend([b'c'].iter().chain(&digest)),
+            (Kind::File, Some(digest)) => {
+ bytes.push(b'c');
+ bytes.extend_from_slice(&digest);
+ }
             (Kind::File, None) => {
                 bytes.push(b't');
                 for number in [entry.size.into(), entry.mtime, entry.ctime] {
@@ -132,5 +142,5 @@ pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, Str
             _ => bytes.push(b'o'),
         }
     }
-    (objects, blake3::hash(&bytes).to_hex()[..24].to_string())
+    (objects, hasher.update(&bytes).finalize().to_hex()[..24].to_string())
 }

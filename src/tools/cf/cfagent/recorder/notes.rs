@@ -60,11 +60,12 @@ impl Notes {
     }
 
     pub fn finding(&mut self, finding: &Finding) {
-        let rule = finding.rule.as_ref().filter(|_| !finding.action.is_empty());
-        let rule = rule.map(|(file, line)| self.place(file, *line));
+        let inputs = &self.inputs;
         let note = |text: &str, output: &[String]| {
+            let rule = finding.rule.as_ref().filter(|_| !finding.action.is_empty());
+            let rule = rule.map(|(file, line)| place(inputs, file, *line));
             let promise = format!("{} {}", finding.action, finding.object);
-            let note = PromiseNote::new(rule.clone().unwrap_or_default(), promise.trim_start(), text);
+            let note = PromiseNote::new(rule.unwrap_or_default(), promise.trim_start(), text);
             note.about(&finding.object, text, output.to_vec())
         };
         match &finding.what {
@@ -72,7 +73,7 @@ impl Notes {
             What::Change(_) if finding.in_update_phase => {}
             What::Change(change) => {
                 self.described.insert(finding.action);
-                self.report.add_change(PromiseNote {
+                self.report.add_change(|| PromiseNote {
                     kind: change.kind.name().into(),
                     ..note(&change.to_string(), &[])
                 });
@@ -102,7 +103,7 @@ impl Notes {
     }
 
     pub fn fault(&mut self, fault: &PolicyFault) {
-        let rule = self.place(&fault.file, fault.line);
+        let rule = place(&self.inputs, &fault.file, fault.line);
         self.report.add_failure(PromiseNote::new(rule, "", &fault.message));
     }
 
@@ -127,9 +128,9 @@ impl Notes {
                 "shellcommands" => program_of(object_of(promise)),
                 _ => object_of(promise),
             };
-            let rule = self.place(&promise.file, promise.line);
+            let rule = place(&self.inputs, &promise.file, promise.line);
             let note = PromiseNote::new(rule, format!("{} {object}", promise.action), "");
-            self.report.add_change(note);
+            self.report.add_change(|| note);
         }
         if promise.outcome == PromiseOutcome::Failed {
             self.failure(promise);
@@ -141,7 +142,7 @@ impl Notes {
         if let Some(objects) = promise.objects.filter(|objects| objects.failed > 1) {
             why = format!("{why} (and {} more)", objects.failed - 1);
         }
-        let (rule, object) = (self.place(&promise.file, promise.line), object_of(promise));
+        let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
         let open = &mut self.open_failures;
         let own = open.iter().position(|found| found.object == object);
@@ -188,11 +189,11 @@ impl Notes {
             .min_by_key(|revision| (is_new(revision), revision.number))
             .cloned();
     }
+}
 
-    /// `cf.main:12` for a file of the inputs directory.
-    fn place(&self, file: &str, line: u32) -> String {
-        let name = Path::new(file).strip_prefix(&self.inputs);
-        let name = name.map_or(file.into(), |name| name.to_string_lossy());
-        format!("{name}:{line}")
-    }
+/// `cf.main:12` for a file of the inputs directory.
+fn place(inputs: &Path, file: &str, line: u32) -> String {
+    let name = Path::new(file).strip_prefix(inputs);
+    let name = name.map_or(file.into(), |name| name.to_string_lossy());
+    format!("{name}:{line}")
 }
