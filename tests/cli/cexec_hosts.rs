@@ -340,7 +340,7 @@ fn groups_of_the_policy_are_host_groups() {
     );
     let output = run(&hosts, &["-q", "-w", "@local"]);
     assert!(
-        !output.status.success() && err(&output).contains("cannot tell"),
+        !output.status.success() && err(&output).contains("cannot determine"),
         "{}",
         err(&output)
     );

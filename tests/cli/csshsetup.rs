@@ -221,7 +221,7 @@ fn undo_removes_the_host_key_file() {
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(
         text(&output.stdout),
-        "new1: undone\nnew2: there was nothing to undo on it\n"
+        "new1: undone\nnew2: nothing to undo on this host\n"
     );
     assert!(
         text(&output.stderr).starts_with(

@@ -259,7 +259,7 @@ fn a_dry_run_says_what_is_called_and_what_it_would_do_and_changes_nothing() {
     let fixture = fixture(&[("cf.make", method)]);
     let rule = policy("methods:\n Make(@T@/made) action=cf.make\n");
     let first = fixture.run(&["-n", "-I"], &rule);
-    assert_eq!(first.out, ["cfengine:HOST: Method Make(T/made) is to be called"]);
+    assert_eq!(first.out, ["cfengine:HOST: Need to call method Make(T/made)"]);
     assert!(!exists(&fixture.path("../var/opt/dsau/cfengine/rpc_in")));
     fs::create_dir_all(fixture.path("../var/opt/dsau/cfengine/rpc_in")).unwrap();
     fs::set_permissions(

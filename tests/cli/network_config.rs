@@ -209,7 +209,7 @@ fn what_has_no_effect_on_linux_is_told_once_with_its_place() {
     let wanted = [
         "cfengine:HOST: TOP/inputs/p.cf:5: flags= has no effect here: only BSD has such flags",
         "cfengine:HOST: TOP/inputs/p.cf:9: scli: has no effect here: there is no SNMP interpreter",
-        "cfengine:HOST: TOP/inputs/p.cf:3: SUNInstallCommand has no effect here: it is for another system's package manager",
+        "cfengine:HOST: TOP/inputs/p.cf:3: SUNInstallCommand has no effect here: it applies to another system's package manager",
     ];
     assert_eq!(lines, wanted);
     assert_eq!(fixture.run(&["-I"], policy).out, [""; 0]);

@@ -324,11 +324,11 @@ fn a_call_goes_to_the_other_host_and_in_a_later_run_its_answer_comes_back() {
 fn a_dry_run_sends_nothing_and_says_what_would_be_sent() {
     let pair = pair();
     let dry = How { dry: true, ..PLAIN };
-    pair.a(&dry).says("Method Echo(hello) is to be called on b.lab");
+    pair.a(&dry).says("Need to call method Echo(hello) on b.lab");
     assert!(!exists(&pair.a.host.work("rpc_out")));
     pair.a(&PLAIN);
     pair.a(&dry)
-        .says("The answer of b.lab to method Echo(hello) is to be fetched");
+        .says("Need to fetch the answer of b.lab to method Echo(hello)");
     pair.b(&dry).says("Method Echo(hello) would be executed for a.lab");
     assert!(!exists(&pair.b.host.work("rpc_out")) && pair.ran().is_empty());
     // It was not taken for carried out.

@@ -188,7 +188,7 @@ fn hosts_get_what_was_pushed_to_them() {
     assert_eq!(site.calls(1).len(), 1, "only members are called");
     site.cfrun(&["@crond"])
         .code(2)
-        .stderr(contains("cannot tell whether 127.0.0.2 has the class crond"));
+        .stderr(contains("cannot determine whether 127.0.0.2 has the class crond"));
     site.cfrun(&[]).success();
     assert_eq!(site.motds(), ["three", "three"]);
     site.cfrun(&["--rollback", "1"]).success();

@@ -121,7 +121,7 @@ fn golden_files_are_explained_and_named_when_they_go() {
     assert!(history.contains(" Keep the app]"), "{history}");
     let gone = lab.sh("master", &format!("rm {FILES}/all/etc/app; cfrun"));
     let told =
-        "removed here, but clients keep what they have, unless the rule says purge=true:\n  master_files/all/etc/app\n";
+        "removed here, but clients keep their copies unless the rule has purge=true:\n  master_files/all/etc/app\n";
     assert!(gone.err.contains(told), "{}", gone.all());
     // A master that was set up by hand is not in cfrun.hosts.
     let fleet = lab.ok("master", "cfshow --fleet");

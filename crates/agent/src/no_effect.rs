@@ -40,7 +40,7 @@ const fn variable(name: &'static str, why: &'static str) -> IgnoredFeature {
     }
 }
 
-const OTHER_SYSTEM: &str = "it is for another system's package manager";
+const OTHER_SYSTEM: &str = "it applies to another system's package manager";
 const ONE_PLACE: &str = "locks and logs are in the state directory";
 
 static TABLE: &[IgnoredFeature] = &[
@@ -52,7 +52,7 @@ static TABLE: &[IgnoredFeature] = &[
         "only one agent runs at a time; ExpireAfter limits how long",
     ),
     attribute("verify", "received files are always compared with their digest"),
-    attribute("oldserver", "there is one protocol"),
+    attribute("oldserver", "there is only one protocol"),
     attribute("scanarrivals", "arrival times are not recorded"),
     variable("AIXInstallCommand", OTHER_SYSTEM),
     variable("FreeBSDInstallCommand", OTHER_SYSTEM),

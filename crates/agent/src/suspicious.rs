@@ -43,7 +43,7 @@ impl Suspicion {
             return Some("name");
         }
         if is_dir && self.extensions.iter().any(ends) {
-            return Some("directory with the extension of a file");
+            return Some("directory with a file name extension");
         }
         let plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte >= 0x80;
         (self.symbols && !name.iter().any(plain)).then_some("name without a letter or digit")
@@ -63,8 +63,8 @@ mod tests {
         };
         for (name, is_dir, wanted) in [
             (".more", false, Some("name")),
-            ("x.c", true, Some("directory with the extension of a file")),
-            ("x.o", true, Some("directory with the extension of a file")),
+            ("x.c", true, Some("directory with a file name extension")),
+            ("x.o", true, Some("directory with a file name extension")),
             ("x.c", false, None),
             ("xc", true, None),
             ("...", true, Some("name without a letter or digit")),

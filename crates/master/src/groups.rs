@@ -15,7 +15,7 @@ pub struct Groups(Outline);
 
 /// A class that depends on something that only the hosts know.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the master cannot tell whether {host} has the class {class}")]
+#[error("the master cannot determine whether {host} has the class {class}")]
 pub struct Undecidable {
     pub class: String,
     pub host: String,

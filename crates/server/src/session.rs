@@ -234,7 +234,7 @@ impl Session {
             (state, request) => SessionAction::Refuse(Refusal::fatal(
                 Code::Protocol,
                 "unexpected request",
-                format!("it sent {} while {}", describe(&request), expected(state)),
+                format!("it sent {} when {}", describe(&request), expected(state)),
             )),
         }
     }

@@ -172,7 +172,7 @@ impl WizardError {
                 )
             }
             WizardError::AddressTaken { .. } => {
-                "a key belongs to an address: give each system its own address in DNS or in /etc/hosts".to_string()
+                "keys are stored by address: give each system its own address in DNS or in /etc/hosts".to_string()
             }
             WizardError::Busy(_) => "wait for it to finish".to_string(),
             WizardError::NoBackup(_) => "'csync_wizard --backups' lists the available ones".to_string(),

@@ -34,7 +34,7 @@ pub fn check(paths: &Paths) -> Result<(), Fail> {
         for error in &errors {
             stderr_line(&policy::format_error(error, excerpt));
         }
-        Fail::new(Exit::Policy, format!("the policy in {} is broken", inputs.display()))
+        Fail::new(Exit::Policy, format!("the policy in {} has errors", inputs.display()))
     })?;
     lock_out::check(paths, &reader, &programs, server.as_ref())?;
     let findings = findings(&programs, paths).into_iter();

@@ -310,7 +310,7 @@ impl<'a> Reader<'a> {
         }
         let mut reader = Reader { lines };
         if reader.one("ISREPLY")? != is_reply {
-            return wrong("it is a call where an answer is expected, or the reverse");
+            return wrong("it is a call instead of an answer, or vice versa");
         }
         Ok(reader)
     }

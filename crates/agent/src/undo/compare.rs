@@ -15,7 +15,7 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
         return Verdict::Changed("it is gone".into());
     };
     if kind(meta) != change.was.word() {
-        return Verdict::Changed(format!("it is a {} now", kind(meta)));
+        return Verdict::Changed(format!("it is now a {}", kind(meta)));
     }
     let (is, was) = (Perms::of(meta), change.was.rights());
     if was == Some(is) {
@@ -30,7 +30,7 @@ pub fn judge_rights(change: &ObjectChange, now: Option<&Meta>) -> Verdict {
             let matters = (left.uid, left.gid) != (was.uid, was.gid) || was.mode & 0o6000 != 0;
             match state {
                 ObjectState::File(plain) if matters && plain.stamp != FileState::of(meta).stamp => {
-                    Verdict::Changed("its content may have been changed".into())
+                    Verdict::Changed("its content may have changed".into())
                 }
                 _ => Verdict::Can,
             }
@@ -53,7 +53,7 @@ pub fn differs(after: &After, place: &Place, meta: &Meta) -> io::Result<Option<S
     };
     if let Some(will) = will {
         if !meta.is_file() {
-            return Ok(Some(format!("it is a {} now", kind(meta))));
+            return Ok(Some(format!("it is now a {}", kind(meta))));
         }
         let is = Perms::of(meta);
         let left = Perms {
@@ -74,12 +74,12 @@ pub fn differs(after: &After, place: &Place, meta: &Meta) -> io::Result<Option<S
         } else {
             ""
         };
-        return Ok(Some(format!("{was}it is a {} now", kind(meta))));
+        return Ok(Some(format!("{was}it is now a {}", kind(meta))));
     }
     let is = Perms::of(meta);
     if let ObjectState::Link { target, .. } = state {
         let now = place.dir.read_link(place.name())?;
-        return Ok((now != bytes(target)).then(|| format!("it points to {now} now")));
+        return Ok((now != bytes(target)).then(|| format!("it now points to {now}")));
     }
     if let Some(left) = state.rights().filter(|left| *left != is) {
         return Ok(Some(rights_differ(left, is)));

@@ -155,7 +155,7 @@ fn later_change_needs_force() {
     fs::remove_file(fixture.path("f")).unwrap();
     assert_eq!(verdict(), Verdict::Changed("it is gone".into()));
     fs::create_dir(fixture.path("f")).unwrap();
-    assert_eq!(verdict(), Verdict::Changed("it is a directory now".into()));
+    assert_eq!(verdict(), Verdict::Changed("it is now a directory".into()));
     let back = fixture.open(1);
     let change = back.changes().next().unwrap();
     assert!(back.put(change, false).is_err());
@@ -308,7 +308,7 @@ fn set_id_bit_needs_unchanged_content() {
     fs::write(fixture.path("f"), "other!!").unwrap();
     assert_eq!(
         fixture.verdicts(1),
-        [Verdict::Changed("its content may have been changed".into())]
+        [Verdict::Changed("its content may have changed".into())]
     );
     let back = fixture.open(1);
     let change = back.changes().next().unwrap();

@@ -41,7 +41,7 @@ impl Packages<'_> {
             return Err(ControlError::NotEligible {
                 package: name.to_string(),
                 node,
-                why: "the package file does not list it".to_string(),
+                why: "the node is not listed in the package file".to_string(),
             });
         }
         self.engine.set_switching(name, false)?;

@@ -213,7 +213,7 @@ impl ControlError {
             }
             ControlError::Needed { package, by } => {
                 let by = by.replace(',', "");
-                Some(format!("halt them together: 'cmhaltpkg {by} {package}'"))
+                Some(format!("halt both packages: 'cmhaltpkg {by} {package}'"))
             }
             ControlError::HaltFailed { package, node } => Some(format!(
                 "see its log on {node}; after the repair: 'cmmodpkg -e -n {node} {package}'"
@@ -221,8 +221,12 @@ impl ControlError {
             ControlError::Detached { node, .. } => Some(format!(
                 "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"
             )),
-            ControlError::InMaintenance { package, .. } => Some(format!("to end it: 'cmmodpkg -m off {package}'")),
-            ControlError::NotInMaintenance(package) => Some(format!("to begin it: 'cmmodpkg -m on {package}'")),
+            ControlError::InMaintenance { package, .. } => {
+                Some(format!("to leave maintenance mode: 'cmmodpkg -m off {package}'"))
+            }
+            ControlError::NotInMaintenance(package) => {
+                Some(format!("to enter maintenance mode: 'cmmodpkg -m on {package}'"))
+            }
             ControlError::PartlyStarted(package) => Some(format!("halt it first: 'cmhaltpkg {package}'")),
             ControlError::Unfinished(_) => Some("apply the same file again to finish it".to_string()),
             ControlError::NoQuorum => Some("start the other nodes, or halt this part first: 'cmhaltcl'".to_string()),

@@ -20,7 +20,7 @@ impl ClusterView<'_> {
     pub fn obstacle(&self, package: &PackageConfig, node: &str) -> Option<String> {
         let name = package.name.as_str();
         if !package.nodes_in(self.cluster).contains(&node) {
-            return Some("the package file does not list it".to_string());
+            return Some("the node is not listed in the package file".to_string());
         }
         match self.state.node(node) {
             Some(member) if member.online && member.standby => {

@@ -346,7 +346,7 @@ fn absent_members(
             if after.cluster.node(error.node()).is_none() {
                 let node = error.node();
                 warn(&format!(
-                    "{error}; until it is up and 'cmrunnode' is called there, {node} has the keys and passwords of the cluster"
+                    "{error}; {node} keeps the cluster's keys and passwords until it is up and 'cmrunnode' is run there"
                 ));
                 continue;
             }

@@ -142,7 +142,7 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
         }
         // The quorum server stores the name in a record whose fields these characters separate.
         if let Some(c) = config.name.chars().find(|c| "@=|;".contains(*c)) {
-            let wrong = format!("with a quorum server a cluster name cannot contain the character '{c}'");
+            let wrong = format!("with a quorum server, a cluster name cannot contain the character '{c}'");
             notes.errors.push(problem(&config.name.pos, wrong));
         }
         return;
@@ -167,9 +167,9 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             notes.warnings.push(problem(&lun.pos, warning).with_hint(Some(hint)));
         }
     } else if config.nodes.len() == 2 {
-        let (at, hint) = (&config.nodes[1].name.pos, "name one with QS_HOST".to_string());
+        let (at, hint) = (&config.nodes[1].name.pos, "specify one with QS_HOST".to_string());
         if unfenced_nodes(config).is_empty() {
-            let warning = "without a quorum server a node that starts alone waits for the other one";
+            let warning = "without a quorum server, a node that starts alone waits for the other one";
             notes.warnings.push(problem(at, warning).with_hint(Some(hint)));
         } else {
             let wrong = "A Quorum Server or a lock lun is required for clusters of only two nodes.";
@@ -253,7 +253,7 @@ fn capacities_and_sites(config: &ClusterConfig, notes: &mut Notes) {
     }
     for weight in &config.weight_defaults {
         if *weight.name == PACKAGE_LIMIT {
-            let wrong = format!("every package weighs 1 for {PACKAGE_LIMIT}; it has no WEIGHT_DEFAULT");
+            let wrong = format!("{PACKAGE_LIMIT} takes no WEIGHT_DEFAULT: every package has a weight of 1");
             notes.errors.push(problem(&weight.name.pos, wrong));
         } else if !names.contains(&weight.name.as_str()) {
             notes.errors.push(problem(
@@ -311,7 +311,7 @@ pub(super) fn package(config: &PackageConfig, start: &Pos, notes: &mut Notes) {
             let wrong = if dependency.up {
                 "a dependency on ALL_NODES is not supported; use SAME_NODE or ANY_NODE"
             } else {
-                "a package can only be DOWN on the SAME_NODE"
+                "a DOWN condition requires SAME_NODE"
             };
             notes.errors.push(problem(at, wrong));
         }

@@ -45,7 +45,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     used("CLUSTER_NAME", "The name of the cluster, up to 39 characters."),
     used(
         "HOSTNAME_ADDRESS_FAMILY",
-        "Which addresses the names of the nodes may have: IPV4, IPV6 or ANY.",
+        "The address family of the node names: IPV4, IPV6 or ANY.",
     ),
     used(
         "QS_HOST",
@@ -69,7 +69,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
         "NODE_NAME",
         "A member, by its hostname without the domain. What follows, up to the next NODE_NAME, belongs to it.",
     ),
-    used("SITE", "The site of the node, one of those named by SITE_NAME."),
+    used("SITE", "The site of the node, one of those defined by SITE_NAME."),
     used(
         "NETWORK_INTERFACE",
         "A network interface of the node; its addresses follow.",
@@ -128,7 +128,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "USER_HOST",
-        "Where they are logged in: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
+        "The host where they log in: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
     ),
     used(
         "USER_ROLE",
@@ -245,7 +245,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     used("DEPENDENCY_CONDITION", "PACKAGE = UP or PACKAGE = DOWN."),
     used(
         "DEPENDENCY_LOCATION",
-        "Where it must hold: SAME_NODE, ANY_NODE or DIFFERENT_NODE.",
+        "Where the condition must be met: SAME_NODE, ANY_NODE or DIFFERENT_NODE.",
     ),
     used("WEIGHT_NAME", "A CAPACITY_NAME of the cluster file."),
     used("WEIGHT_VALUE", "The amount that the package needs."),
@@ -255,7 +255,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     ),
     used(
         "USER_HOST",
-        "Where they are logged in: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
+        "The host where they log in: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
     ),
     used("USER_ROLE", "Always PACKAGE_ADMIN."),
     inert(
@@ -269,10 +269,10 @@ pub(super) static PACKAGE: &[Keyword] = &[
     inert("RESOURCE_START", EMS),
     inert("RESOURCE_UP_VALUE", EMS),
     inert("STORAGE_GROUP", "disk groups of CVM need HP-UX"),
-    inert("MODULE_NAME", "the file itself shows which parameters it has").unless(&["*"]),
-    inert("MODULE_VERSION", "the file itself shows which parameters it has").unless(&["*"]),
+    inert("MODULE_NAME", "the parameters are taken from the file itself").unless(&["*"]),
+    inert("MODULE_VERSION", "the parameters are taken from the file itself").unless(&["*"]),
     inert("OPERATION_SEQUENCE", "RUN_SCRIPT determines the order"),
-    inert("LOG_LEVEL", "the log has all messages").unless(&["*"]),
+    inert("LOG_LEVEL", "all messages are always logged").unless(&["*"]),
 ];
 
 /// Names that older and modular files have for keywords of the table.

@@ -176,7 +176,7 @@ pub(super) static PARAMETERS: &[Keyword] = &[
     ),
     used(
         "GENERIC_RESOURCE_UP_CRITERIA",
-        "For a resource with a number as its value: when it is up.",
+        "For a numeric resource, the condition under which it is up.",
     ),
     inert(
         "MONITORED_SUBNET_ACCESS",

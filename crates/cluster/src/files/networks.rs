@@ -74,7 +74,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
         }
         if let Some((_, ip)) = theirs.iter().enumerate().find(|(j, _)| !chosen.contains(&Some(*j))) {
             let wrong = format!("{ip} is not in any heartbeat network of node '{}'", first.name);
-            let hint = "an address that only some nodes have is a STATIONARY_IP".to_string();
+            let hint = "use STATIONARY_IP for a network that only some nodes are in".to_string();
             return Err(problem(&ip.pos, wrong).with_hint(Some(hint)));
         }
     }

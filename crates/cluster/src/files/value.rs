@@ -173,7 +173,7 @@ impl Entry {
         let subnet = Subnet { address, prefix };
         let host = prefix.is_none() && subnet.network().prefix() > most - 2;
         if host || address.is_unspecified() {
-            return Err(wrong().with_hint(Some("the address of a subnet ends in zero bits".to_string())));
+            return Err(wrong().with_hint(Some("the host bits of a subnet address must be zero".to_string())));
         }
         let first = subnet.network().network();
         if first == address {

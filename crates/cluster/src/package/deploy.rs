@@ -390,7 +390,7 @@ fn start(
     if failure.is_some() || !running_on(&state, &package.name).contains(&node) {
         return Err(DeployError::from(ControlError::StartFailed {
             package: package.name.to_string(),
-            why: failure.unwrap_or("it did not stay up").to_string(),
+            why: failure.unwrap_or("it exited soon after starting").to_string(),
             node,
             log: Some(package.log_file()),
         }));

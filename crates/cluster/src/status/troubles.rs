@@ -33,7 +33,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
         let name = &node.name;
         trouble(
             format!("node {name} is in standby: it runs no packages"),
-            format!("let it run packages again: 'crm_standby --delete --node {name}'"),
+            format!("to let it run packages again: 'crm_standby --delete --node {name}'"),
         )
     }));
     // A halted node that goes on voting is pending, too, and in standby.
@@ -163,7 +163,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
     troubles.extend(devices.into_iter().map(|device| Trouble {
         what: match device[DEVICE.len()..].rsplit_once('-') {
             Some((node, level)) => format!("the fence device of node {node} (FENCE_AGENT {level}) does not work"),
-            None => "fencing over the lock device does not work".to_string(),
+            None => "fencing through the lock device does not work".to_string(),
         },
         hint: format!("the reason is in /var/log/pacemaker/pacemaker.log; after the repair: 'crm_resource --cleanup --resource {device}'"),
     }));

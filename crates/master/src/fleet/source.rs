@@ -129,9 +129,9 @@ pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, Str
         }
         match (entry.kind, entry.digest) {
             (Kind::File, Some(digest)) => {
- bytes.push(b'c');
- bytes.extend_from_slice(&digest);
- }
+                bytes.push(b'c');
+                bytes.extend_from_slice(&digest);
+            }
             (Kind::File, None) => {
                 bytes.push(b't');
                 for number in [entry.size.into(), entry.mtime, entry.ctime] {

@@ -33,7 +33,7 @@ impl fmt::Display for Warning {
             Warning::Published { from, to } => write!(f, "{to} has the content of {from}, and is served to every host"),
             Warning::ClientClass { class, file } => write!(
                 f,
-                "{file} is private, but is served to hosts that may not have the class {class}: only they can evaluate it"
+                "{file} is private, but may be served to hosts outside the class {class}, which only clients can evaluate"
             ),
         }
     }

@@ -118,7 +118,7 @@ fn one_class(
             ": it can be set while the rules run"
         }
         (false, true, Shape::Never(_)) => ": it is not a valid time class",
-        (false, true, Shape::Possible) => ": it is a class of another machine or time",
+        (false, true, Shape::Possible) => ": it is a hard class of another machine or time",
         (false, true, _) if definers.open => ": only a module can set it",
         (false, true, _) => ": no statement sets it",
         _ => "",

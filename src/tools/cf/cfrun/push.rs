@@ -133,7 +133,7 @@ pub fn record_live(master: &Master, lock: &PushLock, restores: u64) -> Option<u6
         warn(&Review::of_modes(&before, &frozen));
         let kept = before.left_on_clients(&frozen);
         if !kept.is_empty() {
-            stderr_line("cfrun: removed here, but clients keep what they have, unless the rule says purge=true:");
+            stderr_line("cfrun: removed here, but clients keep their copies unless the rule has purge=true:");
             print_some("  ", &kept);
             stderr_line("  hint: 'cexec -w @cfrun rm FILE' removes a file on the clients; the master has its own copy");
         }

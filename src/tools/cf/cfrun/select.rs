@@ -44,7 +44,7 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
     }
     if words.iter().all(|word| word.trim().is_empty()) {
         let fail = Fail::usage("empty host name");
-        return Err(fail.hint("without any name, all hosts are called"));
+        return Err(fail.hint("without a name, all hosts are called"));
     }
     let mut source = SystemSources::default();
     let mut lists = Vec::new();
@@ -98,7 +98,7 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
                 stderr_line(&format!("cfrun: {name} is not in {}: it is not called", file.display()));
                 if !found.is_empty() {
                     let several: Vec<&str> = found.iter().map(|at| all[*at].name.as_str()).collect();
-                    stderr_line(&format!("  hint: it is ambiguous: {}", several.join(" ")));
+                    stderr_line(&format!("  hint: the name is ambiguous: {}", several.join(" ")));
                 }
                 selection.missing.push(name.to_string());
                 continue;

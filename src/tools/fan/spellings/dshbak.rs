@@ -78,9 +78,7 @@ fn dshbak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
         command.push("--force");
     }
     if command.has("-c") && command.contains("--dir") {
-        return Err(
-            Fail::new(Exit::Failed, "-c and -d are mutually exclusive").hint("-d writes one file for each host")
-        );
+        return Err(Fail::new(Exit::Failed, "-c and -d are mutually exclusive").hint("-d writes one file per host"));
     }
     if command.has("-c") {
         command.push("--coalesce");

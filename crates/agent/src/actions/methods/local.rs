@@ -18,9 +18,7 @@ const EXPIRE_AFTER: i64 = 120;
 pub(crate) fn call(run: &mut Run<'_>, asked: &MethodRule) -> Result<Option<Reply>, String> {
     let shown = asked.shown();
     if run.effects.dry {
-        run.effects
-            .report
-            .inform(format_args!("Method {shown} is to be called"))
+        run.effects.report.inform(format_args!("Need to call method {shown}"))
     } else {
         run.effects.report.inform(format_args!("Calling method {shown}"))
     }

@@ -72,7 +72,7 @@ fn allowed(run: &Run<'_>, host: &BStr) -> Result<(), String> {
 fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<(), String> {
     let shown = asked.shown();
     if run.effects.dry {
-        let text = format!("Method {shown} is to be called on {host}");
+        let text = format!("Need to call method {shown} on {host}");
         run.effects.report.say(run.effects.doing(), text);
         return Ok(());
     }
@@ -129,7 +129,7 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
 fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCall) -> Result<Option<Reply>, String> {
     let shown = asked.shown();
     if run.effects.dry {
-        let text = format!("The answer of {host} to method {shown} is to be fetched");
+        let text = format!("Need to fetch the answer of {host} to method {shown}");
         run.effects.report.say(run.effects.doing(), text);
         return Ok(None);
     }

@@ -222,6 +222,6 @@ fn mount_info(run: &mut Run<'_>, _: &mut dyn Promises) {
     for disk in run.query.home_disks() {
         run.effects
             .report
-            .verbose(format_args!("{} holds home directories", disk.display()));
+            .verbose(format_args!("{} contains home directories", disk.display()));
     }
 }

@@ -31,7 +31,7 @@ impl std::fmt::Display for Installed {
         match self.versions.first() {
             Some(version) if self.is_partial => write!(f, "only partly installed as {version}"),
             Some(version) => write!(f, "installed as {version}"),
-            None if self.is_provided => f.write_str("provided by another one"),
+            None if self.is_provided => f.write_str("provided by another package"),
             None => f.write_str("not installed"),
         }
     }

@@ -255,7 +255,7 @@ fn host_instead_of_subnet() {
     bad_package(
         "10.0.0.0",
         "10.0.0.2",
-        "p:9:8: SUBNET must be the address of a subnet, such as 192.10.25.0, not '10.0.0.2' (the address of a subnet ends in zero bits)",
+        "p:9:8: SUBNET must be the address of a subnet, such as 192.10.25.0, not '10.0.0.2' (the host bits of a subnet address must be zero)",
     );
 }
 

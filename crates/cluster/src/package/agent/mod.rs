@@ -248,7 +248,7 @@ impl Agent {
             let settings = Settings::of(&self.paths, &self.parameters.package);
             let lost = report::lost_any(&settings.subnets);
             if lost {
-                self.fail_fast(&settings, "a subnet of the package is lost");
+                self.fail_fast(&settings, "a subnet of the package is down");
             }
             let reason = if lost || record.phase == Phase::Starting || self.state.file(FAILURE).exists() {
                 HaltReason::Failure
@@ -293,7 +293,7 @@ impl Agent {
         };
         // If an agent was killed, its script may still be running.
         if record.script.is_some_and(|script| !session::kill_group(script)) {
-            return refuse(Status::Generic, "an earlier script of the package cannot be killed");
+            return refuse(Status::Generic, "cannot kill an earlier script of the package");
         }
         record = Record {
             phase: Phase::Halting,
@@ -345,8 +345,8 @@ impl Agent {
         match self.state.read()?.map(|record| record.phase) {
             None => return refuse(Status::NotRunning, ""),
             Some(Phase::Up) => {}
-            Some(Phase::Starting) => return refuse(Status::Generic, "the start of the package has not been completed"),
-            Some(Phase::Halting) => return refuse(Status::Generic, "the halt of the package has not been completed"),
+            Some(Phase::Starting) => return refuse(Status::Generic, "the start of the package did not complete"),
+            Some(Phase::Halting) => return refuse(Status::Generic, "the halt of the package did not complete"),
         }
         // An earlier version has started the package: record what it holds before its script can be edited.
         if !StartRecord::is_recorded(&self.state) {

@@ -29,7 +29,7 @@ enum Problem {
     #[error("{AGENT} must be the only FENCE_AGENT of every node, without CLUSTER_LOCK_LUN")]
     Mixed,
     #[error(
-        "{AGENT} needs a quorum server (QS_HOST) or a third node: after a split, both of two nodes would keep running"
+        "{AGENT} needs a quorum server (QS_HOST) or a third node: if two nodes lose contact, both would keep running"
     )]
     TwoNodes,
     #[error("unknown parameter '{0}': {AGENT} takes only {TIMEOUT}")]

@@ -360,7 +360,7 @@ fn wait_for_input(prog: &str) {
     let mut watched = [PollFd::new(input.as_fd(), PollFlags::POLLIN)];
     if matches!(poll(&mut watched, STDIN_NOTICE_AFTER), Ok(0)) {
         stderr_line(&format!(
-            "{prog}: waiting for the end of standard input; with -n it is not read"
+            "{prog}: waiting for the end of standard input; use -n to skip it"
         ));
     }
 }
@@ -375,7 +375,7 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         return Err(Fail::usage("no files to copy"));
     };
     if worker(&command)? || sudo {
-        return Err(Fail::usage("files are copied by ssh, as the user who logs in").hint("use -l for another user"));
+        return Err(Fail::usage("files are copied over ssh as the login user").hint("use -l for another user"));
     }
     // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {

@@ -106,12 +106,12 @@ const ABOUT: InfoOptions = InfoOptions {
 
 const GENDERS: Mapping = Mapping::Unsupported(
     "genders files are not supported",
-    "make it a group source with nodeattr(1): hostlist(7) shows how",
+    "define a group source that uses nodeattr(1); see hostlist(7)",
 );
 
 const JOBS: Mapping = Mapping::Unsupported(
     "batch systems are queried through group sources",
-    "make jobs a group source, and name one with -g: hostlist(7) shows how",
+    "define a group source for jobs and select one with -g; see hostlist(7)",
 );
 
 /// The rcmd modules of pdsh, which may stand before a host: `ssh:host`.
@@ -261,7 +261,7 @@ fn group_list(before: &str, list: &str) -> Result<String, Fail> {
     if list.contains(['=', '|', '~', '(']) || list.contains("&&") || list.contains("--") {
         return Err(
             Fail::usage(format!("'{list}' is a genders query, which is not supported"))
-                .hint("make it a group source with nodeattr(1): hostlist(7) shows how"),
+                .hint("define a group source that uses nodeattr(1); see hostlist(7)"),
         );
     }
     let words = list.split(',').filter(|word| !word.is_empty());

@@ -110,7 +110,7 @@ impl Setup<'_> {
             if cost.cpu > small.cpu * 1.2 {
                 seen.notes.push(format!(
                     "known_hosts ({} KiB) is read on each connection, which takes {:.1} ms of CPU; with a separate \
-                     known_hosts file it would be {:.1} ms: 'csshsetup {host}' makes one",
+                     known_hosts file it would be {:.1} ms: 'csshsetup {host}' creates one",
                     size / 1024,
                     cost.cpu,
                     small.cpu

@@ -29,13 +29,13 @@ impl Setup<'_> {
                     if told.left {
                         self.warn(
                             index,
-                            "our key stays in its authorized_keys: it was there before, or has been changed",
+                            "our key was not removed from its authorized_keys: it predates csshsetup or has been modified",
                         )?;
                     }
                     if told.this || told.count > 0 {
                         self.say(index, "undone")?
                     } else {
-                        self.say(index, "there was nothing to undo on it")?
+                        self.say(index, "nothing to undo on this host")?
                     }
                 }
                 Err(why) if forget => {
