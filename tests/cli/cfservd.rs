@@ -682,7 +682,7 @@ fn oversized_frame_ends_one_connection() {
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
     let text = String::from_utf8_lossy(&answer);
-    assert!(text.contains("over the limit"), "{text}");
+    assert!(text.contains("exceeds the limit"), "{text}");
     master.says("refused: protocol error: a frame of 2147483647 exceeds the limit of 65536");
     assert!(remote.manifest(&master.host.root.path().join("srv"), &all()).is_ok());
 }

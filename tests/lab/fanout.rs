@@ -330,11 +330,7 @@ fn first_command_connects_directly() {
     lab.write("master", "/root/.ssh/config", old + &more);
     let ran = lab.sh("master", "cexec -w client1,other,client2 hostname");
     assert_eq!(ran.code, 0, "{}", ran.all());
-    assert!(
-        sorted(&ran.out).contains(&"other: client2".to_string()),
-        "{}",
-        ran.all()
-    );
+    assert!(sorted(&ran.out).contains(&"other: client2"), "{}", ran.all());
     assert_eq!(masters(), "1\n");
     // Errors are the same as without a direct connection.
     lab.ok("client1", "pkill -o -x sshd");

@@ -5,7 +5,7 @@ use std::process::Child;
 
 use crate::behaviour::gone;
 use crate::fanout::cexec;
-use support::lab::{Lab, Ran, Shared, ended};
+use support::lab::{Lab, Shared, ended};
 use support::output::sorted;
 
 /// Two hosts where `op` may use sudo with a password. The master counts the starts of ssh.

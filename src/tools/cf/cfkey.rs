@@ -63,7 +63,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         if quiet {
             return Ok(Exit::Done);
         }
-        say(&format!("{}: key pair is valid, {}", base.display(), key.fingerprint()))
+        say(&format!(
+            "{}: key pair is in order, {}",
+            base.display(),
+            key.fingerprint()
+        ))
     } else {
         if given.is_none() {
             store.prepare().map_err(|e| Fail::new(Exit::Failed, e))?;
