@@ -4,7 +4,7 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use support::fake_ssh::Hosts;
-use support::output::{err, sorted_out};
+use support::output::{self, err, sorted_out};
 
 fn run(hosts: &Hosts, args: &[&str]) -> Output {
     hosts.tool("cexec").args(args).output().unwrap()
@@ -105,7 +105,7 @@ fn gather_shows_equal_output_once() {
     );
     let rule = "----------------";
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        output::out(&output),
         format!("{rule}\nn[1-2,4] (3)\n{rule}\neven\nx\n{rule}\nn3\n{rule}\nodd\nx\n")
     );
 }
@@ -214,7 +214,7 @@ fn control_c_kills_all_remote_commands() {
     child.wait().unwrap();
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130));
-    assert!(String::from_utf8_lossy(&output.stdout).contains("n[1-2] (2): stopped\n----------------\nstarted\n"));
+    assert!(output::out(&output).contains("n[1-2] (2): stopped\n----------------\nstarted\n"));
     assert!(
         err(&output).contains("stopped: 0 hosts done, 2 terminated, 1 not started"),
         "{}",
@@ -313,7 +313,7 @@ fn closed_pipe_stops_the_run_silently() {
         .env("DSAU_ROOT", hosts.dir.path().join("root"))
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let said = output::out(&output);
     assert_eq!(said, "cexec: cannot write the output: No space left on device\nn1: y\n");
     assert_eq!(err(&output), "");
 }
@@ -346,7 +346,7 @@ fn retry_repeats_failed_hosts_of_a_report() {
     assert_eq!(report["hosts"][3]["kind"], "unreachable");
 
     let list = run(&hosts, &["--reports"]);
-    assert!(String::from_utf8_lossy(&list.stdout).contains("  2 succeeded, 1 failed, 1 unreachable  [ $HOST"));
+    assert!(output::out(&list).contains("  2 succeeded, 1 failed, 1 unreachable  [ $HOST"));
     let first = path.to_string();
     let repeat = |which: &str| {
         let before = hosts.called().len();
@@ -431,7 +431,7 @@ fn gather_compares_both_streams_and_the_status() {
     let text = "case $HOST in n1|n2) echo a;; n3) echo a; exit 3;; n4) echo a; echo b >&2;; esac";
     let output = run(&hosts, &["-b", "-w", "n[1-5]", text]);
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        output::out(&output),
         format!("{RULE}\nn[1-2] (2)\n{RULE}\na\n{RULE}\nn4\n{RULE}\na\n{RULE}\nn3: exit status 3\n{RULE}\na\n")
     );
     assert_eq!(
@@ -451,7 +451,7 @@ fn diff_compares_with_the_most_common_output() {
     let other = format!(
         "{RULE}\nn2\n{RULE}\n--- n[1,3] (2)\n+++ n2\n@@ -1,2 +1,2 @@\n one\n-two\n+TWO\n{RULE}\nn4: exit status 9\n{RULE}\n"
     );
-    assert_eq!(String::from_utf8_lossy(&output.stdout), common + &other);
+    assert_eq!(output::out(&output), common + &other);
     let output = run(
         &hosts,
         &[
@@ -463,11 +463,11 @@ fn diff_compares_with_the_most_common_output() {
         ],
     );
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        output::out(&output),
         format!("{RULE}\nn[1-3].x (3)\n{RULE}\nI am %h, or %h\n")
     );
     let output = run(&hosts, &["-b", "--live", "-w", "n[1-2]", "echo x"]);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let said = output::out(&output);
     assert!(
         said.contains("n1: x\n") && said.ends_with(&format!("{RULE}\nn[1-2] (2)\n{RULE}\nx\n")),
         "{said}"
@@ -516,7 +516,7 @@ fn local_script_runs_on_hosts_without_a_trace() {
         .output()
         .unwrap();
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        output::out(&output),
         format!(
             "n1: x  y|it's|$HOME|\nn1: |-v|\nn1: n1 0 {} it's $HOME\n",
             place.display()
@@ -553,7 +553,7 @@ fn retry_of_a_script_needs_its_variables() {
     let list = run(&hosts, &["--reports", "--json"]);
     let object: serde_json::Value = serde_json::from_slice(&list.stdout).unwrap();
     assert_eq!((&object["number"], &object["script"]), (&1.into(), &script.into()));
-    assert!(!String::from_utf8_lossy(&list.stdout).contains("secret"));
+    assert!(!output::out(&list).contains("secret"));
     let output = run(&hosts, &["--retry", "failed"]);
     assert_eq!(output.status.code(), Some(3));
     assert!(
@@ -689,7 +689,7 @@ fn halt_and_batch() {
     let output = run(&hosts, &["--batch", "2", "--delay", "1", "-w", "m[1-3]", text]);
     assert!(started.elapsed() >= Duration::from_secs(1));
     let mut times = std::collections::HashMap::new();
-    for line in String::from_utf8_lossy(&output.stdout).lines() {
+    for line in output::out(&output).lines() {
         let (host, time) = line.split_once(": ").unwrap();
         times
             .entry(host.to_string())
@@ -728,7 +728,7 @@ fn output_is_kept_byte_for_byte() {
     assert!(std::fs::read(saved.join("n1")).unwrap() == whole);
     assert!(run(&hosts, &["-N", "-w", "n1", command]).stdout == whole);
     let json = run(&hosts, &["--json", "-w", "n1", "printf key"]);
-    assert!(String::from_utf8_lossy(&json.stdout).contains("\"stdout\":\"key\""));
+    assert!(output::out(&json).contains("\"stdout\":\"key\""));
     // Lines of several hosts do not run into each other.
     assert_eq!(
         sorted_out(&run(&hosts, &["-N", "-w", "n[1-2]", "printf key"])),

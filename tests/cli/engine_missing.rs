@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::{Command, Stdio};
+use support::output;
 
 const MISSING: &str = "corosync pacemaker pacemaker-cli-utils resource-agents iputils-arping";
 const CLUSTER: &str = "CLUSTER_NAME c\nNODE_NAME n1\n  NETWORK_INTERFACE eth0\n    HEARTBEAT_IP 10.0.0.1\n";
@@ -63,10 +64,7 @@ fn every_command_names_the_missing_packages() {
         // Only the agent of other nodes reads it.
         let _ = child.stdin.take().unwrap().write_all(b"{\"request\":\"probe\"}\n");
         let output = child.wait_with_output().unwrap();
-        let (out, err) = (
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr),
-        );
+        let (out, err) = (output::out(&output), output::err(&output));
         if line == "cmclconfd" {
             let names = MISSING
                 .split(' ')

@@ -11,6 +11,7 @@ use dsau::state::{Contact, CurrentPolicy, Hosts, Store};
 use dsau::sync::{Options, Remote, connect};
 
 use crate::agent_once;
+use support::output;
 use support::server::{Host, Master};
 
 fn standing(host: &Host) -> CurrentPolicy {
@@ -68,7 +69,7 @@ fn server_records_the_policy_of_clients() {
             .env("DSAU_ROOT", master.host.root.path())
             .output()
             .unwrap();
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        output::out(&output)
     };
     let text = show(&["-s"]);
     assert!(text.contains(&format!(", policy {} since ", names[1])), "{text}");
@@ -199,7 +200,7 @@ fn cfrun_summary_counts_changed_hosts() {
             .env("DSAU_ROOT", caller.root.path())
             .env_remove("CFINPUTS");
         let output = command.output().unwrap();
-        String::from_utf8_lossy(&output.stderr).into_owned()
+        output::err(&output)
     };
     let first = call();
     let id = standing(&master.host).id;

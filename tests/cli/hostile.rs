@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Output;
 
 use support::agent::Client;
+use support::output;
 
 /// The user need not exist.
 const USER: u32 = 12345;
@@ -210,10 +211,7 @@ fn purge_spares_mounted_file_systems() {
     let Some(ran) = in_a_namespace(&lab, script) else {
         return;
     };
-    let (out, err) = (
-        String::from_utf8_lossy(&ran.stdout),
-        String::from_utf8_lossy(&ran.stderr),
-    );
+    let (out, err) = (output::out(&ran), output::err(&ran));
     assert!(out.contains("precious"), "{out} {err}");
     assert!(format!("{out}{err}").contains("mounted on"), "{out} {err}");
 }
@@ -230,11 +228,7 @@ fn failed_replacement_does_not_stop_other_files() {
     let Some(ran) = in_a_namespace(&lab, script) else {
         return;
     };
-    let said = format!(
-        "{}{}",
-        String::from_utf8_lossy(&ran.stdout),
-        String::from_utf8_lossy(&ran.stderr)
-    );
+    let said = format!("{}{}", output::out(&ran), output::err(&ran));
     for (name, content) in [("a", "new"), ("b", "old"), ("c", "new"), ("d", "new"), ("e", "new")] {
         assert_eq!(lab.read(&format!("dst/{name}")), content, "{name}: {said}");
     }
@@ -266,12 +260,8 @@ fn full_disk_keeps_old_files() {
     let Some(ran) = in_a_namespace(&lab, script) else {
         return;
     };
-    let out = String::from_utf8_lossy(&ran.stdout);
-    assert!(
-        out.contains("No space left"),
-        "{out} {}",
-        String::from_utf8_lossy(&ran.stderr)
-    );
+    let out = output::out(&ran);
+    assert!(out.contains("No space left"), "{out} {}", output::err(&ran));
     assert!(!out.contains(".dsau-new"), "{out}");
     for name in ["a", "b", "c", "d", "e"] {
         let (old, new) = (
@@ -299,7 +289,7 @@ fn copies_work_with_few_descriptors() {
         }
     }
     let ran = shell.output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&ran.stdout), "");
+    assert_eq!(output::out(&ran), "");
     assert_eq!(fs::read_dir(lab.w().join("dst")).unwrap().count(), 200);
 }
 
@@ -324,12 +314,8 @@ fn failed_policy_update_is_rolled_back() {
     let Some(ran) = in_a_namespace(&lab, &script) else {
         return;
     };
-    let out = String::from_utf8_lossy(&ran.stdout);
-    assert!(
-        out.contains("Cannot copy"),
-        "{out} {}",
-        String::from_utf8_lossy(&ran.stderr)
-    );
+    let out = output::out(&ran);
+    assert!(out.contains("Cannot copy"), "{out} {}", output::err(&ran));
     let text = |name: &str| fs::read_to_string(lab.inputs().join(name)).ok();
     assert_eq!(
         (text("a"), text("b"), text("c")),

@@ -9,7 +9,7 @@ use rexpect::process::WaitStatus;
 use rexpect::session::{PtySession, spawn_command};
 
 use support::fake_ssh::Hosts;
-use support::output::sorted_out;
+use support::output::{self, sorted_out};
 
 const UP: &str = "\x1b[A";
 const LEFT: &str = "\x1b[D";
@@ -227,14 +227,14 @@ fn a_line_that_cannot_be_obeyed_ends_the_input_before_anything_goes_to_the_wrong
     assert_eq!(output.status.code(), Some(2));
     assert_eq!(sorted_out(&output), ["n1: a", "n2: a", "n3: a"]);
     assert_eq!(
-        String::from_utf8_lossy(&output.stderr),
+        output::err(&output),
         "cexec: '[' without ']'\n    n[2\n     ^\n  \
          hint: in line 2 of standard input; later lines were not run\n"
     );
     let long = format!("echo {}\n", "x".repeat(140_000));
     let output = lines(&hosts, &["-w", "n1"], &long);
     assert_eq!(output.status.code(), Some(2));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = output::err(&output);
     assert!(said.starts_with("cexec: a command is longer than 128 KiB\n"), "{said}");
     for args in [
         &["-w", "-"][..],
@@ -257,7 +257,7 @@ fn when_the_reader_of_the_output_has_gone_no_more_commands_are_run() {
         .env("DSAU_ROOT", hosts.dir.path().join("root"))
         .output()
         .unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "n1: y\n0 0 0\n");
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    assert_eq!(output::out(&output), "n1: y\n0 0 0\n");
+    assert_eq!(output::err(&output), "");
     assert!(!hosts.home("n1").join("later").exists());
 }

@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use dsau::hosts::Host;
 use dsau::ssh::{MultiplexOptions, Ssh};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
+use support::output;
 
 const HOSTS: usize = 10_000;
 
@@ -202,7 +203,7 @@ fn the_answers_of_ten_thousand_hosts_are_gathered_under_short_lists() {
     let output = fleet.cexec(200 * 1024, "-b -w 'n[00001-10000]'").output().unwrap();
     let rule = "-".repeat(16);
     assert_eq!(
-        String::from_utf8_lossy(&output.stdout),
+        output::out(&output),
         format!("{rule}\nn[00001-04710,04712-10000] (9999)\n{rule}\neven\n{rule}\nn04711\n{rule}\nodd\n")
     );
     assert_eq!((fleet.err().as_str(), output.status.code()), ("", Some(0)));
@@ -252,6 +253,6 @@ fn long_lines_leave_no_room_behind_in_memory() {
     });
     let output = fleet.cexec(40 * 1024, "-b -w 'n[00001-00500]'").output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", fleet.err());
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = output::out(&output);
     assert!(text.contains("n[00001-00500] (500)\n") && text.len() < 201 * 1024);
 }

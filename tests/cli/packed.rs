@@ -11,6 +11,7 @@ use dsau::wire::{self, Code, Reply};
 
 use crate::agent_once::{self, Said};
 use crate::large::{Proxy, noise};
+use support::output;
 use support::server::Host;
 use support::sync::Site;
 
@@ -81,7 +82,7 @@ impl CountedCopy {
             .arg(self.client.root.path().join("copy"))
             .output()
             .unwrap();
-        assert!(diff.status.success(), "{}", String::from_utf8_lossy(&diff.stdout));
+        assert!(diff.status.success(), "{}", output::out(&diff));
     }
 
     /// Bytes of content in the served tree.
@@ -327,6 +328,6 @@ fn unknown_compress_value_is_an_error() {
             .env("DSAU_ROOT", host.root.path())
             .output()
             .unwrap();
-        assert!(ran.status.success(), "{word}: {}", String::from_utf8_lossy(&ran.stdout));
+        assert!(ran.status.success(), "{word}: {}", output::out(&ran));
     }
 }

@@ -11,6 +11,7 @@ use dsau::sys::Paths;
 use regex::Regex;
 
 use crate::agent_once;
+use support::output;
 use support::server::{Host, Master};
 
 const FILES: usize = 400;
@@ -43,7 +44,7 @@ fn kept(files: usize) -> (tempfile::TempDir, Vec<String>) {
     let file = client.write("p.cf", &policy);
     let runs = |before: &[&str]| {
         let output = agent_once::command(before, root, &file, master.port).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let said = output::err(&output);
         assert_eq!((output.status.code(), said.as_str()), (Some(0), ""));
     };
     runs(&["env"]);
@@ -148,7 +149,7 @@ fn calls_that_are_interrupted_are_made_again_by_both_sides() {
     let output = agent_once::command(&INTERRUPTS, client.root.path(), &file, master.port)
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let said = output::err(&output);
     assert_eq!((output.status.code(), said.as_str()), (Some(0), ""), "{}", master.log());
     assert!(fs::read_to_string(copy.join("large")).unwrap() == content);
     assert_eq!(fs::read_dir(copy).unwrap().count(), FILES + 1);

@@ -22,7 +22,9 @@ pub enum DialogError {
 /// Asks questions and shows text.
 pub trait Dialog {
     /// Shows a text folded at 80 columns, and a line break.
-    fn say(&mut self, text: &str) -> Result<(), DialogError>;
+    fn say(&mut self, text: &str) -> Result<(), DialogError> {
+        self.line(&text::fold(text))
+    }
 
     /// Shows a line without folding, for tables and JSON.
     fn line(&mut self, text: &str) -> Result<(), DialogError>;
@@ -74,11 +76,6 @@ impl<'a> TextDialog<'a> {
 }
 
 impl Dialog for TextDialog<'_> {
-    fn say(&mut self, text: &str) -> Result<(), DialogError> {
-        writeln!(self.output, "{}", text::fold(text))?;
-        Ok(self.output.flush()?)
-    }
-
     fn line(&mut self, text: &str) -> Result<(), DialogError> {
         writeln!(self.output, "{text}")?;
         Ok(self.output.flush()?)
@@ -115,11 +112,6 @@ impl<'a> ReplayDialog<'a> {
 }
 
 impl Dialog for ReplayDialog<'_> {
-    fn say(&mut self, text: &str) -> Result<(), DialogError> {
-        writeln!(self.output, "{}", text::fold(text))?;
-        Ok(self.output.flush()?)
-    }
-
     fn line(&mut self, text: &str) -> Result<(), DialogError> {
         writeln!(self.output, "{text}")?;
         Ok(self.output.flush()?)
