@@ -131,7 +131,7 @@ fn two_nodes_without_lock() {
     bad_cluster(
         "QS_HOST qs.example.org",
         "",
-        "c:11:11: A Quorum Server or a lock lun is required for clusters of only two nodes. (name one with QS_HOST)",
+        "c:11:11: A Quorum Server or a lock lun is required for clusters of only two nodes. (specify one with QS_HOST)",
     );
 }
 
