@@ -241,7 +241,7 @@ fn invalid_or_unrequested_packing_is_refused() {
     let twice = frame(&good, size, 0);
     let long = [&good[..], &[0, 0, 0, 9, 0x89, 0, 0, 0, 1]].concat();
     let broken = "invalid value for a packed piece";
-    let unknown = "frame type 0x92 is not known here";
+    let unknown = "unknown frame type 0x92";
     let three = wire::FEATURES & !wire::PACKED;
     for (control, features, answer, why) in [
         (ON, wire::FEATURES, frame(&good, size, 0), text.trim()),
