@@ -141,7 +141,8 @@ fn start_corosync() -> Result<(), String> {
     for directory in ["/run/corosync", "/var/log/corosync", "/var/lib/corosync"] {
         fs::create_dir_all(directory).map_err(|error| format!("cannot create {directory}: {error}"))?;
     }
-    run("corosync", &[])
+    // It fails if another command has just started it.
+    run("corosync", &[]).or_else(|why| if runs("corosync") { Ok(()) } else { Err(why) })
 }
 
 /// Waits until Corosync answers, and connects it to the quorum server if there is one.
@@ -173,14 +174,14 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     let deadline = Instant::now() + START;
     start_corosync()?;
     if let Err(why) = join_corosync(paths, deadline) {
-        if runs("corosync") {
-            return Err(why);
+        // Version 3.1.7 can abort when another node registers with the quorum server at the same moment. Another command, such as
+        // that of the boot, may have restarted it already.
+        if !runs("corosync") {
+            log::warn!("{why}; restarting it");
+            // corosync-qdevice ends without Corosync. Until then, it would pass for the one of the new start.
+            wait_until(STOP, || !runs(quorum_device::DAEMON) || runs("corosync"));
+            start_corosync()?;
         }
-        // Version 3.1.7 can abort when another node registers with the quorum server at the same moment.
-        log::warn!("{why}; restarting it");
-        // corosync-qdevice ends without Corosync. Until then, it would pass for the one of the new start.
-        wait_until(STOP, || !runs(quorum_device::DAEMON));
-        start_corosync()?;
         join_corosync(paths, deadline)?;
     }
     if runs("pacemakerd") {
