@@ -27,7 +27,8 @@ fn server_votes_for_the_node_that_is_left() {
     wait_for("n2 to be fenced", || lab.tool("power").contains("reboot n2: ok"));
     lab.boot("n2");
     let crash = lab.begin("n2", CRASH);
-    lab.ok("n2", "cmrunnode");
+    // Together with that of the boot, all of these see the crash at the same moment.
+    lab.ok("n2", "seq 4 | xargs -P 4 -I N cmrunnode");
     assert_eq!(ended(crash).code, 0, "Corosync was not killed");
     lab.wait("n2", ALL_VOTES);
 }

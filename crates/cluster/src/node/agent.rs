@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, Read, Write};
 use std::net::{IpAddr, TcpStream, ToSocketAddrs};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
@@ -151,15 +151,7 @@ impl NodeAgent {
         if self.lock.is_some() {
             return Ok(());
         }
-        // Not in /run/lock, where any user can make the file first and hold it.
-        let path = self.paths.at("/run/dsau/cmclconfig.lock");
-        let open = || {
-            if let Some(directory) = path.parent() {
-                fs::create_dir_all(directory)?;
-            }
-            File::options().create(true).append(true).mode(0o600).open(&path)
-        };
-        let file = open().map_err(|error| format!("cannot open {}: {error}", path.display()))?;
+        let file = super::lock_file::open(&self.paths, "cmclconfig.lock")?;
         let end = Instant::now() + LOCK;
         loop {
             match file.try_lock() {
@@ -170,7 +162,7 @@ impl NodeAgent {
                 Err(fs::TryLockError::WouldBlock) => {
                     return Err("another command is changing the configuration".to_string());
                 }
-                Err(fs::TryLockError::Error(error)) => return Err(format!("cannot lock {}: {error}", path.display())),
+                Err(fs::TryLockError::Error(error)) => return Err(format!("cannot lock the configuration: {error}")),
             }
         }
         self.lock = Some(file);

@@ -141,8 +141,7 @@ fn start_corosync() -> Result<(), String> {
     for directory in ["/run/corosync", "/var/log/corosync", "/var/lib/corosync"] {
         fs::create_dir_all(directory).map_err(|error| format!("cannot create {directory}: {error}"))?;
     }
-    // It fails if another command has just started it.
-    run("corosync", &[]).or_else(|why| if runs("corosync") { Ok(()) } else { Err(why) })
+    run("corosync", &[])
 }
 
 /// Waits until Corosync answers, and connects it to the quorum server if there is one.
@@ -170,18 +169,22 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     if !missing.is_empty() {
         return Err(format!("not installed here: {}", missing.join(", ")));
     }
+    // One start at a time: that of the boot and a typed one would both find a daemon missing, and start it twice.
+    let lock = super::lock_file::open(paths, "start.lock")?;
+    lock.lock()
+        .map_err(|error| format!("cannot lock the start of this node: {error}"))?;
     boot_units::take_over(paths)?;
     let deadline = Instant::now() + START;
     start_corosync()?;
     if let Err(why) = join_corosync(paths, deadline) {
-        // Version 3.1.7 can abort when another node registers with the quorum server at the same moment. Another command, such as
-        // that of the boot, may have restarted it already.
-        if !runs("corosync") {
-            log::warn!("{why}; restarting it");
-            // corosync-qdevice ends without Corosync. Until then, it would pass for the one of the new start.
-            wait_until(STOP, || !runs(quorum_device::DAEMON) || runs("corosync"));
-            start_corosync()?;
+        if runs("corosync") {
+            return Err(why);
         }
+        // Version 3.1.7 can abort when another node registers with the quorum server at the same moment.
+        log::warn!("{why}; restarting it");
+        // corosync-qdevice ends without Corosync. Until then, it would pass for the one of the new start.
+        wait_until(STOP, || !runs(quorum_device::DAEMON));
+        start_corosync()?;
         join_corosync(paths, deadline)?;
     }
     if runs("pacemakerd") {

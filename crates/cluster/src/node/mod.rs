@@ -11,6 +11,7 @@ mod daemons;
 mod fencing;
 mod halted;
 mod lock_device;
+mod lock_file;
 mod member;
 pub mod protocol;
 mod quorum_device;
