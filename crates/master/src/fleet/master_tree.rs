@@ -99,12 +99,12 @@ impl MasterTree {
 
     fn summarize(&self, root: &Path, entries: Vec<Entry>) -> Listing {
         let root = root.strip_prefix(&self.root).unwrap_or(root);
-        let counted = || source::counted(&entries, None);
-        let at = counted().map(|entry| entry.ctime).max().unwrap_or_default();
+        let relevant = || source::relevant(&entries, None);
+        let at = relevant().map(|entry| entry.ctime).max().unwrap_or_default();
         // Saving a file changes its directory a moment later; the file says more.
         let is_recent_file = |entry: &&Entry| entry.kind != Kind::Dir && at - entry.ctime < 1_000_000_000;
-        let named = counted().filter(is_recent_file).max_by_key(|entry| entry.ctime);
-        let named = named.or_else(|| counted().max_by_key(|entry| entry.ctime));
+        let named = relevant().filter(is_recent_file).max_by_key(|entry| entry.ctime);
+        let named = named.or_else(|| relevant().max_by_key(|entry| entry.ctime));
         let below = named.map(|entry| entry.path.to_path_lossy()).unwrap_or_default();
         let path: PathBuf = root.join(below).components().collect();
         Listing {
@@ -119,7 +119,7 @@ impl MasterTree {
 
     /// The files of the tree outside of the policy.
     fn golden_files(&self) -> Listing {
-        let mut entries: Vec<Entry> = source::counted(&all_below(&self.root), None).cloned().collect();
+        let mut entries: Vec<Entry> = source::relevant(&all_below(&self.root), None).cloned().collect();
         entries.retain(|entry| {
             entry.kind != Kind::Dir && !self.root.join(entry.path.to_path_lossy()).starts_with(&self.inputs)
         });
@@ -134,7 +134,7 @@ impl MasterTree {
                 let content = is_policy.then(|| std::fs::read(self.inputs.join(entry.path.to_path_lossy())))?;
                 Some((entry.path.to_string(), file_digest(&content.ok()?)))
             };
-            source::counted(&all_below(&self.inputs), None)
+            source::relevant(&all_below(&self.inputs), None)
                 .filter_map(digest)
                 .collect()
         })

@@ -86,7 +86,7 @@ impl SourceDigest {
 }
 
 /// The entries whose change matters to a client.
-pub(super) fn counted<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) -> impl Iterator<Item = &'e Entry> {
+pub(super) fn relevant<'e>(entries: &'e [Entry], classes: Option<&'e [String]>) -> impl Iterator<Item = &'e Entry> {
     // Entries follow their directory.
     let mut ignored: Option<&[u8]> = None;
     entries.iter().filter(move |entry| {
@@ -114,7 +114,7 @@ const PIECE: usize = 64 * 1024;
 /// The number of entries that count, and their digest.
 pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, String) {
     let (mut objects, mut bytes, mut hasher) = (0, Vec::new(), blake3::Hasher::new());
-    for entry in counted(entries, classes) {
+    for entry in relevant(entries, classes) {
         if bytes.len() >= PIECE {
             hasher.update(&bytes[..PIECE]);
             bytes.drain(..PIECE);
@@ -143,4 +143,20 @@ pub(super) fn digest(entries: &[Entry], classes: Option<&[String]>) -> (u64, Str
         }
     }
     (objects, hasher.update(&bytes).finalize().to_hex()[..24].to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_entry_of_a_long_listing_counts() {
+        let entries: Vec<Entry> = (0..5000).map(|at| Entry::bare(&format!("f{at}"), Kind::File)).collect();
+        let whole = digest(&entries, None);
+        for at in (0..entries.len()).step_by(357).chain([entries.len() - 1]) {
+            let mut changed = entries.clone();
+            changed[at].mode = 0o600;
+            assert_ne!(digest(&changed, None), whole, "{at}");
+        }
+    }
 }

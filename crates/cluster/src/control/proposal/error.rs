@@ -7,8 +7,7 @@ use crate::control::ControlError;
 use crate::files::Problem;
 use crate::model::Pos;
 use crate::node::MemberError;
-use dsau_base::text::FileError;
-use dsau_base::text::counted;
+use dsau_base::text::{FileError, counted};
 
 /// Why a change is refused. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
