@@ -73,7 +73,7 @@ fn dshbak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let mut command = CommandLine::translate("ccollate", items)?;
     if command.has("-f") {
         if !command.contains("--dir") {
-            return Err(Fail::usage("-f requires -d").hint("-f requires -d, which names the directory to create"));
+            return Err(Fail::usage("-f requires -d").hint("-d names the directory that -f creates"));
         }
         command.push("--force");
     }
