@@ -38,11 +38,11 @@ debug:
 lint:
 	$(CARGO) fmt --check
 	$(CARGO) clippy --locked --all-targets -- -D warnings
-	mandoc -T lint -W warning man/*.[1-9]
 	tests/lint
 
 # Tests that skip write their names and reasons there, see tests/kit.
 test: export DSAU_SKIP_LOG = $(abspath $(TARGET))/skipped.log
+test: export PATH := $(PATH):/usr/sbin:/sbin
 test:
 	@tests/setup
 	@mkdir -p $(TARGET) && : >$(DSAU_SKIP_LOG)
@@ -50,7 +50,7 @@ test:
 	$(CARGO) test --locked --no-run
 	@$(MAKE) --no-print-directory --jobs=2 test-tools test-lab
 	@sort -u $(DSAU_SKIP_LOG) | cut -f 2 | sort | uniq -c | awk '{ print; n += $$1 } END { print n + 0, "tests skipped" }'
-	@[ $$(id -u) = 0 ] || echo 'The tests with several hosts, clusters and packages need root: run "make test" as root.'
+	@[ $$(id -u) = 0 ] || echo 'Run "make test" as root to install missing programs and to run all tests.'
 
 # Most tests wait more than they compute, those of the lab most of all.
 test-tools test-packages test-lab: export RUST_TEST_THREADS = $(shell expr $$(nproc) \* 3)

@@ -335,16 +335,13 @@ fn man_pages_are_valid() {
         .iter()
         .map(|p| p.file_name().unwrap().to_str().unwrap().to_string())
         .collect();
-    let Ok(version) = std::process::Command::new("mandoc")
-        .arg("-T")
-        .arg("lint")
+    testkit::needs!("mandoc");
+    let lint = std::process::Command::new("mandoc")
+        .arg("-Tlint")
         .args(&pages)
         .output()
-    else {
-        testkit::skip("mandoc is not installed");
-        return;
-    };
-    let said = String::from_utf8_lossy(&version.stdout);
+        .unwrap();
+    let said = String::from_utf8_lossy(&lint.stdout);
     // Pages of other packages may not be installed.
     let bad: Vec<&str> = said
         .lines()

@@ -21,15 +21,6 @@ use crate::said::{Places, compare};
 
 const SETTLING: Duration = Duration::from_millis(200);
 
-/// What the machine lacks for a case.
-pub fn lacking(case: &Case) -> Option<&str> {
-    let there = |need: &str| match need {
-        "root" => nix::unistd::geteuid().is_root(),
-        program => Path::new(program).exists(),
-    };
-    case.needs.iter().map(String::as_str).find(|need| !there(need))
-}
-
 /// The helpers of a case; ended when it ends.
 struct Helpers(BTreeMap<String, (Child, Option<ExitStatus>)>);
 

@@ -41,9 +41,11 @@ fn main() {
             }
             let name = format!("{topic}: {}", case.name);
             let place = format!("tests/cases/{topic}.case:{}", case.line);
-            trials.push(match bench::lacking(&case).map(String::from) {
+            let mut needs: Vec<&str> = case.needs.iter().map(String::as_str).collect();
+            needs.extend((topic == "processes").then_some("ps"));
+            trials.push(match testkit::missing(&needs).map(String::from) {
                 Some(need) => Trial::test(name.clone(), move || {
-                    testkit::skip(format_args!("needs {need} ({name})"));
+                    testkit::skip(format_args!("needs {need}\t{name}"));
                     Ok(())
                 }),
                 None => Trial::test(name, move || {

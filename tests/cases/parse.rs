@@ -4,7 +4,7 @@
 //! # A remark.
 //! == a wrong mode is set right, and a second run is silent
 //! ref: cfagent.conf(5) files       the manual's section with the rule, or a page under share/doc; every case has it
-//! needs: root                     or a program's path: where it is not so, the case is left out
+//! needs: root                     or a program: the case is skipped if the machine lacks it
 //! policy:                         @T@ is the directory of the objects, also on the lines below
 //!   control:
 //!     actionsequence = ( files )

@@ -251,7 +251,7 @@ fn the_daemon_tells_the_service_manager_how_it_is_while_the_agent_runs_and_when_
         .assert()
         .code(1)
         .stderr(predicate::str::contains(format!("process {pid}")));
-    assert!(std::process::Command::new("kill").arg(&pid).status().unwrap().success());
+    support::kill(&pid, support::Signal::SIGTERM).unwrap();
     support::wait_for("the farewell", || said() == "STOPPING=1");
     support::wait_for("the end of the pid file", || !host.work("cfexecd.pid").exists());
 }

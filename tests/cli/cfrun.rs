@@ -7,15 +7,9 @@ use assert_cmd::Command;
 use predicates::prelude::*;
 
 use support::server::{Host, Master, free_port};
+use support::user;
 
 const AGENT: &str = "#!/bin/sh\necho \"agent: $*\"\necho\necho second\n";
-
-fn me() -> String {
-    nix::unistd::User::from_uid(nix::unistd::geteuid())
-        .unwrap()
-        .unwrap()
-        .name
-}
 
 /// The host cfrun runs on.
 fn caller() -> Host {
@@ -27,8 +21,7 @@ fn called(caller: &Host, address: &str, users: &str) -> Master {
     let host = Host::new(address);
     let agent = host.write("bin/agent", AGENT);
     support::write_program(agent, AGENT);
-    caller.store().trust("root", host.address, &host.key()).unwrap();
-    host.store().trust(&me(), caller.address, &caller.key()).unwrap();
+    host.meets(caller);
     let policy = format!(
         "control:\n cfrunCommand = ( $ROOT/bin/agent )\n AllowUsers = ( {users} )\n BindToInterface = ( {address} )\n \
          AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/bin/agent 127.0.0.2\n"
@@ -50,7 +43,7 @@ fn cfrun(caller: &Host) -> Command {
 #[test]
 fn the_agent_runs_with_the_options_behind_the_dashes_and_its_output_comes_back_cmd_09() {
     let caller = caller();
-    let one = called(&caller, "127.0.0.1", &me());
+    let one = called(&caller, "127.0.0.1", &user().name);
     hosts(&caller, &format!("127.0.0.1:{}  -DNis\n", one.port));
     let command = format!("{}/bin/agent", one.host.root.path().display());
     let rule = "- ".repeat(40);
@@ -92,12 +85,12 @@ fn the_agent_runs_with_the_options_behind_the_dashes_and_its_output_comes_back_c
 #[test]
 fn hosts_that_fail_are_named_with_the_reason_and_the_others_still_run() {
     let (caller, stranger) = (caller(), Host::new("127.0.0.9"));
-    let good = called(&caller, "127.0.0.1", &me());
+    let good = called(&caller, "127.0.0.1", &user().name);
     let unwilling = called(&caller, "127.0.0.3", "nobody");
-    let other_key = called(&caller, "127.0.0.4", &me());
+    let other_key = called(&caller, "127.0.0.4", &user().name);
     let file = caller.work("ppkeys/root-127.0.0.4.pub");
     fs::write(file, stranger.key().pem()).unwrap();
-    let unknown = called(&caller, "127.0.0.5", &me());
+    let unknown = called(&caller, "127.0.0.5", &user().name);
     fs::remove_file(caller.work("ppkeys/root-127.0.0.5.pub")).unwrap();
     let dead = free_port("127.0.0.6".parse().unwrap());
     hosts(
@@ -211,7 +204,7 @@ fn what_stands_in_the_way_of_a_run_is_said() {
 #[test]
 fn the_file_of_the_master_is_read_where_inputs_has_none_and_output_goes_into_files() {
     let caller = caller();
-    let one = called(&caller, "127.0.0.1", &me());
+    let one = called(&caller, "127.0.0.1", &user().name);
     let dir = caller.root.path().join("out");
     fs::create_dir(&dir).unwrap();
     let text = format!(
@@ -232,7 +225,7 @@ fn the_file_of_the_master_is_read_where_inputs_has_none_and_output_goes_into_fil
 #[test]
 fn many_hosts_are_counted_kept_apart_and_those_that_failed_are_called_again() {
     let caller = caller();
-    let one = called(&caller, "127.0.0.1", &me());
+    let one = called(&caller, "127.0.0.1", &user().name);
     let unwilling = called(&caller, "127.0.0.3", "nobody");
     let dead = free_port("127.0.0.6".parse().unwrap());
     let list = |third: u16| {
@@ -264,7 +257,7 @@ fn many_hosts_are_counted_kept_apart_and_those_that_failed_are_called_again() {
     assert!(fs::read_to_string(dir.join("127.0.0.3")).unwrap().contains("Hailing"));
     assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
     // Only those that failed are called, and who is well by then is not called a third time.
-    write_users(&unwilling, &me());
+    write_users(&unwilling, &user().name);
     cfrun(&caller)
         .args(["--retry", "--summary"])
         .assert()
@@ -297,12 +290,12 @@ fn many_hosts_are_counted_kept_apart_and_those_that_failed_are_called_again() {
 #[test]
 fn push_that_would_lock_the_master_out_is_refused() {
     let caller = caller();
-    let one = called(&caller, "127.0.0.1", &me());
+    let one = called(&caller, "127.0.0.1", &user().name);
     hosts(&caller, &format!("127.0.0.1:{}\n", one.port));
     let write = |tree: &str, file: &str, text: &str| caller.write(&format!("var/opt/dsau/{tree}/inputs/{file}"), text);
     let server = |more: &str| format!("control:\n cfrunCommand = ( /bin/true )\n {more}\n");
     let update = |host: &str| format!("control:\n policyhost = ( {host} )\n actionsequence = ( copy )\n");
-    let (good, allowed) = (update("127.0.0.1"), format!("AllowUsers = ( {} )", me()));
+    let (good, allowed) = (update("127.0.0.1"), format!("AllowUsers = ( {} )", user().name));
     for tree in ["cfengine", "cfengine_master"] {
         write(tree, "cfagent.conf", "control:\n actionsequence = ( files )\n");
         write(tree, "update.conf", &good);

@@ -15,6 +15,7 @@ use dsau::fsx::{Entry, Kind, Source, SourceError};
 use dsau::keys::KeyStore;
 use dsau::sync::{Listing, Options, Remote, connect};
 use support::PATIENCE;
+use support::Signal;
 use support::server::{Host, Master, SERVER, all, free_port, write_policy};
 
 const POLICY: &str = "control:
@@ -35,6 +36,10 @@ fn pair(policy: &str) -> (Master, Host) {
     server.write("srv/secret/key", "secret\n");
     server.write("outside/passwd", "root:x:0:0\n");
     (Master::start(server, policy), client)
+}
+
+fn key_file(client: &Host) -> String {
+    format!("{}-{}.pub", support::user().name, client.address)
 }
 
 fn files(entries: &[Entry]) -> Vec<&Entry> {
@@ -81,8 +86,9 @@ fn tree_is_served_without_denied_paths() {
     assert_eq!(remote.list(&root, &all(), Some(digest)).unwrap(), Listing::Unchanged);
     fs::write(root.join("a/one"), "two\n").unwrap();
     assert_ne!(remote.list(&root, &all(), Some(digest)).unwrap(), Listing::Unchanged);
-    master.says("connected as root");
-    assert_eq!(master.log().matches("connected as root").count(), 1);
+    let connected = format!("connected as {}", support::user().name);
+    master.says(&connected);
+    assert_eq!(master.log().matches(&connected).count(), 1);
 }
 
 #[test]
@@ -153,14 +159,16 @@ fn unknown_key_is_refused() {
         "{error}"
     );
     master.says("127.0.0.9: refused: its key SHA256:");
-    master.says("there is no root-127.0.0.9.pub and that address is not in TrustKeysFrom");
-    assert!(!master.host.work("ppkeys/root-127.0.0.9.pub").exists());
+    let file = key_file(&stranger);
+    master.says(&format!("there is no {file} and that address is not in TrustKeysFrom"));
+    assert!(!master.host.work("ppkeys").join(file).exists());
 }
 
 #[test]
 fn changed_client_key_is_refused() {
     let (master, client) = pair("control:\n TrustKeysFrom = ( 127. )\nadmit:\n $ROOT/srv *\n");
-    let file = master.host.work("ppkeys/root-127.0.0.2.pub");
+    let name = key_file(&client);
+    let file = master.host.work("ppkeys").join(&name);
     let before = fs::read(&file).unwrap();
     for end in ["priv", "pub"] {
         fs::remove_file(client.work(&format!("ppkeys/localhost.{end}"))).unwrap();
@@ -168,7 +176,7 @@ fn changed_client_key_is_refused() {
     KeyStore::create(&client.store().local()).unwrap();
     let error = master.connect(&client).map(|_| ()).unwrap_err();
     assert!(matches!(error, SourceError::Authentication(_)), "{error}");
-    master.says("is not the one in root-127.0.0.2.pub; a stored key is never replaced");
+    master.says(&format!("is not the one in {name}; a stored key is never replaced"));
     assert_eq!(fs::read(&file).unwrap(), before);
 }
 
@@ -217,7 +225,11 @@ fn first_contact_needs_trustkey_and_trustkeysfrom() {
     );
     master.says("accepted on trust (TrustKeysFrom)");
     assert_eq!(
-        master.host.store().trusted("root", client.address).unwrap(),
+        master
+            .host
+            .store()
+            .trusted(&support::user().name, client.address)
+            .unwrap(),
         Some(client.key())
     );
     assert_eq!(
@@ -231,6 +243,7 @@ fn first_contact_needs_trustkey_and_trustkeysfrom() {
 #[test]
 fn known_key_from_other_address_is_refused() {
     let (master, client) = pair(POLICY);
+    let file = key_file(&client);
     let moved = Host {
         address: "127.0.0.7".parse().unwrap(),
         ..client
@@ -239,7 +252,7 @@ fn known_key_from_other_address_is_refused() {
         master.connect(&moved).map(|_| ()),
         Err(SourceError::Authentication(_))
     ));
-    master.says("its key is known as root-127.0.0.2.pub, but it comes from 127.0.0.7");
+    master.says(&format!("its key is known as {file}, but it comes from 127.0.0.7"));
 }
 
 #[test]
@@ -315,7 +328,10 @@ fn refusal_does_not_reveal_existence() {
     );
     assert!(!entries.iter().any(|entry| entry.path.starts_with(b"way-out/")));
     let log = master.log();
-    assert!(log.contains("127.0.0.2 (root-127.0.0.2.pub): refused:"), "{log}");
+    assert!(
+        log.contains(&format!("127.0.0.2 ({}): refused:", key_file(&client))),
+        "{log}"
+    );
     assert!(log.contains("no admit rule covers it"), "{log}");
     assert!(log.contains("srv/secret at "), "{log}");
     assert!(!log.contains("panicked"), "{log}");
@@ -381,9 +397,7 @@ fn host_without_admit_rule_gets_nothing() {
 
 #[test]
 fn private_file_of_other_user_needs_root_option() {
-    if !nix::unistd::geteuid().is_root() {
-        return testkit::skip("needs root");
-    }
+    testkit::needs!("root");
     for (attr, served) in [("", false), (" root=127.0.0.2", true)] {
         let (master, client) = pair(&format!("admit:\n $ROOT/srv 127.0.0.2{attr}\n"));
         let root = master.host.root.path().join("srv");
@@ -437,9 +451,7 @@ fn replies(stream: &mut dsau::tls::ClientStream, until: impl Fn(&dsau::wire::Rep
 #[test]
 fn root_option_is_for_root_only() {
     use dsau::wire::{Reply, Request};
-    if !nix::unistd::geteuid().is_root() {
-        return testkit::skip("needs root");
-    }
+    testkit::needs!("root");
     for (user, served) in [("root", true), ("nobody", false)] {
         let (server, client) = (Host::new(SERVER), Host::new(SERVER));
         let file = server.write("srv/private", "x");
@@ -496,10 +508,7 @@ fn cfrun_request_starts_permitted_agent() {
     let policy =
         "control:\n cfrunCommand = ( $ROOT/bin/agent )\n AllowUsers = ( USERS )\nadmit:\n $ROOT/bin/agent HOSTS\n";
     let agent = "#!/bin/sh\necho \"ran: $*\"\necho\necho done >&2\nexit 3\n";
-    let me = nix::unistd::User::from_uid(nix::unistd::geteuid())
-        .unwrap()
-        .unwrap()
-        .name;
+    let me = support::user().name;
     for (users, hosts, why) in [
         ("nobody", "127.0.0.2", "is not in AllowUsers"),
         (me.as_str(), "127.0.0.3", "does not list this host"),
@@ -508,8 +517,7 @@ fn cfrun_request_starts_permitted_agent() {
         let (server, client) = (Host::new(SERVER), Host::new("127.0.0.2"));
         let program = server.write("bin/agent", agent);
         support::write_program(&program, agent);
-        client.store().trust("root", server.address, &server.key()).unwrap();
-        server.store().trust(&me, client.address, &client.key()).unwrap();
+        server.meets(&client);
         let master = Master::start(server, &policy.replace("USERS", users).replace("HOSTS", hosts));
         let mut remote = master.connect(&client).unwrap();
         let mut lines = Vec::new();
@@ -556,11 +564,11 @@ fn broken_policy_keeps_the_old_one() {
     master.says("the policy has errors: keeping the one loaded on ");
     assert!(look().is_ok());
     write_policy(&master.host, "admit:\n   $ROOT/srv 127.0.0.5\n");
-    master.signal("-HUP");
+    master.signal(Signal::SIGHUP);
     master.says("reloaded the policy");
     refused(look());
     fs::remove_file(master.host.work("inputs/cfservd.conf")).unwrap();
-    master.signal("-HUP");
+    master.signal(Signal::SIGHUP);
     master.says("no longer exists: keeping the policy loaded on");
     refused(look());
 }
@@ -643,7 +651,7 @@ fn second_server_on_host_is_refused() {
         .assert()
         .code(1)
         .stderr(format!("cfservd: cfservd is already running: process {}\n", pid.trim()));
-    master.signal("-TERM");
+    master.signal(Signal::SIGTERM);
     assert!(master.child.0.wait().unwrap().success());
     master.says("Received signal 15 (SIGTERM) while doing [cfservd]");
     master.says("Logical start time ");
@@ -846,7 +854,7 @@ fn daemon_detaches_when_ready_and_notifies_systemd() {
     let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap();
     assert_eq!(name.trim(), "cfservd");
     assert!(TcpStream::connect((SERVER, port)).is_ok());
-    assert!(Command::new("kill").arg(&pid).status().unwrap().success());
+    support::kill(&pid, Signal::SIGTERM).unwrap();
     assert!(hear().contains("STOPPING=1"));
     support::wait_for("the end of cfservd", || {
         !Path::new(&format!("/proc/{pid}/comm")).exists()
@@ -881,6 +889,6 @@ fn descriptor_limit_is_raised_or_warned_about() {
         &master.host,
         "control:\n MaxConnections = ( 150 )\nadmit:\n   /srv 10.1.\n",
     );
-    master.signal("-HUP");
+    master.signal(Signal::SIGHUP);
     master.says(told);
 }

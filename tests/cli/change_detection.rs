@@ -143,14 +143,6 @@ fn noticed(rules: &[&'static str], change: impl Fn(&TreeCopy)) {
     }
 }
 
-fn is_root() -> bool {
-    if nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    testkit::skip("not root");
-    false
-}
-
 fn times_of(path: &Path) -> FileTimes {
     let meta = fs::metadata(path).unwrap();
     FileTimes::new()
@@ -237,7 +229,7 @@ fn another_mode_owner_or_link_target_on_the_master_is_noticed() {
         fs::remove_file(site.there("d/l")).unwrap();
         symlink("../d/h", site.there("d/l")).unwrap();
     });
-    if is_root() {
+    if testkit::has(&["root"]) {
         noticed(&[RULE, "backup=false"], |site| {
             lchown(site.there("d/g"), Some(12345), Some(23456)).unwrap();
         });
@@ -350,9 +342,7 @@ fn sync_is_off_rename_or_full_and_anything_else_is_told() {
 
 #[test]
 fn a_transfer_that_failed_is_a_failed_promise_is_said_and_counts() {
-    if !is_root() {
-        return;
-    }
+    testkit::needs!("root");
     let site = TreeCopy::new(RULE);
     site.repairs();
     sleep(SETTLED);

@@ -272,6 +272,7 @@ fn log_that_cannot_be_written_keeps_no_package_down() {
 
 #[test]
 fn full_disk_of_the_log_keeps_no_package_down() {
+    testkit::needs!("root");
     let node = Node::new();
     node.script("control", "#!/bin/sh\nset -e\necho a line\n");
     let log = node.path("var/adm/cmcluster/log");
@@ -581,6 +582,8 @@ fn csync_node() -> Node {
         "#!/bin/sh\necho umount \"$@\" >>@/steps\n[ ! -e @/umount_fails ] && rm @/mounted\n",
     );
     node.script("opt/dsau/sbin/mountpoint", "#!/bin/sh\n[ -e @/mounted ] && echo 7:0\n");
+    // The mount point must not be created on this machine.
+    node.script("opt/dsau/sbin/mkdir", "#!/bin/sh\n");
     node.script("opt/dsau/sbin/fuser", "#!/bin/sh\necho fuser >>@/steps\n");
     let template = include_str!("../../share/templates/serviceguard/csync.script.template");
     let values = [

@@ -131,10 +131,10 @@ fn no_option_of_the_other_tools_is_missing_from_the_table() {
             &["parallel-scp, parallel-rsync, parallel-slurp, parallel-nuke"],
         ),
     ] {
-        let Ok(output) = Command::new(tool).arg(ask).output() else {
-            testkit::skip(format_args!("{tool} is not installed"));
+        if !testkit::has(&[tool]) {
             continue;
-        };
+        }
+        let output = Command::new(tool).arg(ask).output().unwrap();
         let mut said = output.stdout;
         said.extend(output.stderr);
         let theirs = String::from_utf8_lossy(&said).into_owned();

@@ -13,6 +13,7 @@ use dsau::sync::{Remote, connect};
 use dsau::sys::confine;
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
+use support::Signal;
 use support::server::{Host, Master};
 
 const POLICY: &str = "control:\n AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/srv 127.0.0.2\n";
@@ -71,6 +72,7 @@ fn field(status: &str, name: &str) -> String {
 
 #[test]
 fn network_process_has_no_privileges() {
+    testkit::needs!("root");
     let (master, client) = pair();
     let mut remote = call(&master, &client);
     let child = only_child(master.pid());
@@ -113,6 +115,7 @@ fn network_process_has_no_privileges() {
 
 #[test]
 fn server_starts_without_close_range() {
+    testkit::needs!("root");
     let (server, client) = (Host::new("127.0.0.1"), Host::new("127.0.0.2"));
     server.meets(&client);
     server.write("srv/one", "one\n");
@@ -201,6 +204,7 @@ fn sandbox_probe() {
 
 #[test]
 fn each_sandbox_layer_alone_protects_the_key() {
+    testkit::needs!("root");
     let dir = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -228,16 +232,11 @@ fn each_sandbox_layer_alone_protects_the_key() {
 
 #[test]
 fn killed_network_process_is_restarted() {
+    testkit::needs!("root");
     let (master, client) = pair();
     let first = only_child(master.pid());
     let _cut = call(&master, &client);
-    assert!(
-        Command::new("kill")
-            .args(["-9", &first.to_string()])
-            .status()
-            .unwrap()
-            .success()
-    );
+    support::kill(first, Signal::SIGKILL).unwrap();
     master.says("the network process exited (signal: 9 (SIGKILL)); restarting it in");
     // New connections wait in the backlog of the listener.
     assert_eq!(names(&master, &client), ["", "one"]);
@@ -247,16 +246,11 @@ fn killed_network_process_is_restarted() {
 
 #[test]
 fn network_process_ignores_signals_and_ends_with_server() {
+    testkit::needs!("root");
     let (mut master, client) = pair();
     let child = only_child(master.pid());
-    for signal in ["-TERM", "-INT", "-HUP"] {
-        assert!(
-            Command::new("kill")
-                .args([signal, &child.to_string()])
-                .status()
-                .unwrap()
-                .success()
-        );
+    for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
+        support::kill(child, signal).unwrap();
     }
     assert_eq!(names(&master, &client), ["", "one"]);
     assert_eq!(only_child(master.pid()), child);
@@ -276,6 +270,7 @@ fn network_process_ignores_signals_and_ends_with_server() {
 
 #[test]
 fn new_policy_applies_in_both_processes() {
+    testkit::needs!("root");
     let (master, client) = pair();
     assert_eq!(names(&master, &client), ["", "one"]);
     let text = POLICY
@@ -284,7 +279,7 @@ fn new_policy_applies_in_both_processes() {
     let text = text.replace("$ROOT", master.host.root.path().to_str().unwrap());
     master.host.write("other/two", "two\n");
     fs::write(master.host.work("inputs/cfservd.conf"), text).unwrap();
-    master.signal("-HUP");
+    master.signal(Signal::SIGHUP);
     master.says("reloaded the policy");
     let mut held = call(&master, &client);
     let root = master.host.root.path().join("srv");
@@ -314,6 +309,7 @@ fn network_process_explains_manual_start() {
 
 #[test]
 fn one_process_without_root_or_by_option() {
+    testkit::needs!("root");
     for words in [&["--one-process"][..], &[]] {
         let (server, client) = (Host::new("127.0.0.1"), Host::new("127.0.0.2"));
         server.meets(&client);

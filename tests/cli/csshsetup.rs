@@ -43,8 +43,7 @@ fn known(hosts: &Hosts) -> String {
 }
 
 fn own_dir(hosts: &Hosts) -> PathBuf {
-    let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap();
-    let home = user.dir.strip_prefix("/").unwrap().to_path_buf();
+    let home = support::user().dir.strip_prefix("/").unwrap().to_path_buf();
     hosts.dir.path().join("root").join(home).join(".ssh")
 }
 
@@ -75,6 +74,7 @@ fn an_unknown_host_key_is_never_taken_silently() {
 
 #[test]
 fn a_given_fingerprint_pins_that_key_only_and_the_own_key_is_made_and_installed() {
+    testkit::needs!("ssh-keygen");
     let hosts = hosts();
     let output = run(&hosts, &["--fingerprint", FINGERPRINT, "new1"]);
     assert_eq!(
@@ -109,6 +109,7 @@ fn a_key_the_user_has_already_is_used() {
 
 #[test]
 fn each_host_that_fails_is_named_with_its_reason_and_the_others_are_set_up() {
+    testkit::needs!("ssh-keygen");
     let hosts = hosts();
     fs::write(hosts.dir.path().join("list"), "# all\nnew1\ndown1\nchanged1\n").unwrap();
     let list = hosts.dir.path().join("list");
@@ -179,6 +180,7 @@ fn usual(hosts: &Hosts) {
 
 #[test]
 fn undo_removes_the_host_key_file() {
+    testkit::needs!("ssh-keygen");
     let hosts = hosts();
     usual(&hosts);
     let dir = own_dir(&hosts);
@@ -239,6 +241,7 @@ fn undo_removes_the_host_key_file() {
 
 #[test]
 fn no_include_leaves_the_configuration_alone() {
+    testkit::needs!("ssh-keygen");
     let hosts = hosts();
     usual(&hosts);
     let output = run(&hosts, &["--no-include", "--yes-host-keys", "new1"]);
@@ -253,6 +256,7 @@ fn no_include_leaves_the_configuration_alone() {
 
 #[test]
 fn without_a_terminal_a_password_is_not_waited_for() {
+    testkit::needs!("ssh-keygen");
     let hosts = hosts();
     let output = std::process::Command::new("setsid")
         .arg("-w")
@@ -278,6 +282,7 @@ fn without_a_terminal_a_password_is_not_waited_for() {
 
 #[test]
 fn a_password_is_asked_once_for_all_hosts_and_again_where_it_was_refused() {
+    testkit::needs!("ssh-keygen");
     let hosts = hosts();
     // The stand-in asks as ssh does, and lets in who knows.
     let ssh = hosts.dir.path().join("ssh");

@@ -173,6 +173,7 @@ fn run(file: &str) -> Vec<String> {
 
 #[test]
 fn every_example_of_the_reference_says_what_the_reference_says() {
+    testkit::needs!("ps");
     let wrong = run("examples.md");
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }

@@ -111,9 +111,7 @@ fn writes_stay_suspended_in_doubt() {
 
 #[test]
 fn documented_configuration_works_with_drbd_8_and_9() {
-    if !testkit::has_program("drbdadm") {
-        return;
-    }
+    testkit::needs!("drbdadm");
     let manual = std::fs::read_to_string(support::project().join("share/doc/cluster.md")).unwrap();
     let line = |start: &str| manual.lines().find(|line| line.starts_with(start)).unwrap();
     let handlers = line("handlers {").replace("/opt/dsau/libexec/drbd_fence_peer", handler().to_str().unwrap());

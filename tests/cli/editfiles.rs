@@ -90,10 +90,7 @@ fn a_link_of_somebody_else_is_not_followed() {
     fixture.put("secret", "a\n", 0o600);
     symlink(fixture.path("secret"), fixture.path("f")).unwrap();
     let policy = format!("{ONE} {{ @T@/f\n AppendIfNoSuchLine \"b\"\n }}\n");
-    if !nix::unistd::geteuid().is_root() {
-        testkit::skip("giving a link away needs root");
-        return;
-    }
+    testkit::needs!("root");
     std::os::unix::fs::lchown(fixture.path("f"), Some(4711), None).unwrap();
     let said = fixture.run(&[], &policy);
     assert_eq!(

@@ -36,7 +36,11 @@ fn every_example_is_correct_without_a_word() {
 
 #[test]
 fn every_example_runs_and_its_second_run_changes_nothing() {
+    testkit::needs!("ps");
     for file in examples() {
+        if std::fs::read_to_string(&file).unwrap().contains("owner=root") && !testkit::has(&["root"]) {
+            continue;
+        }
         let dir = tempfile::tempdir().unwrap();
         let base = dir.path().join("example");
         let root = dir.path().join("root");

@@ -45,14 +45,6 @@ fn extent() -> (u64, usize, usize) {
     (moments.unwrap_or(2), usize::try_from(files).unwrap(), large)
 }
 
-fn root_here() -> bool {
-    if nix::unistd::geteuid().is_root() {
-        return true;
-    }
-    testkit::skip("not root");
-    false
-}
-
 /// What became of the moments in one part of a run.
 #[derive(Clone, Copy, Default)]
 struct Tally {
@@ -95,7 +87,7 @@ impl std::ops::DerefMut for FaultySync {
 
 impl FaultySync {
     fn new(disk: bool) -> Option<FaultySync> {
-        if !root_here() {
+        if !testkit::has(&["root"]) {
             return None;
         }
         let (moments, files, large) = extent();

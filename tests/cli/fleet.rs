@@ -11,6 +11,7 @@ use dsau::state::{Contact, CurrentPolicy, Hosts, Store};
 use dsau::sync::{Options, Remote, connect};
 
 use crate::agent_once;
+use support::Signal;
 use support::output;
 use support::server::{Host, Master};
 
@@ -51,7 +52,7 @@ fn server_records_the_policy_of_clients() {
     }
     assert_ne!(names[0], names[1]);
     // The server writes the record every minute and at its end.
-    master.signal("-TERM");
+    master.signal(Signal::SIGTERM);
     let began = Instant::now();
     let known = loop {
         match contact(&master.host).and_then(|contact| contact.policy) {
@@ -103,7 +104,7 @@ fn shown_as_refused(reason: &str, change: impl FnOnce(&Master, Host) -> Host) {
     let client = change(&master, client);
     assert!(call(&client).is_err());
     // The server writes the record every minute and at its end.
-    master.signal("-TERM");
+    master.signal(Signal::SIGTERM);
     support::wait_for("the refusal", || {
         shown().contains(&format!("refused by this master: {reason}"))
     });
@@ -180,12 +181,8 @@ fn cfrun_summary_counts_changed_hosts() {
     let script = format!("#!/bin/sh\nexec env DSAU_ROOT={root} {cfagent} -K \"$@\"\n");
     let agent = host.write("bin/agent", &script);
     support::write_program(agent, script);
-    caller.store().trust("root", host.address, &host.key()).unwrap();
-    let user = nix::unistd::User::from_uid(nix::unistd::geteuid())
-        .unwrap()
-        .unwrap()
-        .name;
-    host.store().trust(&user, caller.address, &caller.key()).unwrap();
+    host.meets(&caller);
+    let user = support::user().name;
     let policy = format!(
         "control:\n cfrunCommand = ( $ROOT/bin/agent )\n AllowUsers = ( {user} )\n\
          AllowMultipleConnectionsFrom = ( 127. )\nadmit:\n $ROOT/bin/agent 127.0.0.2\n"

@@ -12,14 +12,6 @@ use support::output;
 /// The user need not exist.
 const USER: u32 = 12345;
 
-fn root() -> bool {
-    if fs::metadata("/proc/self").unwrap().uid() == 0 {
-        return true;
-    }
-    testkit::skip("not root");
-    false
-}
-
 fn begin(sequence: &str, rules: &str) -> Client {
     let lab = Client::new();
     lab.policy(
@@ -49,9 +41,7 @@ fn what(path: &Path) -> (u32, u32) {
 
 #[test]
 fn users_link_is_not_followed_to_foreign_files() {
-    if !root() {
-        return;
-    }
+    testkit::needs!("root");
     for (sequence, rule) in [
         ("directories", "directories:\n W/home/x mode=700 owner=12345"),
         ("files", "files:\n W/home/x/shadow mode=644 owner=12345 action=fixall"),
@@ -86,9 +76,7 @@ fn users_link_is_not_followed_to_foreign_files() {
 
 #[test]
 fn links_of_root_and_to_own_files_are_followed() {
-    if !root() {
-        return;
-    }
+    testkit::needs!("root");
     let lab = begin(
         "directories files",
         "directories:\n W/home/mine mode=700 owner=12345\nfiles:\n W/link/shadow mode=640 action=fixall",
@@ -106,9 +94,7 @@ fn links_of_root_and_to_own_files_are_followed() {
 
 #[test]
 fn hard_linked_root_file_keeps_mode_and_owner() {
-    if !root() {
-        return;
-    }
+    testkit::needs!("root");
     let lab = begin("files", "files:\n W/home mode=644 owner=12345 r=inf action=fixplain");
     two_folders(&lab);
     fs::hard_link(lab.w().join("etc/shadow"), lab.w().join("home/a")).unwrap();
@@ -126,9 +112,7 @@ fn hard_linked_root_file_keeps_mode_and_owner() {
 
 #[test]
 fn hard_linked_log_is_not_emptied() {
-    if !root() {
-        return;
-    }
+    testkit::needs!("root");
     for rule in ["rotate=empty", ""] {
         let lab = begin("disable", &format!("disable:\n W/home/log {rule}"));
         two_folders(&lab);
@@ -142,9 +126,7 @@ fn hard_linked_log_is_not_emptied() {
 
 #[test]
 fn setuid_bit_is_dropped_when_owner_becomes_root() {
-    if !root() {
-        return;
-    }
+    testkit::needs!("root");
     let lab = begin("files", "files:\n W/tree mode=o-w owner=root r=inf action=fixall");
     let path = lab.file("tree/p", "", 0o644);
     chown(&path, Some(USER), None).unwrap();
@@ -335,9 +317,7 @@ fn failed_policy_update_is_rolled_back() {
 
 #[test]
 fn hard_linked_home_log_reveals_nothing() {
-    if !root() {
-        return;
-    }
+    testkit::needs!("root");
     let lab = begin(
         "tidy",
         "control:\n MountPattern = ( W/site )\n HomePattern = ( u? )\ntidy:\n home pattern=*.o age=0 r=0",

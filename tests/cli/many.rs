@@ -26,7 +26,8 @@ type Answer = fn(usize, &mut dyn Write) -> u8;
 impl Fleet {
     fn new(answer: Answer) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let sockets = dir.path().join("run/dsau/ssh");
+        let of_root = support::user().uid.is_root();
+        let sockets = dir.path().join(if of_root { "run/dsau/ssh" } else { "run/dsau" });
         let mut private = std::fs::DirBuilder::new();
         private.recursive(true).mode(0o700).create(&sockets).unwrap();
         let one = dir.path().join("s");

@@ -280,9 +280,7 @@ fn a_dry_run_says_what_is_called_and_what_it_would_do_and_changes_nothing() {
 
 #[test]
 fn a_method_runs_as_its_owner_in_its_directory_and_its_root() {
-    if !nix::unistd::geteuid().is_root() {
-        return testkit::skip("changing the user needs root");
-    }
+    testkit::needs!("root");
     let method = "control:\n MethodName = ( Who )\n MethodParameters = ( null )\n actionsequence = ( shellcommands )\n\
                   shellcommands:\n \"/usr/bin/id -u\" useshell=false\n \"/usr/bin/id -G\" useshell=false\n \"/bin/pwd\"\n";
     // Values that are computed while the policy is read are computed with the same rights.

@@ -99,10 +99,7 @@ fn what_the_network_cannot_be_is_told_with_its_place_and_nothing_is_changed() {
 #[test]
 fn boxes_of_nobody_are_told_or_deleted_and_those_of_users_stay() {
     let fixture = PolicyFixture::new();
-    let me = nix::unistd::User::from_uid(nix::unistd::geteuid())
-        .unwrap()
-        .unwrap()
-        .name;
+    let me = support::user().name;
     for name in [me.as_str(), "nosuchuser", "nosuchuser.lock", ".hidden", "dir/x"] {
         fixture.put(&format!("mail/{name}"), "mail\n", 0o600);
     }
@@ -122,7 +119,9 @@ fn boxes_of_nobody_are_told_or_deleted_and_those_of_users_stay() {
         done.out,
         ["cfengine:HOST: Deleting T/mail/nosuchuser, which matches no user name"]
     );
-    assert_eq!(fixture.names("mail"), [".hidden", "dir", "nosuchuser.lock", &me]);
+    let mut kept = [".hidden", "dir", "nosuchuser.lock", &me];
+    kept.sort_unstable();
+    assert_eq!(fixture.names("mail"), kept);
     assert_eq!(fixture.run(&["-I"], &delete).out, [""; 0]);
 }
 

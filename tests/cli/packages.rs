@@ -5,7 +5,7 @@ use support::policy::PolicyFixture;
 /// Runs a script after `packages/machine.sh`, and returns what it prints. In it, `agent RULES [OPTION...]` runs the agent and
 /// prints its exit status; `$control` has further lines of `control:`.
 fn run(programs: &[&str], script: &str) -> Option<Transcript> {
-    if !testkit::is_root() || !programs.iter().all(|program| testkit::has_program(program)) {
+    if !testkit::has(&[&["root"], programs].concat()) {
         return None;
     }
     let machine = support::project().join("tests/cli/packages/machine.sh");

@@ -32,6 +32,7 @@ fn texts(output: &Output) -> (String, String) {
 
 #[test]
 fn chosts_cexec_ccollate() {
+    testkit::needs!("uptime");
     let hosts = Hosts::new();
     let output = script(
         &hosts,
@@ -47,6 +48,7 @@ fn chosts_cexec_ccollate() {
 
 #[test]
 fn json_is_valid_for_jq() {
+    testkit::needs!("jq");
     let hosts = Hosts::new();
     let text = "cexec --json -w n[1-3],down1 'echo \"a \\\"b\\\"\"; printf \"\\\\377\"; [ $HOST != n2 ] || exit 7' |
         jq -r 'select(.state != \"ok\") | [.host, .state, .status, .stdout] | @json' | sort; echo ${PIPESTATUS[0]}";
@@ -83,6 +85,7 @@ fn set_e_stops_at_a_failed_copy() {
 
 #[test]
 fn closed_pipe_is_no_error() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     for (line, wanted) in [
         ("cexec -w n[1-3] yes | head -1 | cut -d: -f2", " y\n0"),
@@ -128,6 +131,7 @@ fn closed_pipe_is_no_error() {
 
 #[test]
 fn exit_statuses_match_the_man_pages() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     let status = |line: &str| {
         let output = script(&hosts, line);

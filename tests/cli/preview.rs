@@ -177,6 +177,10 @@ proptest! {
         sequence in Just(ACTIONS.to_vec()).prop_shuffle(),
         rules in prop::collection::vec(rule(), 3..12),
     ) {
+        // Some rules leave directories that only root can search.
+        if !testkit::has(&["root"]) {
+            return Ok(());
+        }
         let client = machine(present);
         let policy = write_policy(&client, &sequence, &rules);
         for _ in 0..2 {

@@ -68,6 +68,9 @@ fn last_run_changes_nothing_or_says_why() {
             "changed by two rules",
         ),
     ] {
+        if rules.contains("owner=") && !testkit::has(&["root"]) {
+            continue;
+        }
         let (_, first, last) = repeated(setup, actions, rules);
         let said = last.out.join("\n");
         match why {
@@ -101,6 +104,7 @@ fn special_things_in_a_tree_are_copied_as_they_are() {
 
 #[test]
 fn clean_up_leaves_what_is_alive() {
+    testkit::needs!("python3");
     // Of a daemon that changed its directory or root, the kernel tells only a part of the name.
     for bound in ["s", "./s", "../d/s"] {
         let fixture = PolicyFixture::new();
@@ -199,7 +203,7 @@ fn failed_change_is_not_told_as_done() {
             .is_ok_and(|status| status.success())
     };
     if !immutable("+i") {
-        return;
+        return testkit::skip("needs root and a file system with immutable files");
     }
     let said = fixture.run(
         &["-I"],
@@ -215,6 +219,7 @@ fn failed_change_is_not_told_as_done() {
 
 #[test]
 fn started_commands_have_the_same_environment_everywhere() {
+    testkit::needs!("root");
     let fixture = PolicyFixture::new();
     let policy = "control:\n actionsequence = ( shellcommands )\nshellcommands:\n \"/bin/sh -c 'echo $HOME $USER $LOGNAME; command -v mount'\"\n";
     // A terminal, cron, a unit of systemd, a broken profile, another user's shell.

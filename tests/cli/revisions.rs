@@ -31,16 +31,10 @@ impl Site {
     /// A master without staging.
     fn live(clients: usize, settings: &str) -> Site {
         let host = Host::new(SERVER);
-        let user = nix::unistd::User::from_uid(nix::unistd::geteuid())
-            .unwrap()
-            .unwrap()
-            .name;
+        let user = support::user().name;
         let client = |number: usize| {
             let client = Host::new(&format!("127.0.0.{}", number + 2));
-            for name in ["root", &user] {
-                let _ = host.store().trust(name, client.address, &client.key());
-                let _ = client.store().trust(name, host.address, &host.key());
-            }
+            host.meets(&client);
             support::write_program(client.write("bin/agent", ""), AGENT);
             let policy = format!(
                 "control:\n cfrunCommand = ( $ROOT/bin/agent )\n AllowUsers = ( {user} )\n BindToInterface = ( {} )\n \
@@ -359,6 +353,7 @@ fn client_gets_only_the_changes_of_a_manifest() {
     site.server.again();
     let patched = list(&site);
     site.server.says("sent 4 changes");
+    site.server.says("sent the manifest");
     assert_eq!(site.server.log().matches("sent the manifest").count(), 1);
     assert_eq!(patched, site.connect(0).manifest(&root, &all()).unwrap());
 }

@@ -77,7 +77,7 @@ fn mask_directory_and_user_are_those_of_the_rule() {
         said.out,
         said.err
     );
-    if nix::unistd::geteuid().is_root() {
+    if testkit::has(&["root"]) {
         let said = fixture.run(
             &[],
             &policy(" \"/usr/bin/id -u; /usr/bin/id -G\" owner=nobody group=nogroup\n"),

@@ -39,11 +39,7 @@ struct Both {
 impl Both {
     /// `None` if the tool is not installed.
     fn of(tool: &str) -> Option<Self> {
-        if std::process::Command::new(tool).arg("-h").output().is_err() {
-            testkit::skip(format_args!("{tool} is not installed"));
-            return None;
-        }
-        Some(Both::ours())
+        testkit::has(&[tool]).then(Both::ours)
     }
 
     /// Without the original tools.

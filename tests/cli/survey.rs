@@ -38,6 +38,7 @@ fn mark(name: &str) -> String {
 
 #[test]
 fn processes_of_all_hosts_stand_in_one_table() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     let mark = mark("cps");
     let victim = Victim::new(&mark);
@@ -57,6 +58,7 @@ fn processes_of_all_hosts_stand_in_one_table() {
 
 #[test]
 fn options_of_ps_give_its_own_output_after_each_host() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     let (out, err, status) = run(&hosts, "cps", &["-w", "n1,n2", "h", "-o", "pid", "-p", "1"]);
     let lines: Vec<String> = out.lines().map(|line| line.replace(' ', "")).collect();
@@ -65,6 +67,7 @@ fn options_of_ps_give_its_own_output_after_each_host() {
 
 #[test]
 fn nothing_is_killed_without_being_asked_for_and_agreed_to() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     let mark = mark("ask");
     let mut victim = Victim::new(&mark);
@@ -98,6 +101,7 @@ fn nothing_is_killed_without_being_asked_for_and_agreed_to() {
 
 #[test]
 fn a_signal_goes_to_what_was_found_and_to_nothing_else() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     let (mark, other) = (mark("hit"), mark("other"));
     let (mut victim, mut bystander) = (Victim::new(&mark), Victim::new(&other));
@@ -114,6 +118,7 @@ fn a_signal_goes_to_what_was_found_and_to_nothing_else() {
 
 #[test]
 fn a_name_must_fit_in_full_and_a_wrong_signal_is_named() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     let mark = mark("name");
     let _victim = Victim::new(&mark);
@@ -171,6 +176,7 @@ fn a_message_reaches_wall_as_it_is_from_words_or_from_standard_input() {
 
 #[test]
 fn options_of_ps_are_not_read_by_a_shell() {
+    testkit::needs!("ps");
     let hosts = Hosts::new();
     run(
         &hosts,

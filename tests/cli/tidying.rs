@@ -88,10 +88,7 @@ fn a_warning_leaves_the_file_as_it_is() {
 
 #[test]
 fn a_process_that_is_missing_is_started() {
-    if !std::path::Path::new("/bin/ps").exists() {
-        testkit::skip("no /bin/ps");
-        return;
-    }
+    testkit::needs!("ps");
     let fixture = PolicyFixture::new();
     let rules = " \"no-such-daemon-xyzzy\" restart \"/bin/touch @T@/started\"\n";
     let said = fixture.run(&["-n"], &policy("processes", rules));
@@ -111,10 +108,7 @@ fn a_process_that_is_missing_is_started() {
 
 #[test]
 fn a_package_manager_is_asked_and_told_in_one_command() {
-    if !std::path::Path::new("/usr/bin/dpkg-query").exists() {
-        testkit::skip("no dpkg");
-        return;
-    }
+    testkit::needs!("dpkg-query");
     let fixture = PolicyFixture::new();
     let text = "control:\n actionsequence = ( packages shellcommands )\n DefaultPkgMgr = ( dpkg )\n DPKGInstallCommand = ( \"/bin/echo get %s\" )\n addinstallable = ( have new lack )\npackages:\n dpkg version=1.0 cmp=ge define=have\n dpkg version=99999 cmp=ge define=new\n no-such-a action=install elsedefine=lack\n no-such-b action=install\nshellcommands:\n have.lack.!new::\n \"/bin/echo right\"\n";
     let said = fixture.run(&["-I"], text);

@@ -12,7 +12,7 @@ struct Machine(PolicyFixture);
 
 impl Machine {
     fn new() -> Option<Machine> {
-        if !testkit::is_root() || !testkit::has_program("useradd") {
+        if !testkit::has(&["root", "useradd"]) {
             return None;
         }
         let fixture = PolicyFixture::new();

@@ -33,26 +33,33 @@ pub fn skip_optional(reason: impl Display) {
     }
 }
 
-/// Whether the test runs as root; skips otherwise.
+/// Whether the machine has all of these; skips otherwise. Each is `root` for that user, or a program.
 #[track_caller]
-pub fn is_root() -> bool {
-    let root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0);
-    if !root {
-        skip("needs root");
+pub fn has(needs: &[&str]) -> bool {
+    let missing = missing(needs);
+    if let Some(need) = missing {
+        skip(format_args!("needs {need}"));
     }
-    root
+    missing.is_none()
 }
 
-/// Whether a program is in `PATH` or a system directory; skips otherwise.
-#[track_caller]
-pub fn has_program(name: &str) -> bool {
+/// The first need of [`has`] that the machine lacks.
+pub fn missing<'a>(needs: &[&'a str]) -> Option<&'a str> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let mut directories = env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
-    let found = directories.any(|directory| directory.join(name).is_file());
-    if !found {
-        skip(format_args!("needs {name}"));
-    }
-    found
+    needs.iter().copied().find(|need| match *need {
+        "root" => !fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0),
+        program => !env::split_paths(&path).any(|directory| directory.join(program).is_file()),
+    })
+}
+
+/// Returns from the test unless the machine [`has`] all of these.
+#[macro_export]
+macro_rules! needs {
+    ($($need:expr),+) => {
+        if !$crate::has(&[$($need),+]) {
+            return;
+        }
+    };
 }
 
 /// A path in the optional collection of third-party files, which is `$DSAU_SHARED` or `../shared`; skips if the collection is absent.

@@ -72,9 +72,7 @@ fn converges(lab: &Lab, what: &str) {
 
 #[test]
 fn examples_work_alone_and_together() {
-    if !["nginx", "curl", "tree"].into_iter().all(testkit::has_program) {
-        return;
-    }
+    testkit::needs!("nginx", "curl", "tree");
     let Some(lab) = Lab::of(&["master:machine"]) else {
         return;
     };

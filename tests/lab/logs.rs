@@ -4,9 +4,7 @@ use support::lab::Lab;
 
 #[test]
 fn logs_are_collected_from_setup_to_removal() {
-    if !testkit::has_program("rsyslogd") {
-        return;
-    }
+    testkit::needs!("rsyslogd");
     let Some(lab) = Lab::of(&["log:machine", "web:machine"]) else {
         return;
     };

@@ -67,9 +67,7 @@ fn power_cut(lab: &Lab, owner: &str, package: &str, address: &str) {
 
 #[test]
 fn guide_leads_to_services_that_survive_a_power_cut() {
-    if !testkit::has_program("nginx") || !testkit::has_program("curl") {
-        return;
-    }
+    testkit::needs!("nginx", "curl");
     let Some(lab) = Lab::rebooting(&["n1:machine", "n2:machine", "n3:machine"]) else {
         return;
     };

@@ -34,9 +34,7 @@ fn stops(lab: &Lab, texts: &[&str]) {
 
 #[test]
 fn bad_change_stops_at_the_first_host() {
-    if !testkit::has_program("nft") {
-        return;
-    }
+    testkit::needs!("nft");
     let Some(lab) = Lab::trusted(3) else { return };
     golden(&lab, "all/etc/release", "one");
     golden(&lab, "all/etc/site.nft", "flush ruleset");

@@ -42,9 +42,7 @@ fn site(lab: &Lab, answer: &str) {
 
 #[test]
 fn sshd_and_nginx_survive_bad_changes() {
-    if !testkit::has_program("nginx") || !testkit::has_program("curl") {
-        return;
-    }
+    testkit::needs!("nginx", "curl");
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
     let page = || lab.ok("host", "curl -fsS http://127.0.0.1/");
     let sshd = |line: &str| golden(&lab, "/etc/ssh/sshd_config.d/site.conf", line);

@@ -34,9 +34,7 @@ fn key_logs_in_until_the_account_is_locked() {
 
 #[test]
 fn scsi_fencing_added_to_a_running_cluster_removes_the_key_of_a_failed_node() {
-    if !testkit::has_program("fence_scsi") {
-        return;
-    }
+    testkit::needs!("fence_scsi");
     let Some(lab) = Lab::of(&["n1:member", "n2:member"]) else {
         return;
     };

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::{able, run};
+use crate::harness::run;
 
 fn completion(shell: &str, tool: &str) -> String {
     run(Command::new(env!("CARGO_BIN_EXE_dsau")).args(["--completion", shell, tool]))
@@ -45,9 +45,7 @@ fn completions_have_every_option() {
 
 #[test]
 fn shells_accept_the_completions() {
-    if !able(&["bash", "zsh", "fish"]) {
-        return;
-    }
+    testkit::needs!("bash", "zsh", "fish");
     let dir = tempfile::tempdir().unwrap();
     for tool in dsau::tools::all() {
         for shell in ["bash", "zsh", "fish"] {
@@ -60,9 +58,7 @@ fn shells_accept_the_completions() {
 
 #[test]
 fn bash_completes_an_option_of_cexec() {
-    if !able(&["bash"]) {
-        return;
-    }
+    testkit::needs!("bash");
     let script = format!(
         "{}\nCOMP_WORDS=(cexec --regr) COMP_CWORD=1\n_cexec cexec --regr cexec\necho \"${{COMPREPLY[@]}}\"",
         completion("bash", "cexec")
@@ -72,9 +68,7 @@ fn bash_completes_an_option_of_cexec() {
 
 #[test]
 fn bash_completes_the_last_host_of_a_list() {
-    if !able(&["bash"]) {
-        return;
-    }
+    testkit::needs!("bash");
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path();
     for (file, text) in [

@@ -10,19 +10,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Whether the test can run: as root and with these programs. In CI it fails instead.
 pub fn able(programs: &[&str]) -> bool {
-    let mut lacks: Vec<String> = Vec::new();
-    let found = |name: &&&str| {
-        let paths = std::env::var_os("PATH").unwrap();
-        std::env::split_paths(&paths).any(|dir| dir.join(name).is_file())
-    };
-    lacks.extend(programs.iter().filter(|name| !found(name)).map(ToString::to_string));
-    if !nix::unistd::geteuid().is_root() {
-        lacks.push("root".into());
-    }
-    if !lacks.is_empty() {
-        testkit::skip(format_args!("needs {lacks:?}"));
-    }
-    lacks.is_empty()
+    testkit::has(&[&["root"], programs].concat())
 }
 
 /// Runs a command and returns its output; panics if it fails.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{able, built, project, run};
+use crate::harness::{built, project, run};
 
 /// All files and links below a directory, with mode, target and digest.
 fn files(root: &Path) -> Vec<String> {
@@ -20,9 +20,7 @@ fn files(root: &Path) -> Vec<String> {
 
 #[test]
 fn setup_installs_what_make_install_does() {
-    if !able(&["make"]) {
-        return;
-    }
+    testkit::needs!("root", "make");
     let (made, set_up) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // cfservd lies beside it, as after `cargo install`.
     let program = &built().join("debug/dsau");

@@ -2,13 +2,11 @@
 
 use std::process::Command;
 
-use crate::harness::{able, built, project, run};
+use crate::harness::{built, project, run};
 
 #[test]
 fn systemd_accepts_the_units() {
-    if !able(&["systemd-analyze"]) {
-        return;
-    }
+    testkit::needs!("root", "systemd-analyze");
     // systemd-analyze checks that programs exist.
     let dir = tempfile::tempdir().unwrap();
     let units = dir.path().join("usr/lib/systemd/system");
@@ -49,9 +47,7 @@ fn timer_runs_hourly() {
 
 #[test]
 fn tmpfiles_restores_an_empty_var() {
-    if !able(&["systemd-tmpfiles"]) {
-        return;
-    }
+    testkit::needs!("root", "systemd-tmpfiles");
     let root = tempfile::tempdir().unwrap();
     let make = || {
         run(Command::new("systemd-tmpfiles")
@@ -94,9 +90,7 @@ fn tmpfiles_restores_an_empty_var() {
 
 #[test]
 fn logrotate_accepts_its_file() {
-    if !able(&["logrotate"]) {
-        return;
-    }
+    testkit::needs!("root", "logrotate");
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("dsau");
     std::fs::copy(project().join("init/logrotate.d/dsau"), &file).unwrap();
@@ -117,9 +111,7 @@ fn logrotate_accepts_its_file() {
 
 #[test]
 fn server_unit_is_sandboxed() {
-    if !able(&["systemd-analyze"]) {
-        return;
-    }
+    testkit::needs!("root", "systemd-analyze");
     let unit = project().join("init/systemd/cfservd.service");
     let said = run(Command::new("systemd-analyze")
         .args(["security", "--offline=true", "--no-pager", "--threshold=29"])

@@ -142,9 +142,7 @@ fn upgrade_after_the_quick_start_keeps_clients_in_sync() {
 
 #[test]
 fn rpm_upgrade_from_0_1_0_keeps_settings() {
-    if !able(&["rpmbuild", "rpm", "unshare", "strip", "git"]) {
-        return;
-    }
+    testkit::needs!("root", "rpmbuild", "rpm", "unshare", "strip", "git");
     let Some(old) = released("rpm") else { return };
     std::fs::copy(old, rpm().join("old.rpm")).unwrap();
     on_a_machine(

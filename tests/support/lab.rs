@@ -79,8 +79,12 @@ impl Lab {
 
     fn start(options: &[&str], names: &[&str]) -> Option<Lab> {
         let cluster = names.iter().any(|name| name.contains(':'));
-        if let Some(reason) = missing().or_else(|| if cluster { lacking(CLUSTER_TOOLS) } else { None }) {
-            testkit::skip(format_args!("no lab here: {reason}"));
+        let has = |needs: &str| testkit::has(&needs.split(' ').collect::<Vec<_>>());
+        if !has(NEEDS) || (cluster && !has(CLUSTER_NEEDS)) {
+            return None;
+        }
+        if let Some(reason) = namespace_error() {
+            testkit::skip(reason);
             return None;
         }
         static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -365,28 +369,14 @@ impl Shared {
     }
 }
 
-const TOOLS: &str = "ip unshare nsenter setpriv script dnsmasq sshd ssh-keygen perl ss make sudo ping";
-const CLUSTER_TOOLS: &str = "corosync corosync-qnetd corosync-qdevice pacemakerd crm_mon losetup mkfs.ext4 nft";
+const NEEDS: &str = "root ip unshare nsenter setpriv script dnsmasq sshd ssh-keygen perl ss make sudo ping";
+const CLUSTER_NEEDS: &str = "corosync corosync-qnetd corosync-qdevice pacemakerd crm_mon losetup mkfs.ext4 nft";
 
-/// Which of these tools are not installed.
-fn lacking(tools: &str) -> Option<String> {
-    let script = format!("for t in {tools}; do command -v $t >/dev/null || echo $t; done");
-    let lacking = Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
-    let lacking = String::from_utf8_lossy(&lacking).trim().replace('\n', ", ");
-    (!lacking.is_empty()).then(|| format!("needs {lacking} (tests/setup installs it)"))
-}
-
-/// The reason why no lab is possible here.
-fn missing() -> Option<String> {
+/// Why the namespaces of a host cannot be created here.
+fn namespace_error() -> Option<String> {
     static ANSWER: OnceLock<Option<String>> = OnceLock::new();
     ANSWER
         .get_or_init(|| {
-            if !nix::unistd::geteuid().is_root() {
-                return Some("needs root".into());
-            }
-            if let Some(reason) = lacking(TOOLS) {
-                return Some(reason);
-            }
             let tried = Command::new("unshare")
                 .args([
                     "--net", "--mount", "--pid", "--ipc", "--uts", "--cgroup", "--fork", "true",

@@ -13,13 +13,27 @@ pub mod sync;
 pub mod wizard;
 pub mod wizard_cluster;
 
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 pub use dsau::sys::samples::write_program;
+pub use nix::sys::signal::Signal;
+use nix::unistd::{Pid, User, geteuid};
 pub use testkit::project;
 
 /// How long a test waits for something that must happen: far longer than a slow and busy machine takes.
 pub const PATIENCE: Duration = Duration::from_secs(300);
+
+/// The account that runs the tests.
+pub fn user() -> User {
+    User::from_uid(geteuid()).unwrap().unwrap()
+}
+
+/// Sends a signal to a process, whose ID may be the content of a PID file.
+pub fn kill(pid: impl Display, signal: Signal) -> nix::Result<()> {
+    let pid = pid.to_string().trim().parse().map_err(|_| nix::Error::ESRCH)?;
+    nix::sys::signal::kill(Pid::from_raw(pid), signal)
+}
 
 /// Waits until something is true. `what` completes the sentence "timed out waiting for".
 #[track_caller]

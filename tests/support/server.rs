@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::PATIENCE;
+use crate::{PATIENCE, Signal};
 use dsau::fsx::{Select, SourceError};
 use dsau::keys::{KeyStore, PublicKey};
 use dsau::sync::{Options, Remote, connect};
@@ -65,10 +65,12 @@ impl Host {
         file
     }
 
-    /// Exchanges keys with another host.
+    /// Exchanges keys with another host. The key of a server is stored for root, that of a client for its user.
     pub fn meets(&self, other: &Host) {
-        self.store().trust("root", other.address, &other.key()).unwrap();
-        other.store().trust("root", self.address, &self.key()).unwrap();
+        for name in ["root", &crate::user().name] {
+            self.store().trust(name, other.address, &other.key()).unwrap();
+            other.store().trust(name, self.address, &self.key()).unwrap();
+        }
     }
 }
 
@@ -202,12 +204,8 @@ impl Master {
         }
     }
 
-    pub fn signal(&self, name: &str) {
-        let status = Command::new("kill")
-            .args([name, &self.child.0.id().to_string()])
-            .status()
-            .unwrap();
-        assert!(status.success());
+    pub fn signal(&self, signal: Signal) {
+        crate::kill(self.pid(), signal).unwrap();
     }
 
     pub fn options(&self, from: &Host) -> Options {

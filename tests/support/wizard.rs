@@ -278,7 +278,7 @@ impl Drop for Site {
         }
         for entry in fs::read_dir(&self.top).into_iter().flatten().flatten() {
             if let Ok(pid) = fs::read_to_string(entry.path().join(PID)) {
-                let _ = Command::new("kill").arg(pid.trim()).output();
+                let _ = crate::kill(pid, crate::Signal::SIGTERM);
             }
         }
     }

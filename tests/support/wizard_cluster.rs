@@ -147,7 +147,7 @@ impl Site {
     pub fn power_cut(&self, member: &str) {
         let (root, cluster) = (self.root(member), self.cluster_dir());
         if let Ok(pid) = fs::read_to_string(root.join(PID)) {
-            let _ = Command::new("kill").args(["-9", pid.trim()]).output();
+            let _ = crate::kill(pid, crate::Signal::SIGKILL);
         }
         fs::write(cluster.join("down").join(member), "").unwrap();
         self.dead.lock().unwrap().insert(member.to_string());

@@ -89,6 +89,7 @@ fn everything() -> Client {
 
 #[test]
 fn a_dry_run_changes_nothing_at_all_and_says_what_every_action_would_do() {
+    testkit::needs!("ps");
     let lab = everything();
     let before = tree(lab.top.path());
     let ran = lab.run(&["-n", "-q"]);

@@ -24,7 +24,7 @@ fn failed_command_is_reported_until_it_succeeds() {
 
 #[test]
 fn command_that_never_started_is_reported_until_dismissed() {
-    let client = triggered("first:: \"/bin/kill -9 $PPID\"");
+    let client = triggered("first:: \"/bin/true; kill -9 $PPID\"");
     assert_eq!(client.command(&["-K", "-Dfirst"]).output().unwrap().status.code(), None);
     assert_ran(&run(&client), 1, "did not finish");
     assert_ran(&client.run(&["--dismiss"]), 0, "Dismissed command");

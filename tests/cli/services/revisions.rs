@@ -142,7 +142,7 @@ fn unconfirmed_revision_is_reverted() {
     for (class, reloads) in [("-Dfine", "reload reload"), ("-Dcrash", "reload")] {
         let client = staged(&format!(
             "control: UndoDays = ( 0 )\n{SERVICE}\ncopy: any:: W/etc/a.conf dest=W/seen type=checksum define=changed
-             shellcommands: changed:: \"/bin/cat W/etc/a.conf >>W/triggered\" crash:: \"/bin/kill -9 $PPID\""
+             shellcommands: changed:: \"/bin/cat W/etc/a.conf >>W/triggered\" crash:: \"/bin/true; kill -9 $PPID\""
         ));
         golden(&client, "master_files/all/a.conf", Some("new\n"));
         golden(&client, "master_files/all/b.conf", Some("more\n"));

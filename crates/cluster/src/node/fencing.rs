@@ -142,9 +142,7 @@ mod tests {
     /// fence_dummy keeps the state of its outlets in a file, and parses its input as the agents of real devices do.
     #[test]
     fn real_agent_is_only_queried_and_must_see_a_running_node() {
-        if !testkit::has_program("fence_dummy") {
-            return;
-        }
+        testkit::needs!("fence_dummy");
         let top = tempfile::tempdir().unwrap();
         let file = top.path().join("outlet");
         let check = |given: &[(&str, &str)], running| {
@@ -161,9 +159,7 @@ mod tests {
 
     #[test]
     fn real_agent_gets_the_plug_of_the_file() {
-        if !testkit::has_program("fence_virsh") {
-            return;
-        }
+        testkit::needs!("fence_virsh");
         // A stand-in for ssh, with the shell of a hypervisor that knows the virtual machine "vm7".
         let top = tempfile::tempdir().unwrap();
         let ssh = top.path().join("ssh");
@@ -187,9 +183,7 @@ mod tests {
 
     #[test]
     fn unfencing_is_configured_or_refused() {
-        if !testkit::has_program("fence_scsi") {
-            return;
-        }
+        testkit::needs!("fence_scsi");
         let top = tempfile::tempdir().unwrap();
         let renamed = top.path().join("fence_san");
         std::os::unix::fs::symlink("/usr/sbin/fence_scsi", &renamed).unwrap();

@@ -189,9 +189,7 @@ mod tests {
 
     /// The messages for settings that follow good ones; empty if they are accepted.
     fn refusals(good: &str, check: impl Fn(&Settings) -> Result<(), SbdError>, table: &[(&str, &str)]) {
-        if !testkit::is_root() {
-            return;
-        }
+        testkit::needs!("root");
         let top = tempfile::tempdir().unwrap();
         let watchdog = top.path().join("watchdog");
         let number = makedev(WATCHDOG_NUMBER.0, WATCHDOG_NUMBER.1);
@@ -246,9 +244,7 @@ mod tests {
 
     #[test]
     fn timeouts_that_sbd_wrote_are_checked() {
-        if !testkit::is_root() || !testkit::has_program("sbd") {
-            return;
-        }
+        testkit::needs!("root", "sbd");
         let image = tempfile::NamedTempFile::new().unwrap();
         image.as_file().set_len(2 << 20).unwrap();
         let attached = Command::new("losetup")

@@ -208,10 +208,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("k.pub");
         fs::write(&file, format!("{KEY}\n")).unwrap();
-        let Ok(out) = std::process::Command::new("ssh-keygen").arg("-lf").arg(&file).output() else {
-            testkit::skip("no ssh-keygen");
-            return;
-        };
+        testkit::needs!("ssh-keygen");
+        let out = std::process::Command::new("ssh-keygen")
+            .arg("-lf")
+            .arg(&file)
+            .output()
+            .unwrap();
         let shown = String::from_utf8_lossy(&out.stdout).into_owned();
         let fingerprint = PublicKey::parse(KEY).unwrap().fingerprint();
         assert_eq!(shown.split_whitespace().nth(1), Some(fingerprint.as_str()));

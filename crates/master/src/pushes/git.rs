@@ -84,9 +84,7 @@ mod tests {
 
     #[test]
     fn repository_of_another_user_is_read_and_not_changed() {
-        if !testkit::is_root() || !testkit::has_program("git") {
-            return;
-        }
+        testkit::needs!("root", "git");
         let top = tempfile::tempdir().unwrap();
         fs::set_permissions(top.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let sh = |line: &str| {

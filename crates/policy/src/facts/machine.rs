@@ -393,7 +393,7 @@ mod tests {
         mode(dir.path(), 0o777);
         refused("its directory is owned by another user or writable by others");
         mode(dir.path(), 0o755);
-        if nix::unistd::geteuid().is_root() {
+        if testkit::has(&["root"]) {
             // Write access for a group other than 0 is refused.
             let group = |gid| std::os::unix::fs::chown(&module, None, Some(gid)).unwrap();
             group(65534);

@@ -56,9 +56,7 @@ fn pieces(running: &Running, paths: &[&str]) -> Vec<Vec<u8>> {
 #[test]
 fn private_file_has_its_own_packed_block() {
     // The client is root, and must own the private file.
-    if !testkit::is_root() {
-        return;
-    }
+    testkit::needs!("root");
     let running = Running::start(short(), |_| ());
     let root = running.dir.path().join("srv");
     for name in ["a", "b", "secret", "y", "z"] {

@@ -204,9 +204,7 @@ mod tests {
     #[test]
     fn hosts_file_counts_without_a_name_server() {
         use nix::mount::{MsFlags, mount};
-        if !nix::unistd::geteuid().is_root() {
-            return;
-        }
+        testkit::needs!("root");
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("hosts"), "192.0.2.9 web9.example.com\n").unwrap();
         std::fs::write(dir.path().join("resolv.conf"), "").unwrap();

@@ -10,7 +10,9 @@ fn arguments_survive_the_login_shell() {
         args: words.map(String::from).to_vec(),
         stdin: Vec::new(),
     });
-    let out = run_with_input(Command::new("/bin/sh").arg("-c").args(&command), b"").unwrap();
+    let mut shell = Command::new("/bin/sh");
+    shell.env("DSAU_ROOT", "/nonexistent").arg("-c").args(&command);
+    let out = run_with_input(&mut shell, b"").unwrap();
     assert_eq!(
         String::from_utf8(out.stdout).unwrap(),
         "[a b][it's][$(reboot)][`x`][!!][a\nb\n][][\\0101]"
@@ -21,7 +23,8 @@ fn arguments_survive_the_login_shell() {
 fn stand_in(dir: &std::path::Path, body: &str) -> SshRemote {
     let program = dir.join("ssh");
     let text = format!(
-        "#!/bin/sh\n[ \"$1\" != -E ] || {{ log=$2; shift 2; }}\nwhile [ \"$1\" != -- ]; do shift; done\nhost=$2\nshift 2\n{body}\n"
+        "#!/bin/sh\n[ \"$1\" != -E ] || {{ log=$2; shift 2; }}\nwhile [ \"$1\" != -- ]; do shift; done\nhost=$2\nshift 2\n\
+         export DSAU_ROOT=/nonexistent\n{body}\n"
     );
     // Written by another process: a fork of a parallel test could hold the file open and make exec fail (ETXTBSY).
     let mut command = Command::new("/bin/sh");

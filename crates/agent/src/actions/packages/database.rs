@@ -191,9 +191,7 @@ mod tests {
 
     #[test]
     fn dpkg_compares_versions() {
-        if !testkit::has_program("dpkg") {
-            return;
-        }
+        testkit::needs!("dpkg");
         let database = Database {
             manager: Manager::Dpkg,
             rpm: Vec::new(),

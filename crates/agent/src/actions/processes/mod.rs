@@ -341,10 +341,7 @@ mod tests {
 
     #[test]
     fn ps_lists_processes() {
-        if !std::path::Path::new("/bin/ps").exists() {
-            testkit::skip("no /bin/ps");
-            return;
-        }
+        testkit::needs!("ps");
         assert!(!ps(&OPTIONS.into()).unwrap().lines.is_empty());
     }
 }

@@ -139,10 +139,7 @@ fn no_descriptor_is_inherited() {
 
 #[test]
 fn other_user_has_no_groups_of_root() {
-    if !Uid::effective().is_root() {
-        testkit::skip("changing the user needs root");
-        return;
-    }
+    testkit::needs!("root");
     let mut command = sh("id -u; id -g; id -G");
     command.uid = Some(65534);
     command.gid = Some(65534);

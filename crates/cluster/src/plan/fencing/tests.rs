@@ -1,7 +1,7 @@
 use super::*;
 use crate::applied::Applied;
 use crate::plan::cib;
-use crate::plan::tests::{cluster, package, running, tool, tools, verify};
+use crate::plan::tests::{cluster, package, running, tool, verify};
 
 const WATCHDOG: &str = " FENCE_AGENT fence_watchdog\n";
 const SERVER: &str = "QS_HOST qs\n";
@@ -16,9 +16,7 @@ fn has_value(cib: &str, name: &str, value: &str) -> bool {
 
 #[test]
 fn nodes_register_with_scsi_fencing_before_packages_start() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     for (agent, unfences) in [("fence_scsi", true), ("fence_mpath", true), ("fence_ipmilan", false)] {
         let cib = cib_of(&cluster(3, &format!(" FENCE_AGENT {agent}\n"), ""));
         let (_, said) = tool(

@@ -136,7 +136,7 @@ proptest! {
 
     #[test]
     fn packages_survive_the_failure_of_any_node(cluster in cluster_file(), packages in packages()) {
-        if !tools() {
+        if !testkit::has(&["crm_verify"]) {
             return Ok(());
         }
         let all: Vec<&PackageConfig> = packages.iter().collect();

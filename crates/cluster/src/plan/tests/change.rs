@@ -42,9 +42,7 @@ fn later() -> Applied {
 
 #[test]
 fn patch_changes_what_differs_and_nothing_else() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let before = [package("web", ""), package("db", ""), package("old", "")];
     let text = cib(&cluster(3, FENCED, ""), &before, &Applied::default());
     // The administrator has a resource and a constraint; web is halted, and switching is disabled for db.
@@ -95,9 +93,7 @@ fn patch_changes_what_differs_and_nothing_else() {
 
 #[test]
 fn first_configuration_is_put_into_an_empty_one() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let empty = "<cib validate-with=\"pacemaker-3.9\" crm_feature_set=\"3.16.1\" admin_epoch=\"0\" epoch=\"4\" num_updates=\"7\">\
         <configuration><crm_config/><nodes><node id=\"1\" uname=\"n1\"/></nodes><resources/><constraints/></configuration><status/></cib>";
     let patch = difference(

@@ -39,15 +39,6 @@ pub(super) fn package(name: &str, rest: &str) -> PackageConfig {
 
 const FENCED: &str = " FENCE_AGENT fence_ipmilan\n FENCE_PARAMETER ip=NODE-power\n FENCE_PARAMETER password=\"<&'>\"\n";
 
-/// Whether Pacemaker's tools are installed. Where tests are said to be complete they must be.
-pub(super) fn tools() -> bool {
-    let found = Command::new("crm_verify").arg("--version").output().is_ok();
-    if !found {
-        testkit::skip("Pacemaker's tools are not installed");
-    }
-    found
-}
-
 /// Runs one of Pacemaker's tools on a configuration in a file; no cluster is involved.
 pub(super) fn tool(program: &str, args: &[&str], cib: &str) -> (bool, String) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
@@ -88,8 +79,7 @@ pub(super) fn running(cib: &str) -> Element {
 
 #[track_caller]
 pub(super) fn verify(cib: &str) {
-    if tools() {
-        let (fine, said) = tool("crm_verify", &["-V", "--xml-file", "FILE"], &running(cib).to_string());
-        assert!(fine && said.trim().is_empty(), "{said}");
-    }
+    testkit::needs!("crm_verify");
+    let (fine, said) = tool("crm_verify", &["-V", "--xml-file", "FILE"], &running(cib).to_string());
+    assert!(fine && said.trim().is_empty(), "{said}");
 }

@@ -104,9 +104,7 @@ const ORDER: &str = "NODE_NAME n2\nNODE_NAME n3\nNODE_NAME n1\n";
 
 #[test]
 fn configured_node_starts_on_the_first_and_stays_after_failover() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(3, &[package("web", ORDER)]);
     assert_eq!(cluster.run(&[]), "web@n2");
     assert_eq!(cluster.run(&["--node-down", "n2"]), "web@n3");
@@ -116,9 +114,7 @@ fn configured_node_starts_on_the_first_and_stays_after_failover() {
 
 #[test]
 fn node_without_a_capacity_is_not_limited() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let config = cluster(3, FENCED, "CAPACITY_NAME cpu\nCAPACITY_VALUE 80\n");
     let heavy = |name: &str| package(name, &format!("{ORDER}WEIGHT_NAME cpu\nWEIGHT_VALUE 50\n"));
     let mut cluster = Simulation::of(&config, &[heavy("web"), heavy("db")]);
@@ -128,9 +124,7 @@ fn node_without_a_capacity_is_not_limited() {
 
 #[test]
 fn automatic_failback_returns_to_the_primary_only() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(3, &[package("web", &format!("{ORDER}FAILBACK_POLICY AUTOMATIC\n"))]);
     assert_eq!(cluster.run(&[]), "web@n2");
     assert_eq!(cluster.run(&["--node-down", "n2", "--node-down", "n3"]), "web@n1");
@@ -140,9 +134,7 @@ fn automatic_failback_returns_to_the_primary_only() {
 
 #[test]
 fn min_package_node_spreads_packages_and_rotates_the_standby() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let packages = ["a", "b", "c"].map(|name| package(name, "FAILOVER_POLICY MIN_PACKAGE_NODE\n"));
     let mut cluster = Simulation::new(4, &packages);
     let start = cluster.run(&[]);
@@ -162,9 +154,7 @@ fn min_package_node_spreads_packages_and_rotates_the_standby() {
 
 #[test]
 fn min_package_node_with_automatic_failback_returns_to_the_primary() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let rest = format!("{ORDER}FAILOVER_POLICY MIN_PACKAGE_NODE\nFAILBACK_POLICY AUTOMATIC\n");
     let mut cluster = Simulation::new(3, &[package("other", "NODE_NAME n3\n"), package("web", &rest)]);
     assert_eq!(cluster.run(&[]), "other@n3 web@n2");
@@ -174,9 +164,7 @@ fn min_package_node_with_automatic_failback_returns_to_the_primary() {
 
 #[test]
 fn disabled_switching_spares_a_running_package_and_keeps_it_down_afterwards() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(3, &[package("web", &format!("{ORDER}AUTO_RUN NO\n"))]);
     assert_eq!(cluster.run(&[]), "web@-");
     cluster.attribute("n3", "sg-run-web", Some("1"));
@@ -197,9 +185,7 @@ fn disabled_switching_spares_a_running_package_and_keeps_it_down_afterwards() {
 
 #[test]
 fn fail_fast_resets_the_node_of_a_failed_service() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let service = "SERVICE_NAME mon\nSERVICE_FAIL_FAST_ENABLED";
     // The agent reports a dead service with `crm_resource --fail`, which counts as this operation.
     let failure = ["--op-inject", "web_asyncmon_0@n2=1"];
@@ -220,9 +206,7 @@ fn fail_fast_resets_the_node_of_a_failed_service() {
 
 #[test]
 fn disabled_node_keeps_its_package_but_gets_none() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(3, &[package("web", ORDER)]);
     cluster.attribute("n2", "sg-off-web", Some("1"));
     assert_eq!(cluster.run(&[]), "web@n3");
@@ -233,9 +217,7 @@ fn disabled_node_keeps_its_package_but_gets_none() {
 
 #[test]
 fn failed_service_moves_the_package_and_disables_the_node() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(2, &[package("web", "NODE_NAME n1\nNODE_NAME n2\n")]);
     assert_eq!(cluster.run(&[]), "web@n1");
     assert_eq!(cluster.run(&["--op-inject", "web_monitor_10000@n1=1"]), "web@n2");
@@ -244,9 +226,7 @@ fn failed_service_moves_the_package_and_disables_the_node() {
 
 #[test]
 fn lost_subnet_moves_the_package() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(3, &[package("web", &format!("{ORDER}SUBNET 10.0.0.0\n"))]);
     assert_eq!(cluster.run(&[]), "web@n2");
     cluster.attribute("n2", "sg-net-10.0.0.0", Some("0"));
@@ -259,9 +239,7 @@ fn lost_subnet_moves_the_package() {
 
 #[test]
 fn dependent_package_follows_the_one_it_needs() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let needs = |location: &str| {
         format!("{ORDER}DEPENDENCY_NAME d\nDEPENDENCY_CONDITION db = UP\nDEPENDENCY_LOCATION {location}\n")
     };
@@ -276,9 +254,7 @@ fn dependent_package_follows_the_one_it_needs() {
 
 #[test]
 fn run_script_decides_whether_another_node_is_tried() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     // The agent makes 6 (not configured) of the script's 1, and 1 (generic error) of its 2.
     for (status, place) in [(6, "web@-"), (1, "web@n3")] {
         let mut cluster = Simulation::new(3, &[package("web", ORDER)]);
@@ -289,9 +265,7 @@ fn run_script_decides_whether_another_node_is_tried() {
 
 #[test]
 fn package_that_cannot_be_halted_starts_nowhere_else_until_its_node_is_reset() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     for (rest, place) in [("", "web@-"), ("NODE_FAIL_FAST_ENABLED YES\n", "web@n3")] {
         let mut cluster = Simulation::new(3, &[package("web", &format!("{ORDER}SUBNET 10.0.0.0\n{rest}"))]);
         assert_eq!(cluster.run(&[]), "web@n2");
@@ -303,9 +277,7 @@ fn package_that_cannot_be_halted_starts_nowhere_else_until_its_node_is_reset() {
 
 #[test]
 fn what_cannot_run_stops_nothing_else() {
-    if !tools() {
-        return;
-    }
+    testkit::needs!("crm_verify");
     let need = |other: &str, place: &str| {
         format!("DEPENDENCY_NAME d\nDEPENDENCY_CONDITION {other} = UP\nDEPENDENCY_LOCATION {place}\n")
     };

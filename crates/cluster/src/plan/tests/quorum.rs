@@ -11,11 +11,8 @@ fn quorum(conf: &str) -> String {
 /// Has Corosync check a file. It wants a key, and to be one of the nodes itself.
 #[track_caller]
 fn accepted(conf: &str) {
-    let Ok(name) = nix::unistd::gethostname() else { return };
-    if Command::new("corosync").arg("-v").output().is_err() {
-        testkit::skip("Corosync is not installed");
-        return;
-    }
+    testkit::needs!("corosync");
+    let name = nix::unistd::gethostname().unwrap();
     let top = tempfile::tempdir().unwrap();
     let (file, key) = (top.path().join("corosync.conf"), top.path().join("key"));
     std::fs::write(&key, [7; 256]).unwrap();

@@ -178,6 +178,7 @@ fn group_file_comes_first_in_the_configuration() {
 
 #[test]
 fn pinned_key_moves_and_changed_key_is_refused() {
+    testkit::needs!("ssh-keygen");
     let home = Home::new();
     home.put(
         "known_hosts",
@@ -327,6 +328,7 @@ fn killed_script_leaves_whole_files() {
 
 #[test]
 fn user_key_is_made_once() {
+    testkit::needs!("ssh-keygen");
     let home = Home::new();
     let keys = |text: &str| {
         let lines = text.lines().filter(|line| line.starts_with("key "));

@@ -443,9 +443,7 @@ fn preserve_keeps_times_and_owners() {
     ok(&sent);
     assert_eq!(there.metadata().unwrap().mtime(), 1_000_000_000);
     assert_eq!(sent.outcome.sent, 0, "only the time differed");
-    if !nix::unistd::geteuid().is_root() {
-        return;
-    }
+    testkit::needs!("root");
     std::os::unix::fs::chown(&there, Some(12345), Some(54321)).unwrap();
     fs::set_permissions(&file, PermissionsExt::from_mode(0o6750)).unwrap();
     ok(&send(&files, to.path(), false));
