@@ -225,15 +225,15 @@ fn host_cannot_write_under_another_name() {
 #[test]
 fn flood_is_throttled_while_others_are_collected() {
     let server = LogServer::new(&["loud", "quiet"]);
-    server.write("etc/rc.config.d/clog", "CLOG_MAX_RATE=1K\n");
+    server.write("etc/rc.config.d/clog", "CLOG_MAX_RATE=1\n");
     server.write("journal/loud.command", "exec yes '__CURSOR=s=1\nMESSAGE=flood\n'");
-    let start = std::time::Instant::now();
     let _clogd = server.start();
+    // The pause after the first read lasts for hours.
     server.await_message("flood");
     server.log("quiet", 1, "MESSAGE=heard");
     server.await_message("heard");
     // One read of the pipe can exceed the limit.
-    assert!(server.run("clog -w loud").1.len() as u64 <= 1024 * (start.elapsed().as_secs() + 11) + (128 << 10));
+    assert!(server.run("clog -w loud").1.len() <= 128 << 10);
 }
 
 #[test]

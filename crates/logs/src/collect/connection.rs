@@ -204,7 +204,11 @@ impl<'a> Connection<'a> {
                 }
             }
             // Input that yields no lines counts too; the export format has about four times the bytes of the lines.
-            self.throttle(std::mem::take(&mut ingest.written).max(length as u64 / 8));
+            let pause = self.pause_after(std::mem::take(&mut ingest.written).max(length as u64 / 8));
+            if pause > COMMIT_INTERVAL {
+                ingest.writer.commit()?;
+            }
+            sleep(pause, self.stop);
             if length == buffer.len() {
                 (backlog, last_backlog) = (backlog.saturating_add(length), Instant::now());
             }
@@ -213,13 +217,13 @@ impl<'a> Connection<'a> {
         Ok(ingest.writer.commit()?)
     }
 
-    /// Waits while the host is above its rate. Its entries stay in its journal meanwhile.
-    fn throttle(&mut self, bytes: u64) {
-        if let Some(rate) = self.shared.settings.max_rate {
+    /// How long the host is above its rate. Its entries stay in its journal meanwhile.
+    fn pause_after(&mut self, bytes: u64) -> Duration {
+        self.shared.settings.max_rate.map_or(Duration::ZERO, |rate| {
             let now = Instant::now();
             self.within_rate = self.within_rate.max(now) + Duration::from_secs_f64(bytes as f64 / rate as f64);
-            sleep(self.within_rate.saturating_duration_since(now + BURST), self.stop);
-        }
+            self.within_rate.saturating_duration_since(now + BURST)
+        })
     }
 
     fn command(&self, cursor: Option<&str>) -> Command {
