@@ -21,7 +21,8 @@ pub struct Ran {
 impl Client {
     pub fn new() -> Client {
         let lab = Client {
-            top: tempfile::tempdir().unwrap(),
+            // A random name could end in W, which `policy` replaces.
+            top: tempfile::TempDir::with_suffix(".d").unwrap(),
         };
         fs::create_dir_all(lab.inputs()).unwrap();
         fs::create_dir(lab.w()).unwrap();
