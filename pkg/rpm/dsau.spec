@@ -12,7 +12,7 @@ Summary:        Keep many machines the same, and act on all of them
 License:        MIT OR Apache-2.0
 Group:          System/Management
 Packager:       The dsau developers
-Recommends:     openssh-clients, dbus
+Recommends:     openssh-clients, dbus, /usr/bin/ps
 Suggests:       dsau-spellings, net-snmp-utils, rsyslog
 
 %description
