@@ -411,7 +411,12 @@ fn changelog_starts_with_the_package_version() {
 
 #[test]
 fn public_functions_have_typed_errors() {
-    let untyped = regex::Regex::new(r"pub fn (\w+)[^{;]*-> Result<[^{;]*, (String|&\S* ?str)>\s*(where|\{)").unwrap();
+    let text = r"(B?String|&\S* ?str)";
+    let error = format!(r"({text}|(Vec|Box|Option)<{text}>|\([^()]*{text}[^()]*\))");
+    let untyped = regex::Regex::new(&format!(
+        r"pub fn (\w+)[^{{;]*-> Result<[^{{;]*, {error}>\s*(where|\{{)"
+    ))
+    .unwrap();
     for file in rust_files(&root().join("crates")) {
         let text = fs::read_to_string(&file).unwrap();
         let found = untyped.captures(&text).map(|found| found[1].to_string());

@@ -164,7 +164,7 @@ fn sandbox_probe() {
     let (dir, port) = (Path::new(dir), port.parse().unwrap());
     let held = File::open(dir).unwrap();
     match layers {
-        "all" => assert_eq!(confine::confine(65534, 65534).unwrap(), [""; 0]),
+        "all" => assert!(confine::confine(65534, 65534).unwrap().is_empty()),
         "landlock" => confine::landlock().unwrap(),
         "filter" => confine::filter().unwrap(),
         "user" => dsau::sys::identity::assume(Some(65534), Some(65534), None, None).unwrap(),

@@ -44,10 +44,21 @@ pub fn ignore(signals: &[Signal]) -> io::Result<()> {
     Ok(())
 }
 
+/// A layer of the sandbox that could not be entered.
+#[derive(Debug, thiserror::Error)]
+pub enum MissingLayer {
+    /// See [`landlock`].
+    #[error("this kernel does not support Landlock ({0})")]
+    Landlock(io::Error),
+    /// See [`filter`].
+    #[error("system calls cannot be filtered here ({0})")]
+    Filter(io::Error),
+}
+
 /// Confines this process, which must not have started threads yet: it changes to the user, loses all capabilities for good,
-/// cannot be traced, ends with its parent, and enters [`landlock`] and [`filter`]. Gives one sentence for each layer that
-/// this kernel lacks. After an error the process must end.
-pub fn confine(uid: u32, gid: u32) -> io::Result<Vec<String>> {
+/// cannot be traced, ends with its parent, and enters [`landlock`] and [`filter`]. Returns the layers that this kernel
+/// lacks. After an error the process must end.
+pub fn confine(uid: u32, gid: u32) -> io::Result<Vec<MissingLayer>> {
     umask(Mode::from_bits_truncate(0o077));
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     setrlimit(Resource::RLIMIT_FSIZE, 0, 0)?;
@@ -56,14 +67,11 @@ pub fn confine(uid: u32, gid: u32) -> io::Result<Vec<String>> {
     set_dumpable(false)?;
     set_pdeathsig(Signal::SIGKILL)?;
     set_no_new_privs()?;
-    let mut missing = Vec::new();
-    if let Err(error) = landlock() {
-        missing.push(format!("this kernel does not support Landlock ({error})"));
-    }
-    if let Err(error) = filter() {
-        missing.push(format!("system calls cannot be filtered here ({error})"));
-    }
-    Ok(missing)
+    let layers = [
+        landlock().map_err(MissingLayer::Landlock),
+        filter().map_err(MissingLayer::Filter),
+    ];
+    Ok(layers.into_iter().filter_map(Result::err).collect())
 }
 
 fn answer(value: libc::c_long) -> io::Result<libc::c_long> {

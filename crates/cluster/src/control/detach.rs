@@ -44,7 +44,7 @@ pub fn detach_node(
     member: &Member,
     packages: &[PackageConfig],
     say: Progress<'_>,
-) -> Result<Option<String>, ControlError> {
+) -> Result<Option<halt::LostRedundancy>, ControlError> {
     let (engine, node) = (Engine::new(member), member.name.as_str());
     let state = engine.state()?;
     let here = state.packages_on(Some(node));

@@ -77,14 +77,14 @@ pub fn halt_packages(
 
 /// Halts a node. Its packages move to other nodes if they may; the node keeps its vote. Without `force`, it must not run any package.
 /// Returns a warning if the next failure would do more than move packages.
-pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Option<String>, ControlError> {
+pub fn halt_node(member: &Member, force: bool, say: Progress<'_>) -> Result<Option<LostRedundancy>, ControlError> {
     let node = member.name.as_str();
     let state = halt_packages(&Engine::new(member), Some(node), format!("node {node}"), force, say)?;
     leave(member, &state)
 }
 
 /// Stops Pacemaker on a node that is in standby.
-pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<String>, ControlError> {
+pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostRedundancy>, ControlError> {
     let (engine, node) = (Engine::new(member), member.name.as_str());
     engine.set_left(node, true)?;
     member.ask(&Request::StopPacemaker)?;
@@ -93,21 +93,29 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<Strin
         log::warn!("the votes were not adjusted: {error}");
     }
     let server = engine.votes().is_ok_and(|votes| votes.has_server);
-    Ok(what_is_left(state, node, server))
+    Ok(lost_redundancy(state, node, server))
 }
 
 /// What the next failure would do, where that is more than moving packages.
-fn what_is_left(state: &EngineState, halted: &str, server: bool) -> Option<String> {
+#[derive(Debug, thiserror::Error)]
+pub enum LostRedundancy {
+    /// One node runs.
+    #[error("{0} is the last running node: nothing takes over if it fails")]
+    LastNode(String),
+    /// Two nodes of a larger cluster run, without a quorum server.
+    #[error(
+        "once the halted nodes are switched off, {0} and {1} have a quorum only together: if one fails, the other halts its \
+         packages; a quorum server (QS_HOST) would prevent this"
+    )]
+    BareQuorum(String, String),
+}
+
+fn lost_redundancy(state: &EngineState, halted: &str, server: bool) -> Option<LostRedundancy> {
     let running = state.nodes.iter().filter(|node| node.online && node.name != halted);
     let running: Vec<&str> = running.map(|node| node.name.as_str()).collect();
     match running[..] {
-        [last] => Some(format!(
-            "{last} is the last running node: nothing takes over if it fails"
-        )),
-        [one, other] if !server && state.nodes.len() > 2 => Some(format!(
-            "once the halted nodes are switched off, {one} and {other} have a quorum only together: if one fails, the other halts its \
-             packages; a quorum server (QS_HOST) would prevent this"
-        )),
+        [last] => Some(LostRedundancy::LastNode(last.into())),
+        [one, other] if !server && state.nodes.len() > 2 => Some(LostRedundancy::BareQuorum(one.into(), other.into())),
         _ => None,
     }
 }
@@ -146,7 +154,7 @@ mod tests {
                 nodes: (0..of).map(node).collect(),
                 ..EngineState::default()
             };
-            what_is_left(&state, "n1", server)
+            lost_redundancy(&state, "n1", server).map(|warning| warning.to_string())
         };
         assert!(
             left(3, 3, false)

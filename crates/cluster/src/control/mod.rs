@@ -19,7 +19,7 @@ mod votes;
 pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
 pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
-pub use halt::{halt_cluster, halt_node, halt_packages};
+pub use halt::{LostRedundancy, halt_cluster, halt_node, halt_packages};
 pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;
 pub use packages::{Packages, running_on};

@@ -86,6 +86,7 @@ fn start(
         timeouts: Timeouts::default(),
         max_connections: AtomicUsize::new(parameters.max_connections),
     };
+    let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
     Ok((Arc::new(context), acceptor, missing.join("; ")))
 }
 

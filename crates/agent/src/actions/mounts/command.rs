@@ -43,8 +43,18 @@ pub fn unmounting(query: &Query<'_>, target: &BString, more: &str) -> Vec<BStrin
     words
 }
 
-/// The error is one sentence; true: the time limit was reached.
-pub fn run(words: Vec<BString>, limit: Duration) -> Result<(), (String, bool)> {
+/// Each variant begins with the command line.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error("{0} timed out after {limit} s", limit = .1.as_secs())]
+    TimedOut(BString, Duration),
+    #[error("{0} exited with status {1}: {2}")]
+    Failed(BString, i32, BString),
+    #[error("cannot run {0}: {1}")]
+    NotStarted(BString, std::io::Error),
+}
+
+pub fn run(words: Vec<BString>, limit: Duration) -> Result<(), CommandError> {
     let shown = BString::from(bstr::join(" ", &words));
     let mut command = Command::new(Argv::Direct(words));
     command.timeout = Some(limit);
@@ -58,12 +68,11 @@ pub fn run(words: Vec<BString>, limit: Duration) -> Result<(), (String, bool)> {
         });
         (outcome, BString::from(bstr::join("; ", said)))
     });
-    let late = || (format!("{shown} timed out after {} s", limit.as_secs()), true);
     match ran {
-        None => Err(late()),
+        None => Err(CommandError::TimedOut(shown, limit)),
         Some((Ok(outcome), _)) if outcome.success() => Ok(()),
-        Some((Ok(outcome), _)) if outcome.timed_out => Err(late()),
-        Some((Ok(outcome), said)) => Err((format!("{shown} exited with status {}: {said}", outcome.status), false)),
-        Some((Err(error), _)) => Err((format!("cannot run {shown}: {error}"), false)),
+        Some((Ok(outcome), _)) if outcome.timed_out => Err(CommandError::TimedOut(shown, limit)),
+        Some((Ok(outcome), said)) => Err(CommandError::Failed(shown, outcome.status, said)),
+        Some((Err(error), _)) => Err(CommandError::NotStarted(shown, error)),
     }
 }

@@ -122,7 +122,7 @@ fn taken(run: &mut Run<'_>, entry: &FstabEntry, mounts: &Mounts) {
 fn by_command(run: &mut Run<'_>, line: &BString, missing: &[FstabEntry]) {
     run.effects.report.inform(format_args!("Executing {line}"));
     let result = command::run(process::split(line), command::limit(&run.query));
-    if let Err((why, _)) = &result {
+    if let Err(why) = &result {
         run.effects
             .report
             .error(format_args!("Some file systems were not mounted: {why}"));
@@ -151,8 +151,8 @@ pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BStri
             let mounts = Mounts::read().unwrap_or_default();
             arrived(run, entry, &mounts)
         }
-        Err((why, late)) => {
-            if late {
+        Err(why) => {
+            if matches!(why, command::CommandError::TimedOut(..)) {
                 dead.insert(server);
             }
             run.effects

@@ -94,7 +94,7 @@ fn unmount(run: &mut Run<'_>, source: &BString, target: &BString, force: bool) -
         ));
         result = command::run(command::unmounting(&run.query, target, "-l"), limit);
     }
-    result.map_err(|(why, _)| format!("cannot unmount {source} from {target}: {why}"))?;
+    result.map_err(|why| format!("cannot unmount {source} from {target}: {why}"))?;
     let still = Mounts::read().unwrap_or_default();
     if still
         .0
