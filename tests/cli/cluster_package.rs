@@ -334,10 +334,7 @@ fn killed_agent_leaves_a_half_start_that_is_halted() {
     agent.wait().unwrap();
     let script = node.read("script").trim().parse().unwrap();
     assert!(alive(script));
-    assert_eq!(
-        node.run("monitor"),
-        (1, "the start of the package did not complete".to_string())
-    );
+    assert_eq!(node.run("monitor"), (1, "package startup did not complete".to_string()));
     assert_eq!(node.status("stop"), 0);
     assert!(!alive(script));
     assert_eq!(

@@ -306,12 +306,12 @@ fn a_password_is_asked_once_for_all_hosts_and_again_where_it_was_refused() {
         .env_remove("SSH_ASKPASS");
     let mut terminal = rexpect::session::spawn_command(command, Some(300_000)).unwrap();
     terminal
-        .exp_string("password of root on 3 hosts, ask[1-3] (Enter alone: asked for each): ")
+        .exp_string("password of root on 3 hosts, ask[1-3] (press Enter to be asked for each): ")
         .unwrap();
     std::thread::sleep(std::time::Duration::from_millis(200));
     terminal.send_line("same").unwrap();
     terminal
-        .exp_string("password of root on ask3 (Enter alone: leave it out): ")
+        .exp_string("password of root on ask3 (press Enter to skip): ")
         .unwrap();
     std::thread::sleep(std::time::Duration::from_millis(200));
     terminal.send_line("o'ther").unwrap();

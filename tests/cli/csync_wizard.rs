@@ -593,6 +593,6 @@ fn summary_names_the_enabled_examples() {
     assert_eq!(prepared.unwrap(), Exit::Done, "{said}");
     let (exit, screen) = site.menu("\n1\nn\n\n\n9\n");
     assert_eq!(exit, Exit::Done, "{screen}");
-    let enabled = "Of the actions in the template these are enabled: files, cron. All others are disabled (commented out). Uncomment";
+    let enabled = "The following actions in the template are enabled: files, cron. All others are disabled (commented out). Uncomment";
     assert!(words(&screen).contains(enabled), "{screen}");
 }

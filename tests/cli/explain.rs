@@ -34,7 +34,7 @@ fn a_path_is_told_with_its_rules_in_order_and_which_has_the_last_word() {
         [
             "10:3: copy: (any:: holds, turn 1 of 2) copies it from T/src/a: mode=600 [decides existence, content]",
             "12:5: copy: (nobody:: does not hold, turn 1 of 2) copies it from T/other:",
-            "8:5: files: (mine:: holds, turn 2 of 2) checks it in the sweep of T/d: recurse=inf mode=640 action=fixall [decides mode]",
+            "8:5: files: (mine:: holds, turn 2 of 2) checks it in the recursive scan of T/d: recurse=inf mode=640 action=fixall [decides mode]",
         ]
     );
     assert_eq!((said.status, said.err.as_str()), (0, ""));
@@ -63,7 +63,7 @@ fn a_class_is_told_with_its_definers_and_the_rules_it_guards() {
     assert_eq!(said.out[0], "class nobody is not set now: no statement sets it");
     assert_eq!(said.status, 0, "a rule asks for it");
     let said = fixture.run(&["-D", "nobody", "--explain", "nobody"], POLICY);
-    assert!(said.out[0].ends_with("or given with -D"), "{:?}", said.out);
+    assert!(said.out[0].ends_with("or is given with -D"), "{:?}", said.out);
     let said = fixture.run(&["--explain", "nothing_at_all"], POLICY);
     assert_eq!(said.status, 1);
     assert!(said.has("nothing sets or uses nothing_at_all"), "{:?}", said.out);

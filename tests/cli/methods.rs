@@ -197,7 +197,7 @@ fn a_method_that_cannot_be_trusted_or_understood_is_a_promise_not_kept() {
         ("Echo(x) action=cf.echo owner=no_such_user", "Unknown user no_such_user"),
         (
             "Echo(x) action=cf.echo chroot=/no/such/root",
-            "Cannot set the owner, group, root or directory of the method",
+            "Cannot set the method's owner, group, root or working directory",
         ),
     ] {
         failed(&call(rule), why);

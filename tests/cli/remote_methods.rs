@@ -343,7 +343,7 @@ fn only_hosts_of_method_peers_are_called_and_asked() {
         peers: "a.lab c.lab",
         ..PLAIN
     });
-    said.says("method Echo: b.lab is not one of MethodPeers");
+    said.says("method Echo: b.lab is not listed in MethodPeers");
     assert!(said.status == 1 && !exists(&pair.a.host.work("rpc_out")));
     pair.a(&PLAIN);
     let said = pair.b(&How {

@@ -274,8 +274,8 @@ fn running_scheduler_is_noticed_first() {
     let (_, screen) = site.menu("\n1\nn\n\n9\n");
     cfexecd.kill().unwrap();
     cfexecd.wait().unwrap();
-    let told = "cfexecd is running on this system. It may start cfagent while the configuration is being changed: stop it for \
-                the time being with '/sbin/init.d/cfexecd stop'.";
+    let told = "cfexecd is running on this system. It may start cfagent while the configuration is being changed: \
+                stop it temporarily with '/sbin/init.d/cfexecd stop'.";
     assert!(words(&screen).contains(told), "{screen}");
 }
 

@@ -170,10 +170,10 @@ fn one_password_question_for_all_hosts() {
         "csshsetup --yes-host-keys client[1-3]",
         &[
             (
-                "password of root on 3 hosts, client[1-3] (Enter alone: asked for each): ",
+                "password of root on 3 hosts, client[1-3] (press Enter to be asked for each): ",
                 PASSWORD,
             ),
-            ("password of root on client3 (Enter alone: leave it out): ", "other"),
+            ("password of root on client3 (press Enter to skip): ", "other"),
         ],
     );
     for host in ["client1", "client2", "client3"] {
@@ -202,7 +202,7 @@ fn one_password_question_for_all_hosts() {
     );
     // A wrong password can be typed again.
     lab.ok("master", "csshsetup --undo client1");
-    let again = "refused; password of root on client1 (Enter alone: leave it out): ";
+    let again = "refused; password of root on client1 (press Enter to skip): ";
     let ran = typed(
         &lab,
         "csshsetup --yes-host-keys client1",
@@ -368,7 +368,7 @@ fn check_names_the_reason_and_changes_nothing() {
     let shown = typed(
         &lab,
         "csshsetup -t 3 --check --ask-password 'client[1-7]' nowhere; echo status $?",
-        &[("password of root, to look for the reason on client2: ", PASSWORD)],
+        &[("password of root, to diagnose the problem on client2: ", PASSWORD)],
     );
     for part in [
         "client1: works: 10.78.1.2 port 22, OpenSSH_",

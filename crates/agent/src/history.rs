@@ -135,7 +135,7 @@ pub(super) fn keep(parts: &mut RunParts<'_>) {
         Ok(None) => {}
         Ok(Some(damage)) => parts.report.error(damage),
         Err(error) => parts.report.error(format_args!(
-            "Cannot record the statistics of this run, in {}: {error}",
+            "Cannot record the statistics of this run in {}: {error}",
             store.dir().display()
         )),
     };

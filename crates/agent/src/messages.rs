@@ -95,7 +95,7 @@ pub(super) fn conclude(parts: &mut RunParts<'_>, run: RunSummary, keeps: bool) {
         Ok(None) => {}
         Ok(Some(damage)) => parts.report.error(damage),
         Err(error) => parts.report.error(format_args!(
-            "Cannot record the result of this run, in {}: {error}",
+            "Cannot record the result of this run in {}: {error}",
             store.dir().display()
         )),
     }

@@ -158,7 +158,7 @@ impl Run<'_> {
         if connected.as_ref().is_ok_and(|remote| !remote.supports_revisions()) {
             (self.note)(
                 host,
-                "its version of dsau cannot revert by itself if the change cuts it off",
+                "its version of dsau cannot revert automatically if the change makes it unreachable",
             );
         }
         CallResult {
@@ -188,7 +188,7 @@ impl Run<'_> {
             )),
             Ok(None) => Some((
                 FailureKind::Unable,
-                format!("{} has a version of dsau that cannot preview", host.name),
+                format!("{} has a version of dsau that does not support previews", host.name),
             )),
             Err(error) => Some(failure(&host.name, &error)),
         };

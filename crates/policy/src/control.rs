@@ -287,7 +287,7 @@ impl Evaluation<'_> {
                 self.error(
                     pos,
                     message,
-                    Some("its first word is the program that cfrun starts here"),
+                    Some("its first word must be the program that cfrun starts on this host"),
                 );
             }
             Some("repository") if !text.starts_with(b"/") && !text.contains(&b'$') => {

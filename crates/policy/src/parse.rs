@@ -133,7 +133,7 @@ impl<'a> Parser<'a> {
                     self.error(
                         pos,
                         "syntax error: text before the first section",
-                        Some("a policy begins with a section such as 'control:'".into()),
+                        Some("a policy must begin with a section such as 'control:'".into()),
                     );
                     self.skipping = true;
                     self.cursor.skip_line();

@@ -395,7 +395,7 @@ impl<'a> Parser<'a> {
                 self.cursor.skip_blank();
                 if self.cursor.peek() != Some(b':') {
                     let text = format!("syntax error: '{key}' is not followed by ':'");
-                    self.error(pos, text, Some("items are written name: \"value\"".into()));
+                    self.error(pos, text, Some("items must be written as name: \"value\"".into()));
                     continue;
                 }
                 self.cursor.at += 1;

@@ -300,7 +300,7 @@ fn describe(request: &Request) -> &'static str {
         Request::Want { .. } => "a list of files",
         Request::Exec { .. } => "a request to run the agent",
         Request::Cut { .. } => "a request for chunks",
-        Request::Owners { .. } => "a request for names of owners",
+        Request::Owners { .. } => "a request for owner names",
         Request::Ranges { .. } => "a request for parts of a file",
         Request::Policy(_) => "the name of its policy",
         Request::Report(_) => "the report of a run",

@@ -193,7 +193,7 @@ pub fn prepare(host: &str, run: &str, master: &ResolvedHost, key: &PublicKey) ->
 /// Restores the state before this run, if the run has changed this client.
 pub(super) fn undo(host: &str, run: &str, master: &ResolvedHost) -> ClientStep<()> {
     let call = call(host, scripts::UNDO, of_run(run, master), b"");
-    simple_step("restoring the earlier state", call, |_| Ok(()))
+    simple_step("restoring the previous state", call, |_| Ok(()))
 }
 
 /// Trusts the key of the master at the master's addresses.

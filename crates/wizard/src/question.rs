@@ -66,7 +66,7 @@ pub const STOP: Question = Question {
     prompt: "cfservd is running on this system. Stop it and reconfigure? [Y]:",
     default: "Y",
     help: "A system must not serve files while its configuration is being changed. cfservd is started again at the end. If \
-           cron or cfexecd starts cfagent here, disable that for the time being.",
+           cron or cfexecd starts cfagent here, disable it temporarily.",
 };
 
 /// `--undo`, after what follows from it.
@@ -82,8 +82,8 @@ pub const UNDO: Question = Question {
 pub const FINISH: Question = Question {
     prompt: "Finish it now? [N]:",
     default: "N",
-    help: "Answer y to repeat the last run from its beginning. Answer n to undo its changes: this system and the \
-           clients are then as they were before it.",
+    help: "Answer y to repeat the last run from its beginning. Answer n to undo its changes: \
+           this system and the clients then return to their previous state.",
 };
 
 /// Parses y, yes, n or no.

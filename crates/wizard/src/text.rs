@@ -70,7 +70,7 @@ pub fn completed(main: &str, manuals: &str, enabled: &[String]) -> String {
     let disabled = match enabled {
         [] => "All the actions in the template are disabled by default (commented out).".to_string(),
         names => format!(
-            "Of the actions in the template these are enabled: {}. All others are disabled (commented out).",
+            "The following actions in the template are enabled: {}. All others are disabled (commented out).",
             names.join(", ")
         ),
     };
@@ -135,8 +135,8 @@ them. Every managed client must be reachable; otherwise nothing is changed.";
 /// A warning: cfexecd may start cfagent while the configuration changes.
 pub fn scheduler(init: &std::path::Path) -> String {
     format!(
-        "cfexecd is running on this system. It may start cfagent while the configuration is being changed: stop it for the time \
-         being with '{} stop'.\n",
+        "cfexecd is running on this system. It may start cfagent while the configuration is being changed: \
+         stop it temporarily with '{} stop'.\n",
         init.join("cfexecd").display()
     )
 }

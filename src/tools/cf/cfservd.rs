@@ -283,7 +283,7 @@ impl Daemon {
             match written {
                 Ok(None) => {}
                 Ok(Some(damage)) => warn!("{damage}"),
-                Err(error) => warn!("cannot record which clients connected, in {}: {error}", dir.display()),
+                Err(error) => warn!("cannot record client connections in {}: {error}", dir.display()),
             }
         };
         self.notes = thread::Builder::new().name("clients".into()).spawn(work).ok();

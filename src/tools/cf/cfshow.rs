@@ -114,7 +114,7 @@ fn show(options: &Options, query: &Query, views: &[&View]) -> Result<Exit, Fail>
         let lines = (view.lines)(query).map_err(|error| {
             let fail = Fail::new(Exit::Failed, format!("cannot read {}", path.display())).because(&error);
             match error.kind() {
-                std::io::ErrorKind::PermissionDenied => fail.hint("only root can read the state of a machine"),
+                std::io::ErrorKind::PermissionDenied => fail.hint("only root can read this machine's state"),
                 std::io::ErrorKind::InvalidData => {
                     fail.hint("it may belong to another view; the next run of cfagent renames a damaged file")
                 }

@@ -74,7 +74,7 @@ impl UndoHistory {
         let place = self.state.join("undo");
         let fail = Fail::new(Exit::Code(1), format!("cannot read {}", place.display())).because(error);
         match error.kind() {
-            io::ErrorKind::PermissionDenied => fail.hint("only root can read the state of a machine"),
+            io::ErrorKind::PermissionDenied => fail.hint("only root can read this machine's state"),
             _ => fail,
         }
     }

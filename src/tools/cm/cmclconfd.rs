@@ -7,7 +7,7 @@ use dsau_cluster::node::NodeAgent;
 
 pub static TOOL: Tool = Tool {
     name: "cmclconfd",
-    about: "Serve the cm commands of other nodes on standard input and output",
+    about: "Handle cm commands from other nodes on standard input and output",
     section: 8,
     place: InstallDir::Sbin,
     options: |command| command,

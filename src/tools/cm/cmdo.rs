@@ -9,7 +9,7 @@ use dsau_base::diag::{Exit, Fail};
 
 pub static TOOL: Tool = Tool {
     name: "cmdo",
-    about: "Run a command on each node of the cluster in turn",
+    about: "Run a command on each cluster node in turn",
     section: 8,
     place: InstallDir::Sbin,
     options: Options::augment_args,

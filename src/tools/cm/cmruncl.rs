@@ -103,7 +103,7 @@ fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     refuse_running(&nodes)?;
     // The cluster would start them a second time.
     refuse_detached(&nodes, |_| true)
-        .map_err(|error| super::fail(error).hint("start the cluster with that node too"))?;
+        .map_err(|error| super::fail(error).hint("include that node when starting the cluster"))?;
     let probed = distribute::probe(&nodes).into_iter().zip(&nodes.members);
     let halted: BTreeSet<String> = probed
         .filter(|(info, _)| info.as_ref().is_ok_and(|info| !info.pacemaker))

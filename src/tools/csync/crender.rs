@@ -13,7 +13,7 @@ use dsau_base::template::{self, Language, TemplateError, Values};
 
 pub static TOOL: Tool = Tool {
     name: "crender",
-    about: "Fill in the tokens of a template",
+    about: "Substitute the tokens in a template",
     section: 1,
     place: InstallDir::Bin,
     options: Options::augment_args,

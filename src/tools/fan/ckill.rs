@@ -120,7 +120,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(Fail::usage("no processes are selected").hint("name them, or select them with -m or -o"));
     }
     if filter.has_empty_pattern() {
-        let fail = Fail::usage("the expression of -m is empty and matches every process");
+        let fail = Fail::usage("the -m expression is empty and matches every process");
         return Err(fail.hint("use -m . to select all processes"));
     }
     let targets = Targets::from_args(&options.targets, &GroupsOf::Dsau)?;

@@ -54,7 +54,7 @@ pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
             21 => answer.clear(),
             0 => {}
             other if answer.len() < MAX_PASSWORD => answer.push(other),
-            _ => return Err(io::Error::other("the answer is too long")),
+            _ => return Err(io::Error::other("the response is too long")),
         }
     }
 }

@@ -90,7 +90,7 @@ pub fn retry(
         return Err(unusable(&format!("{shown}: it is a report of {}", run.tool)));
     }
     if !run.exact {
-        return Err(unusable(&format!("{shown}: {what} in it is not valid UTF-8")));
+        return Err(unusable(&format!("{shown}: {what} is not valid UTF-8")));
     }
     if run.stdin && !others.stdin {
         return Err(

@@ -355,7 +355,7 @@ impl<'a> Reader<'a> {
     fn end(self) -> Result<(), Malformed> {
         match self.lines.first() {
             None => Ok(()),
-            Some((key, _)) => Err(Malformed(format!("it has the unknown field {}", key.as_bstr()))),
+            Some((key, _)) => Err(Malformed(format!("it has an unknown field {}", key.as_bstr()))),
         }
     }
 }
@@ -431,7 +431,7 @@ mod tests {
             ),
             ("NAME: Simple", "NAME: a b", "it has an invalid method name"),
             ("NAME: Simple\n", "", "it has no NAME line"),
-            ("NONCE", "NONSENSE: x\nNONCE", "it has the unknown field NONSENSE"),
+            ("NONCE", "NONSENSE: x\nNONCE", "it has an unknown field NONSENSE"),
             ("TIMESTAMP: 0", "TIMESTAMP: now", "TIMESTAMP is not a number"),
             ("REPLYTO: ", "REPLYTO: ../etc", "it has an invalid host name"),
             ("SERVER: ", "no header\nSERVER: ", "it has a malformed header line"),

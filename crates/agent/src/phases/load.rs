@@ -74,7 +74,7 @@ impl AgentRun<'_> {
                 let report = &mut self.parts()?.report;
                 say_errors(report, &errors);
                 report.error(format_args!(
-                    "the {UPDATE} that was fetched is broken, see above: the last valid one stays in effect"
+                    "the {UPDATE} that was fetched is broken (see above); the last valid one stays in effect"
                 ));
             }
         }

@@ -28,7 +28,7 @@ impl AgentRun<'_> {
         let parts = self.parts()?;
         if let Err(error) = called.enter() {
             parts.report.error(format_args!(
-                "Cannot set the owner, group, root or directory of the method: {error}"
+                "Cannot set the method's owner, group, root or working directory: {error}"
             ));
             return Err(EarlyExit(1));
         }
@@ -51,7 +51,7 @@ impl AgentRun<'_> {
         let counts = self.counts;
         if let Some(Err(error)) = self.called.take().map(|called| called.finish(counts)) {
             let report = &mut self.parts()?.report;
-            report.error(format_args!("The answer of the method cannot be written: {error}"));
+            report.error(format_args!("Cannot write the method's answer: {error}"));
             return Err(EarlyExit(1));
         }
         Ok(())

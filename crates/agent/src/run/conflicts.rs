@@ -105,7 +105,7 @@ impl Effects<'_> {
             return;
         }
         let text = format_args!(
-            "{} is changed by two rules, {}:{} and {}:{}: both happen on every run. Remove one of them",
+            "{} is changed by two rules, {}:{} and {}:{}: both changes are made on every run. Remove one of the rules",
             path.display(),
             old.file,
             old.line,

@@ -206,7 +206,7 @@ impl<'a> Expander<'a> {
         match self.work {
             0..=MAX_WORK => Ok(()),
             _ => Err(ListError::limit(
-                "the list is too complex: it processes the same hosts too often",
+                "the list is too complex: it processes the same hosts too many times",
             )),
         }
     }

@@ -156,7 +156,9 @@ fn nodes(word: &str) -> Result<HostSet, ListError> {
         let (ranges, after) = inside.split_once(']').unwrap_or((inside, ""));
         ranges.split(',').try_for_each(check_range)?;
         if after.trim_start_matches(|c: char| c.is_ascii_digit()).starts_with('[') {
-            return Err(ListError::new(format!("'{word}': two brackets need text between them")));
+            return Err(ListError::new(format!(
+                "'{word}': adjacent ranges must be separated by text"
+            )));
         }
         rest = after;
     }

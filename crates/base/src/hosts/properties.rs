@@ -213,7 +213,7 @@ fn circular_references_end() {
     };
     assert!(why("^1").ends_with("more than 8 deep"));
     assert!(why("@ring1").ends_with("'@t:ring1' includes itself: @t:ring1 -> @t:ring2 -> @t:ring1"));
-    let work = "the list is too complex: it processes the same hosts too often";
+    let work = "the list is too complex: it processes the same hosts too many times";
     assert!(why("@same").ends_with(work));
     let again = "@all".to_string() + &"!n1".repeat(1000);
     assert!(why(&again).ends_with(work));

@@ -11,7 +11,7 @@ const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
     /// A file cut in the middle, or one that was edited as if it were ASCII.
-    #[error("the text is UTF-16, but damaged here; save it as UTF-8")]
+    #[error("invalid UTF-16 sequence; save it as UTF-8")]
     Utf16 {
         /// Counted from 1.
         line: usize,

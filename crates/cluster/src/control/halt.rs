@@ -90,7 +90,7 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
     member.ask(&Request::StopPacemaker)?;
     // If this fails, the halted node still counts, and the cluster may lose quorum with the next node that fails.
     if let Err(error) = engine.adjust_votes(state, Some(node)) {
-        log::warn!("the votes were not adjusted: {error}");
+        log::warn!("cannot adjust the quorum votes: {error}");
     }
     let server = engine.votes().is_ok_and(|votes| votes.has_server);
     Ok(lost_redundancy(state, node, server))
@@ -104,7 +104,7 @@ pub enum LostRedundancy {
     LastNode(String),
     /// Two nodes of a larger cluster run, without a quorum server.
     #[error(
-        "once the halted nodes are switched off, {0} and {1} have a quorum only together: if one fails, the other halts its \
+        "once the halted nodes are powered off, {0} and {1} have quorum only together: if one fails, the other halts its \
          packages; a quorum server (QS_HOST) would prevent this"
     )]
     BareQuorum(String, String),
@@ -159,7 +159,7 @@ mod tests {
         assert!(
             left(3, 3, false)
                 .unwrap()
-                .contains("n2 and n3 have a quorum only together")
+                .contains("n2 and n3 have quorum only together")
         );
         assert!(left(2, 3, false).unwrap().contains("n2 is the last running node"));
         assert_eq!(left(3, 3, true), None);

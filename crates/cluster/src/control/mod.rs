@@ -61,7 +61,7 @@ pub enum ControlError {
         halt: String,
     },
     /// It is in force, and a step after that has failed.
-    #[error("the new configuration is in effect, but a later step failed: {0}")]
+    #[error("the new configuration is in effect, but a subsequent step failed: {0}")]
     Unfinished(Box<ControlError>),
     /// Another part of the cluster may be changed, too.
     #[error("this part of the cluster has no quorum, so its configuration cannot be changed")]
@@ -216,7 +216,7 @@ impl ControlError {
                 Some(format!("halt both packages: 'cmhaltpkg {by} {package}'"))
             }
             ControlError::HaltFailed { package, node } => Some(format!(
-                "see its log on {node}; after the repair: 'cmmodpkg -e -n {node} {package}'"
+                "see its log on {node}; once fixed, run 'cmmodpkg -e -n {node} {package}'"
             )),
             ControlError::Detached { node, .. } => Some(format!(
                 "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"

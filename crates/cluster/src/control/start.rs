@@ -208,7 +208,7 @@ pub fn run_node(
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
     let _ = engine.forget_fencing(&member.name);
     if let Err(error) = engine.adjust_votes(&state, None) {
-        log::warn!("the votes were not adjusted: {error}");
+        log::warn!("cannot adjust the quorum votes: {error}");
     }
     Ok(())
 }
@@ -240,7 +240,7 @@ pub fn waiting(state: &EngineState) -> Option<(String, String)> {
         return None;
     }
     let what = format!(
-        "no quorum on {}: no package starts before {} joins",
+        "no quorum on {}: no package starts until {} joins",
         present.join(", "),
         missing.join(" or ")
     );
@@ -297,7 +297,7 @@ mod tests {
         state.dc = Some("n1".into());
         let (what, hint) = waiting(&state).unwrap();
         assert!(
-            what.contains("before n3 joins") && hint.contains("'cmruncl -n n1 -n n2'"),
+            what.contains("until n3 joins") && hint.contains("'cmruncl -n n1 -n n2'"),
             "{what}; {hint}"
         );
         state.quorate = true;

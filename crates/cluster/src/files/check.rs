@@ -81,13 +81,13 @@ fn without_effect(config: &ClusterConfig, notes: &mut Notes) {
     }
     for rule in &config.access {
         if let Some(name) = rule.users.iter().find(|name| !AccessRule::can_name(name)) {
-            let warning = format!("'{name}' is not a valid login name, so nobody gets this role");
+            let warning = format!("'{name}' is not a valid login name, so the role is not granted");
             warn(&rule.users.pos, warning);
         }
         if let AccessHost::Named(host) = &rule.host
             && config.node(host.split('.').next().unwrap_or_default()).is_none()
         {
-            let warning = format!("{host} is not a node of the cluster, so nobody gets this role");
+            let warning = format!("{host} is not a node of the cluster, so the role is not granted");
             warn(&rule.users.pos, warning);
         }
     }

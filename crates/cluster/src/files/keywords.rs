@@ -49,7 +49,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "QS_HOST",
-        "The host of the quorum server, outside the cluster. It decides which half of a split cluster continues.",
+        "The quorum server's host, which must be outside the cluster. It decides which half of a split cluster continues.",
     ),
     inert(
         "QS_ADDR",
@@ -67,7 +67,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     used("SITE_NAME", "A site that nodes can belong to."),
     used(
         "NODE_NAME",
-        "A member, by its hostname without the domain. What follows, up to the next NODE_NAME, belongs to it.",
+        "A member's hostname, without the domain. The following lines, up to the next NODE_NAME, apply to it.",
     ),
     used("SITE", "The site of the node, one of those defined by SITE_NAME."),
     used(
@@ -76,7 +76,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "HEARTBEAT_IP",
-        "An address for the cluster heartbeat. With two on separate networks, the cluster survives the loss of one.",
+        "An address for the cluster heartbeat. With two on separate networks, the cluster survives the loss of one network.",
     ),
     used("STATIONARY_IP", "An address that carries no heartbeat."),
     used(
@@ -93,10 +93,10 @@ pub(super) static CLUSTER: &[Keyword] = &[
         "The program that cuts the node's power when it does not answer. A second one is tried when the first fails.",
     ),
     used("FENCE_PARAMETER", "A parameter of the fence agent, NAME=VALUE."),
-    used("HEARTBEAT_INTERVAL", "Microseconds between two heartbeats."),
+    used("HEARTBEAT_INTERVAL", "Microseconds between heartbeats."),
     used(
         "NODE_TIMEOUT",
-        "Microseconds of silence after which a node counts as dead. Newer files have MEMBER_TIMEOUT.",
+        "Microseconds of silence after which a node counts as dead. Superseded by MEMBER_TIMEOUT.",
     ),
     used(
         "MEMBER_TIMEOUT",
@@ -104,7 +104,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "AUTO_START_TIMEOUT",
-        "Microseconds that the first members wait for the others when the cluster starts by itself.",
+        "Microseconds that the first members wait for the others when the cluster starts automatically.",
     ),
     used(
         "NETWORK_POLLING_INTERVAL",
@@ -120,15 +120,15 @@ pub(super) static CLUSTER: &[Keyword] = &[
         "An address outside the cluster, such as a router's, that is polled.",
     ),
     used("MAX_CONFIGURED_PACKAGES", "The maximum number of packages."),
-    used("WEIGHT_NAME", "A capacity that packages use by default."),
-    used("WEIGHT_DEFAULT", "The amount that they use."),
+    used("WEIGHT_NAME", "A capacity for which packages have a default weight."),
+    used("WEIGHT_DEFAULT", "The default weight."),
     used(
         "USER_NAME",
-        "Up to eight users who may act without being root, or ANY_USER.",
+        "Up to eight non-root users who are granted the role, or ANY_USER.",
     ),
     used(
         "USER_HOST",
-        "The host where they log in: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
+        "The host they log in to: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
     ),
     used(
         "USER_ROLE",
@@ -138,7 +138,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     inert("SECOND_CLUSTER_LOCK_VG", LOCK_DISK),
     inert("FIRST_CLUSTER_LOCK_PV", LOCK_DISK),
     inert("SECOND_CLUSTER_LOCK_PV", LOCK_DISK),
-    inert("SERIAL_DEVICE_FILE", "heartbeats go over networks only"),
+    inert("SERIAL_DEVICE_FILE", "heartbeats are sent only over networks"),
     inert(
         "NETWORK_FAILURE_DETECTION",
         "interfaces are monitored by link state and inbound traffic",
@@ -178,7 +178,7 @@ const EMS: &str = "the Event Monitoring Service needs HP-UX";
 /// The keywords of a package file.
 pub(super) static PACKAGE: &[Keyword] = &[
     used("PACKAGE_NAME", "The name of the package, up to 39 characters."),
-    used("PACKAGE_DESCRIPTION", "What the package is for."),
+    used("PACKAGE_DESCRIPTION", "A description of the package."),
     used(
         "PACKAGE_TYPE",
         "FAILOVER runs on one node at a time, MULTI_NODE on several, SYSTEM_MULTI_NODE on all.",
@@ -189,7 +189,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     ),
     used(
         "FAILBACK_POLICY",
-        "AUTOMATIC: it returns to its first node as soon as that can run it. MANUAL: it stays.",
+        "AUTOMATIC: it returns to its first node as soon as that node can run it. MANUAL: it stays.",
     ),
     used(
         "NODE_NAME",
@@ -210,7 +210,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     used("RUN_SCRIPT_TIMEOUT", "Its timeout in seconds, or NO_TIMEOUT."),
     used(
         "HALT_SCRIPT",
-        "The script that halts the package when called with 'stop', often the same.",
+        "The script that halts the package when called with 'stop'; often the same as the run script.",
     ),
     used(
         "HALT_SCRIPT_TIMEOUT",
@@ -218,9 +218,9 @@ pub(super) static PACKAGE: &[Keyword] = &[
     ),
     used(
         "FAILURE_TIMEOUT",
-        "Seconds after which a node where the package failed may run it again by itself, or NO_TIMEOUT.",
+        "Seconds after which a node where the package failed may run it again automatically, or NO_TIMEOUT.",
     ),
-    used("SCRIPT_LOG_FILE", "Where the output of the scripts goes."),
+    used("SCRIPT_LOG_FILE", "The log file for script output."),
     used(
         "PRIORITY",
         "1 (highest) to 3000, or NO_PRIORITY. Packages with a lower priority yield to those with a higher one.",
@@ -255,12 +255,12 @@ pub(super) static PACKAGE: &[Keyword] = &[
     ),
     used(
         "USER_HOST",
-        "The host where they log in: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
+        "The host they log in to: a hostname, CLUSTER_MEMBER_NODE or ANY_SERVICEGUARD_NODE.",
     ),
     used("USER_ROLE", "Always PACKAGE_ADMIN."),
     inert(
         "SUCCESSOR_HALT_TIMEOUT",
-        "a package is halted only after those that depend on it, however long they take",
+        "a package always waits for its dependents to halt first",
     )
     .unless(&["NO_TIMEOUT"]),
     inert("LOCAL_LAN_FAILOVER_ALLOWED", STANDBY).unless(&["YES"]),
@@ -269,8 +269,8 @@ pub(super) static PACKAGE: &[Keyword] = &[
     inert("RESOURCE_START", EMS),
     inert("RESOURCE_UP_VALUE", EMS),
     inert("STORAGE_GROUP", "disk groups of CVM need HP-UX"),
-    inert("MODULE_NAME", "the parameters are taken from the file itself").unless(&["*"]),
-    inert("MODULE_VERSION", "the parameters are taken from the file itself").unless(&["*"]),
+    inert("MODULE_NAME", "parameters are read from the package file").unless(&["*"]),
+    inert("MODULE_VERSION", "parameters are read from the package file").unless(&["*"]),
     inert("OPERATION_SEQUENCE", "RUN_SCRIPT determines the order"),
     inert("LOG_LEVEL", "all messages are always logged").unless(&["*"]),
 ];

@@ -22,7 +22,7 @@ pub static BASE_MODULES: &[Module] = &[
     module("sg/all", "A failover package with all modules; the default", ""),
     module("sg/default", "The same as sg/all", ""),
     module("sg/basic", "The parameters that every package has", ""),
-    module("sg/priority", "The priority; every package has it", ""),
+    module("sg/priority", "The priority; included in every package", ""),
     module("sg/failover", "A package that runs on one node at a time", ""),
     module("sg/multi_node", "A package that runs on several nodes at once", ""),
     module(
@@ -42,7 +42,7 @@ pub static MODULES: &[Module] = &[
     ),
     module(
         "sg/weight",
-        "Use of the capacities of a node",
+        "Use of node capacities",
         "weight_name package_limit\nweight_value 1",
     ),
     module(
@@ -115,31 +115,28 @@ pub(super) static PARAMETERS: &[Keyword] = &[
         "The modules that this file was created with; see cmpkgmodules(5).",
     ),
     used("MODULE_VERSION", ""),
-    used(
-        "OPERATION_SEQUENCE",
-        "The scripts of the modules, in the order of the start.",
-    ),
+    used("OPERATION_SEQUENCE", "The module scripts, in start order."),
     used(
         "EXTERNAL_PRE_SCRIPT",
         "Called with 'start' before storage is activated, and with 'stop' after it is released.",
     ),
     used(
         "EXTERNAL_SCRIPT",
-        "Called with 'start' before the services start, and with 'stop' after they have ended.",
+        "Called with 'start' before the services start, and with 'stop' after they have stopped.",
     ),
     used("VGCHANGE_CMD", "The command that activates a volume group."),
     used(
         "DEACTIVATION_RETRY_COUNT",
-        "How often a failed deactivation is retried.",
+        "How many times a failed deactivation is retried.",
     ),
     used(
         "VG",
         "A volume group that all nodes can access, or drbd:NAME for a DRBD resource.",
     ),
-    used("FS_MOUNT_RETRY_COUNT", "How often a failed mount is retried."),
+    used("FS_MOUNT_RETRY_COUNT", "How many times a failed mount is retried."),
     used(
         "FS_UMOUNT_RETRY_COUNT",
-        "How often the processes that keep a file system busy are killed.",
+        "How many attempts are made to kill the processes that keep a file system busy.",
     ),
     used(
         "FS_NAME",
@@ -152,7 +149,10 @@ pub(super) static PARAMETERS: &[Keyword] = &[
     used("FS_UMOUNT_OPT", "Options for umount."),
     used("FS_FSCK_OPT", "Options for fsck."),
     used("IP_SUBNET", "The subnet of the addresses that follow."),
-    used("IP_SUBNET_NODE", "A node that has this subnet, if not all do."),
+    used(
+        "IP_SUBNET_NODE",
+        "A node that has this subnet; omit if all nodes have it.",
+    ),
     used("IP_ADDRESS", "An address that moves with the package."),
     used(
         "SERVICE_CMD",
@@ -160,7 +160,7 @@ pub(super) static PARAMETERS: &[Keyword] = &[
     ),
     used(
         "SERVICE_RESTART",
-        "How often the service is restarted before the package moves: none, a number or unlimited.",
+        "How many times the service is restarted before the package moves: none, a number or unlimited.",
     ),
     used(
         "SYSTEMD_UNIT",
@@ -190,7 +190,7 @@ pub(super) static PARAMETERS: &[Keyword] = &[
     inert("ENABLE_THREADED_VGCHANGE", ONE_AT_A_TIME).unless(&["0"]),
     inert(
         "KILL_PROCESSES_ACCESSING_RAW_DEVICES",
-        "a process that has a volume open makes the halt fail",
+        "the halt fails if a process has a volume open",
     )
     .unless(&["no"]),
     inert("CVM_ACTIVATION_CMD", VERITAS).unless(&["*"]),

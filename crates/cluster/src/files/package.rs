@@ -100,7 +100,7 @@ fn refuse_modular(entries: &[Entry]) -> Option<Problem> {
         "{} is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT",
         first.word
     );
-    let hint = "remove those two lines, or do this in the script".to_string();
+    let hint = "remove those two lines, or move this setting to the script".to_string();
     Some(problem(&first.pos, wrong).with_hint(Some(hint)))
 }
 

@@ -183,7 +183,7 @@ impl NodeAgent {
         match crate::corosync::read(&path) {
             Ok(None) => Ok(()),
             _ => Err(format!(
-                "it is a member of a cluster that dsau did not create, see {}; stop that cluster and remove the file first",
+                "it is a member of a cluster that dsau did not create (see {}); stop that cluster and remove the file first",
                 path.display()
             )),
         }

@@ -172,7 +172,7 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     // One start at a time: that of the boot and a typed one would both find a daemon missing, and start it twice.
     let lock = super::lock_file::open(paths, "start.lock")?;
     lock.lock()
-        .map_err(|error| format!("cannot lock the start of this node: {error}"))?;
+        .map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
     boot_units::take_over(paths)?;
     let deadline = Instant::now() + START;
     start_corosync()?;

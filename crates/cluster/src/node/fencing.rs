@@ -21,7 +21,7 @@ pub(super) enum FenceError {
     #[error("the fence device of {node} does not work: {reason}")]
     Failed { node: String, reason: String },
     #[error(
-        "the fence device of {0} reports 'off' although the node is running, so it would not cut the node off; \
+        "the fence device of {0} reports 'off' although the node is running, so it would not fence the node; \
          check its address and plug"
     )]
     OffWhileRunning(String),

@@ -58,7 +58,7 @@ pub(super) enum SbdError {
         "the watchdog timeout of sbd does not match the cluster file: set SBD_WATCHDOG_TIMEOUT={seconds} in {file}"
     )]
     Timeout { seconds: u64, file: &'static str },
-    #[error("sbd does not start with the cluster: 'systemctl enable sbd'")]
+    #[error("sbd is not enabled; run 'systemctl enable sbd'")]
     NotEnabled,
     #[error("sbd is not running: {0}")]
     NotRunning(&'static str),

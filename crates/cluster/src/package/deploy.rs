@@ -93,7 +93,7 @@ pub enum DeployError {
     #[error(transparent)]
     Undone(Box<DeployError>),
     /// It was applied, failed, and is still there.
-    #[error("{error}; package {package} could not be removed again: {undo}")]
+    #[error("{error}; package {package} could not be removed either: {undo}")]
     NotUndone {
         /// Its name.
         package: String,
@@ -140,9 +140,7 @@ impl DeployError {
             }
             DeployError::Refused(error) => Vec::from_iter(error.hint()),
             DeployError::Control(error) => Vec::from_iter(error.hint()),
-            DeployError::Undone(error) => {
-                [error.hints(), vec!["the package has been removed again".to_string()]].concat()
-            }
+            DeployError::Undone(error) => [error.hints(), vec!["the package has been removed".to_string()]].concat(),
             DeployError::NotUndone { package, .. } => {
                 vec![format!(
                     "remove it with 'cmhaltpkg {package}' and 'cmdeleteconf -p {package}'"

@@ -43,7 +43,7 @@ const UNSUPPORTED: &[&str] = &["MD", "CVM_DG", "VXVM_DG", "XFS", "DTC_NAME", "DE
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
     /// It was written by hand.
-    #[error("the control script was not made from a template: it has no function {RUN} or {HALT}")]
+    #[error("the control script is not based on a template: it has no function {RUN} or {HALT}")]
     NoTemplate,
     /// Two scripts.
     #[error("RUN_SCRIPT and HALT_SCRIPT are different files")]
@@ -61,7 +61,7 @@ pub enum MigrateError {
     #[error("invalid value of {0} in the control script: '{1}'")]
     Invalid(String, String),
     /// The customer's functions would be lost.
-    #[error("the control script has commands of its own, which need an external script")]
+    #[error("the control script contains custom commands, which require an external script")]
     NeedsScript,
     /// The result is no valid package.
     #[error("the converted package is invalid: {}", .0.first().map(|problem| problem.message.as_str()).unwrap_or_default())]
@@ -447,7 +447,7 @@ exit 9
         assert!(error("export SID=one", "MD[0]=/dev/md0").contains("sets MD"));
         assert!(error("=192.10.25.12", "=$(cat /ip)").contains("computes IP"));
         assert!(error("=192.10.25.12", "=$HOST").ends_with("HOST: unbound variable"));
-        assert!(error("customer_defined_halt_cmds", "other").contains("not made from a template"));
+        assert!(error("customer_defined_halt_cmds", "other").contains("not based on a template"));
         let warnings = convert(&SCRIPT.replace("export SID=one", ". /etc/more"), None)
             .unwrap()
             .warnings;

@@ -111,7 +111,7 @@ const DESCRIBED: [Described; 9] = [
         ..described(
             "run_timeout",
             "integer",
-            "Seconds for the run script",
+            "Run script timeout in seconds",
             "RUN_SCRIPT_TIMEOUT: the run script is killed after this time. 0: no limit.",
         )
     },
@@ -120,7 +120,7 @@ const DESCRIBED: [Described; 9] = [
         ..described(
             "halt_timeout",
             "integer",
-            "Seconds for the halt script",
+            "Halt script timeout in seconds",
             "HALT_SCRIPT_TIMEOUT: the halt script is killed after this time. 0: no limit.",
         )
     },
@@ -128,7 +128,7 @@ const DESCRIBED: [Described; 9] = [
         "log",
         "string",
         "Log file",
-        "SCRIPT_LOG_FILE: what the scripts print. Default: /var/adm/cmcluster/log/PACKAGE.log.",
+        "SCRIPT_LOG_FILE: the log file for script output. Default: /var/adm/cmcluster/log/PACKAGE.log.",
     ),
     described(
         "subnets",
@@ -147,7 +147,7 @@ const DESCRIBED: [Described; 9] = [
         "modules",
         "string",
         "Digest of the modules",
-        "Set for a modular package, whose parameters are read from the applied configuration. A change has them reloaded.",
+        "Set for a modular package, whose parameters are read from the applied configuration. A change triggers a reload.",
     ),
 ];
 

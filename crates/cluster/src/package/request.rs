@@ -83,7 +83,7 @@ pub enum RequestError {
     #[error("{0}")]
     ChangeFailed(String),
     /// Pacemaker has not had it changed in time.
-    #[error("the change of package {0} is still pending")]
+    #[error("the change to package {0} is still pending")]
     Pending(String),
     /// The file has errors here.
     #[error("cannot read the package file; do all nodes have the same version of dsau?")]

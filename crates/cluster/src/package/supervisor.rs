@@ -73,7 +73,7 @@ pub fn guard(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     if let Some(own) = session::identify(std::process::id()) {
         session::kill_session(own);
     }
-    report_loss(parameters, paths, "the supervisor of its services has died");
+    report_loss(parameters, paths, "its service supervisor has died");
     Ok(())
 }
 
@@ -99,7 +99,7 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
         Ok(End::Asked) => Ok(()),
         Ok(End::Terminated) | Err(_) => {
             services.kill();
-            report_loss(parameters, paths, "the supervisor of its services was terminated");
+            report_loss(parameters, paths, "its service supervisor was terminated");
             Ok(())
         }
         Ok(End::Socket(error)) => Err(error),

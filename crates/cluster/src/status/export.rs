@@ -119,14 +119,14 @@ pub fn metrics(
         text: String::new(),
     };
     let packages = packages(cluster, selection);
-    out.family("up", "Whether the cluster runs and has quorum.");
+    out.family("up", "Whether the cluster is running and has quorum.");
     out.sample(&[], u8::from(cluster.status == "up"));
     out.family(
         "tolerated_failures",
         "How many nodes may fail at once without a loss of quorum.",
     );
     out.sample(&[], details.tolerated_failures.unwrap_or_default());
-    out.family("warnings", "The number of warnings of cmviewcl.");
+    out.family("warnings", "The number of cmviewcl warnings.");
     out.sample(&[], troubles.len());
     out.family("node_up", "Whether the node is running in the cluster.");
     for node in nodes(cluster, selection) {
@@ -140,7 +140,7 @@ pub fn metrics(
     for package in &packages {
         out.sample(&[("package", &package.name)], u8::from(package.auto_run));
     }
-    out.family("package_state", "The state of the package, and the nodes that have it.");
+    out.family("package_state", "The state of the package, and the nodes it runs on.");
     for package in &packages {
         let nodes = package.nodes.join(",");
         out.sample(

@@ -44,7 +44,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
     troubles.extend(joining.map(|node| {
         let name = &node.name;
         trouble(
-            format!("node {name} has not joined yet: no package starts before that"),
+            format!("node {name} has not joined yet: no package starts until it does"),
             format!("if this persists: 'cmrunnode {name}'"),
         )
     }));
@@ -79,7 +79,7 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
         let node = &node.name;
         if let Some(reason) = state.attribute(node, &attributes::failed_modification(package)) {
             troubles.push(trouble(
-                format!("the change of the running package {package} failed on {node}: {reason}"),
+                format!("the change to the running package {package} failed on {node}: {reason}"),
                 format!("fix the cause, then halt and run the package: 'cmhaltpkg {package}'"),
             ));
         }
@@ -89,11 +89,11 @@ fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
         troubles.push(match failure.task.as_str() {
             "stop" if blocked => trouble(
                 format!("package {package} could not be halted on {node}, and cannot run elsewhere until this is fixed: {reason}"),
-                format!("after the repair: 'cmmodpkg -e -n {node} {package}'"),
+                format!("once fixed, run 'cmmodpkg -e -n {node} {package}'"),
             ),
             _ => trouble(
                 format!("package {package} failed on {node}: {reason}"),
-                format!("after the repair: 'cmmodpkg -e -n {node} {package}'"),
+                format!("once fixed, run 'cmmodpkg -e -n {node} {package}'"),
             ),
         });
     }
@@ -141,7 +141,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
                 Some(last) if last.status == "failed" => "its fence device is failing".to_string(),
                 _ => match action_in_progress(state) {
                     Some(action) => format!("Pacemaker is waiting for {action}"),
-                    None => "fencing is being requested".to_string(),
+                    None => "fencing has been requested".to_string(),
                 },
             };
             Trouble {
@@ -165,7 +165,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             Some((node, level)) => format!("the fence device of node {node} (FENCE_AGENT {level}) does not work"),
             None => "fencing through the lock device does not work".to_string(),
         },
-        hint: format!("the reason is in /var/log/pacemaker/pacemaker.log; after the repair: 'crm_resource --cleanup --resource {device}'"),
+        hint: format!("the reason is in /var/log/pacemaker/pacemaker.log; once fixed, run 'crm_resource --cleanup --resource {device}'"),
     }));
     troubles
 }

@@ -30,7 +30,7 @@ pub enum SetupError {
     NotMember,
     #[error("cannot read the cluster configuration: {0}")]
     Cluster(Box<dyn std::error::Error>),
-    #[error("{0} is not a collected host")]
+    #[error("{0} is not among the collected hosts")]
     UnknownHost(String),
     #[error("{0} is a member of this cluster, and members are always collected")]
     Member(String),

@@ -93,7 +93,7 @@ impl Store {
 
     pub fn space(&self) -> Result<Space, Error> {
         let stat = nix::sys::statvfs::statvfs(&self.dir).map_err(Error::io("stat", &self.dir))?;
-        #[allow(clippy::useless_conversion, reason = "the types have 32 bits on some systems")]
+        #[allow(clippy::useless_conversion, reason = "the types are 32 bits wide on some systems")]
         let bytes = |blocks| u64::from(blocks).saturating_mul(u64::from(stat.fragment_size()));
         Ok(Space {
             free: bytes(stat.blocks_available()),

@@ -128,7 +128,10 @@ impl Evidence<'_> {
     fn without_report(&self) -> (HostState, String) {
         let seen = self.contact.map_or(0, |contact| contact.at);
         let (state, why) = if self.has_moved {
-            (HostState::Unknown, "no report since the master moved to this node")
+            (
+                HostState::Unknown,
+                "no report received since the master moved to this node",
+            )
         } else if seen == 0 {
             (HostState::Silent, "no report yet")
         } else if self.now / 1000 - seen > SILENT_AFTER {

@@ -43,7 +43,7 @@ pub enum StagingError {
     Read { path: PathBuf, source: io::Error },
     #[error("cannot freeze the working tree: {0}")]
     Freeze(#[source] io::Error),
-    #[error("cannot update the records of the master: {0}")]
+    #[error("cannot update the master's records: {0}")]
     Write(#[from] io::Error),
     #[error("{0} in the working tree is a symbolic link, and staging cannot freeze its target")]
     Link(&'static str),

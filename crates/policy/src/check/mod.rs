@@ -129,7 +129,7 @@ pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         report(pos, "mode string is incomplete", Some(hint));
     }
     if rule.promiser == "=" {
-        let hint = "an attribute is written name=value, without spaces";
+        let hint = "an attribute must be written as name=value, without spaces";
         report(
             rule.pos.clone(),
             "a lone '=' is treated as the name of an object",
@@ -231,7 +231,7 @@ fn is_true(value: &[u8]) -> bool {
 fn unclosed(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str>)) {
     let mut look = |text: &[u8], pos: &Pos| {
         if undefined::unclosed(text) {
-            let hint = "a reference is written $(name) or ${name}";
+            let hint = "a reference must be written as $(name) or ${name}";
             report(
                 pos.clone(),
                 "Incomplete variable syntax or bracket mismatch".into(),

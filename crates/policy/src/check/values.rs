@@ -132,7 +132,7 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             format!("{}={value} is not a valid number", attr.name),
         ),
         "validate" if section == Section::Copy && !value.contains_str("%s") => Err(ValueError {
-            message: "validate= must contain %s, which stands for the new file".into(),
+            message: "validate= must contain %s as a placeholder for the new file".into(),
             hint: Some("for example validate=\"/usr/sbin/visudo -cf %s\"".into()),
         }),
         "validate" if section == Section::Services && value.contains_str(" %s") => Err(ValueError {

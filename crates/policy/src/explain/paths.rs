@@ -264,7 +264,7 @@ fn swept(program: &Program, rule: &Rule, object: &BString, path: &BStr, levels: 
         Reach::Below(far) if far <= levels => {
             let out = left_out(program, rule, path, far);
             let out = out.map(|why| format!(", but {why}")).unwrap_or_default();
-            Some(format!(" in the sweep of {object}{out}"))
+            Some(format!(" in the recursive scan of {object}{out}"))
         }
         Reach::Below(_) => None,
     }

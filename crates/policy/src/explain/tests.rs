@@ -41,8 +41,8 @@ fn rules_for_a_file_are_listed_in_run_order() {
             "10 touches any+ 1: copies it from /src/motd: mode=640 [existence,content]",
             "4 touches any+ 2: checks it: mode=600 action=fixall []",
             "6 touches hpux- 2: checks it: mode=400 action=fixall []",
-            "8 touches any+ 2: checks it in the sweep of /etc: recurse=inf mode=644 action=fixall [mode]",
-            "12 touches any+ -: removes it in the sweep of /etc: pattern=m* age=9 []",
+            "8 touches any+ 2: checks it in the recursive scan of /etc: recurse=inf mode=644 action=fixall [mode]",
+            "12 touches any+ -: removes it in the recursive scan of /etc: pattern=m* age=9 []",
         ]
     );
     let explained = explain(&read(policy), "/etc/motd".into());
@@ -64,17 +64,20 @@ fn lists_and_recursion_reach_the_path() {
     };
     assert_eq!(
         lines("/srv/b/f"),
-        ["checks it in the sweep of /srv/b:"].map(|s| s.trim_end_matches(':').to_string())
+        ["checks it in the recursive scan of /srv/b:"].map(|s| s.trim_end_matches(':').to_string())
     );
     assert_eq!(
         lines("/srv/b/f.bak"),
-        ["checks it in the sweep of /srv/b, but exclude=*.bak excludes it"]
+        ["checks it in the recursive scan of /srv/b, but exclude=*.bak excludes it"]
     );
     assert!(lines("/srv/b/f/g").is_empty() && lines("/srv/c").is_empty());
-    assert_eq!(lines("/d/b/x/y"), ["copies it from mars:/m/b in the sweep of /d/b"]);
+    assert_eq!(
+        lines("/d/b/x/y"),
+        ["copies it from mars:/m/b in the recursive scan of /d/b"]
+    );
     assert_eq!(
         lines("/d/b/CVS/y"),
-        ["copies it from mars:/m/b in the sweep of /d/b, but ignore=CVS skips it"]
+        ["copies it from mars:/m/b in the recursive scan of /d/b, but ignore=CVS skips it"]
     );
     assert_eq!(lines("/bin/x"), ["makes it a link to /opt/x"]);
     assert_eq!(lines("/opt/x"), ["makes /bin/x a link to it"]);
@@ -82,7 +85,7 @@ fn lists_and_recursion_reach_the_path() {
         lines("/usr/local/f"),
         ["makes it a link to the same name in /opt/all, if that exists"]
     );
-    assert_eq!(lines("/tmp/core"), ["removes it in the sweep of /t*"]);
+    assert_eq!(lines("/tmp/core"), ["removes it in the recursive scan of /t*"]);
     assert!(lines("/tmp/x/core").is_empty());
 }
 
@@ -105,7 +108,7 @@ fn class_shows_definers_and_guarded_rules() {
     );
     assert_eq!(
         explain(&program, "linux".into()).facts,
-        ["class linux is set now: it is a class of this machine or time, or given with -D"]
+        ["class linux is set now: it is a machine or time class, or is given with -D"]
     );
     assert_eq!(explain(&program, "web.!fixed".into()).facts[0], "web.!fixed holds now");
     let unknown = explain(&program, "nothing".into());

@@ -113,12 +113,12 @@ fn one_class(
     };
     let reading = own.iter().any(|definer| definer.when == When::Reading);
     let why = match (program.context.has(name), own.is_empty(), hard::shape(name.as_bstr())) {
-        (true, _, _) if !reading => ": it is a class of this machine or time, or given with -D",
+        (true, _, _) if !reading => ": it is a machine or time class, or is given with -D",
         (false, false, _) if own.iter().all(|definer| definer.when == When::Running) => {
             ": it can be set while the rules run"
         }
         (false, true, Shape::Never(_)) => ": it is not a valid time class",
-        (false, true, Shape::Possible) => ": it is a hard class of another machine or time",
+        (false, true, Shape::Possible) => ": it is a hard class that does not apply to this machine or time",
         (false, true, _) if definers.open => ": only a module can set it",
         (false, true, _) => ": no statement sets it",
         _ => "",
@@ -204,7 +204,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
         let from = if own {
             ""
         } else {
-            " (from the language or the environment)"
+            " (built in, or from the environment)"
         };
         facts.push(format!("$({name}) is '{value}' now{from}"));
         let elements = program.context.iterate(format!("$({name})").as_bytes().as_bstr());

@@ -66,7 +66,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
     let both = if a.class == b.class {
         String::new()
     } else {
-        format!(", where '{}' and '{}' hold both", a.class.text(), b.class.text())
+        format!(", where '{}' and '{}' both hold", a.class.text(), b.class.text())
     };
     if first.reach == second.reach {
         let mut differ = |what: &str, mine: Option<(String, &Pos)>, other: Option<(String, &Pos)>| {

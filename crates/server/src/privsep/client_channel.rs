@@ -271,7 +271,7 @@ impl ProxiedClient {
                 Some(MessageKind::FileProgress) => match self.body.first_chunk().map(|now| u64::from_be_bytes(*now)) {
                     Some(now) if now <= size && now >= progress + wire::MAX_DATA as u64 => progress = now,
                     _ => {
-                        let why = "the network process reported invalid progress of a file";
+                        let why = "the network process reported invalid file progress";
                         return Err(io::Error::new(ErrorKind::Unsupported, why));
                     }
                 },

@@ -121,11 +121,11 @@ impl HandshakeVerifier {
         let signed_len = transcript.len() - messages.0.len();
         let signed = transcript.get(..signed_len).unwrap_or_default();
         if digest(algorithm, signed).as_ref() != &signed_hash[..] {
-            return Err("it is not what was signed");
+            return Err("it does not match the signed data");
         }
         let certificate_verify = messages.take(HandshakeType::CertificateVerify)?;
         if certificate_verify.strip_prefix(&ED25519_SIGNATURE) != Some(&signature[..]) {
-            return Err("our signature is not in it");
+            return Err("it does not contain our signature");
         }
         messages.take(HandshakeType::Finished)?;
         let client_key = key_in_certificate(messages.take(HandshakeType::Certificate)?)?;

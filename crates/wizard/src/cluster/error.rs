@@ -137,7 +137,7 @@ impl ClusterError {
                     .to_string()
             }
             ClusterError::PackageExists(_) => {
-                "delete the package first: 'cmhaltpkg csync && cmdeleteconf -f -p csync'; the wizard then takes over its policy and clients"
+                "delete the package first: 'cmhaltpkg csync && cmdeleteconf -f -p csync'; the wizard then imports its policy and clients"
                     .to_string()
             }
             ClusterError::OtherSettings => {

@@ -56,7 +56,7 @@ pub(super) fn store(node: &str, is_here: bool, package: &PackageSettings, files:
 /// Takes keys and package files back.
 pub(super) fn restore(node: &str, run: &str, package: &PackageSettings) -> ClientStep<()> {
     let args = vec![run.to_string(), package.mount_point.clone()];
-    client::node_step("restoring the earlier state", node, scripts::RESTORE_MEMBER, args, &[])
+    client::node_step("restoring the previous state", node, scripts::RESTORE_MEMBER, args, &[])
 }
 
 /// The members to work on, under the names that the cluster uses.

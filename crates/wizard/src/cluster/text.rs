@@ -26,7 +26,7 @@ pub fn started(host: &str) -> String {
 
 /// A master on a single machine after the package was deleted.
 pub fn taking_over(device: &str) -> String {
-    format!("The package csync was the master of this cluster. Its policy and clients are taken over from {device}.")
+    format!("The package csync was the master of this cluster. Its policy and clients are imported from {device}.")
 }
 
 /// After new keys that a member did not get.

@@ -114,13 +114,13 @@ impl<'a> MasterService<'a> {
         let known = self
             .keys
             .newer(&name)
-            .map_err(io("cannot read the keys of the last master"))?;
+            .map_err(io("cannot read the keys of the previous master"))?;
         if known.is_some_and(|known| known != key.pem().as_bytes()) {
             return Err(ServiceError::OtherKey(self.address));
         }
         self.keys
             .take_over()
-            .map_err(io("cannot take over the keys of the last master"))?;
+            .map_err(io("cannot import the keys of the previous master"))?;
         local::trust(&store, &[self.address], &key)?;
         self.link()?;
         self.fetch_server_policy()?;
@@ -149,7 +149,10 @@ impl<'a> MasterService<'a> {
                 let aside = link.with_extension("standalone");
                 local::keep_older(&aside)?;
                 fs::rename(&link, &aside).map_err(failed)?;
-                ::log::warn!("the files of the standalone master here are now in {}", aside.display());
+                ::log::warn!(
+                    "the files of this node's standalone master were moved to {}",
+                    aside.display()
+                );
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(failed(error).into()),

@@ -93,7 +93,7 @@ impl Call<'_> {
             let find = || self.master.and_then(|_| policy_check::rule_for_new_agents(paths));
             if let Some(rule) = new_rule.get_or_init(find) {
                 stderr_line(&format!(
-                    "cfrun: warning: the dsau of {} is too old for the rule at {rule}, and will refuse this policy",
+                    "cfrun: warning: dsau on {} is too old for the rule at {rule}, and will refuse this policy",
                     host.name
                 ));
                 stderr_line(
@@ -178,7 +178,7 @@ impl Call<'_> {
             .find(is_unknown)
         {
             let fail = Fail::usage(format!(
-                "{name} is not in cfrun.hosts, so it cannot get a revision of its own"
+                "{name} is not in cfrun.hosts, so it cannot be assigned its own revision"
             ));
             return Err(fail.hint("add it there, or call it with --no-freeze"));
         }

@@ -37,7 +37,7 @@ fn cannot(what: &str) -> impl Fn(io::Error) -> Fail {
 fn open(paths: &Paths) -> Result<PushLog, Fail> {
     role::master(paths)?
         .push_log()
-        .map_err(cannot("cannot read the history of pushes"))
+        .map_err(cannot("cannot read the push history"))
 }
 
 /// Answers `--history`, if it was given.
@@ -52,7 +52,7 @@ fn show(number: Option<u64>, json: bool, show_private: bool, paths: &Paths) -> R
             .diff(number, show_private)
             .map_err(cannot(&format!("cannot show push {number}")))?,
         None => {
-            let pushes = log.pushes().map_err(cannot("cannot read the history of pushes"))?;
+            let pushes = log.pushes().map_err(cannot("cannot read the push history"))?;
             let line = |push: &Push| if json { as_json(push) } else { as_text(push) };
             pushes.iter().map(line).map(BString::from).collect()
         }
@@ -120,12 +120,12 @@ pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock
         return Ok(0);
     };
     let log = open(paths)?;
-    let lock = lock.ok_or_else(|| Fail::new(Exit::Failed, "cannot lock the records of the master"))?;
+    let lock = lock.ok_or_else(|| Fail::new(Exit::Failed, "cannot lock the master's records"))?;
     let target = match number {
         Some(number) => number,
         None => log
             .before_last(for_all)
-            .map_err(cannot("cannot read the history of pushes"))?
+            .map_err(cannot("cannot read the push history"))?
             .ok_or_else(|| {
                 Fail::new(Exit::Failed, "there is no earlier push to roll back to").hint("cfrun --history lists them")
             })?,

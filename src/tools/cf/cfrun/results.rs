@@ -196,7 +196,7 @@ impl<'a> Results<'a> {
         stderr_line(&format!("cfrun: rollout stopped; {untouched} not touched"));
         for (hosts, state) in [
             (&stopped.returned, "back on the previous revision"),
-            (&stopped.pending, "not back yet; 'cfrun --retry' calls them again"),
+            (&stopped.pending, "not reverted yet; 'cfrun --retry' calls them again"),
         ] {
             if !hosts.is_empty() {
                 stderr_line(&format!("  {}: {state}", names(self.hosts, hosts)));

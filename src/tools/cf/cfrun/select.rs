@@ -44,7 +44,7 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
     }
     if words.iter().all(|word| word.trim().is_empty()) {
         let fail = Fail::usage("empty host name");
-        return Err(fail.hint("without a name, all hosts are called"));
+        return Err(fail.hint("if no name is given, all hosts are called"));
     }
     let mut source = SystemSources::default();
     let mut lists = Vec::new();

@@ -77,7 +77,7 @@ pub(super) static VIEWS: &[View] = &[
     View {
         option: "audit",
         short: 'A',
-        help: "What was done, where the policy says Auditing = ( on )",
+        help: "The audit log, if the policy sets Auditing = ( on )",
         file: Audit::FILE,
         lines: audit,
         forget: Some(Forget::Audit),
@@ -88,7 +88,7 @@ pub(super) static VIEWS: &[View] = &[
 pub(super) static LAST: View = View {
     option: "last",
     short: ' ',
-    help: "How the last run ended, or the last N",
+    help: "The result of the last run, or of the last N runs",
     file: Runs::FILE,
     lines: last,
     forget: None,

@@ -15,7 +15,7 @@ use dsau_cluster::model::PackageConfig;
 
 pub static TOOL: Tool = Tool {
     name: "cmmakepkg",
-    about: "Write a package file or a control script to fill in",
+    about: "Generate a template for a package file or a control script",
     section: 8,
     place: InstallDir::Sbin,
     options: Options::augment_args,

@@ -63,7 +63,7 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         MigrateError::NeedsScript => failed().because(error).hint("name the script to create with -x"),
         MigrateError::NoTemplate | MigrateError::TwoScripts => failed()
             .because(error)
-            .hint("it keeps working as a legacy package; 'cmmakepkg' writes a modular file to fill in"),
+            .hint("it keeps working as a legacy package; 'cmmakepkg' generates a modular template"),
         error => failed().because(error),
     })?;
     let line = |line: &str| {

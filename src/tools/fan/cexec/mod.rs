@@ -123,7 +123,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     let max_failures = HaltLimit::from_args("--max-failures", options.max_failures.as_deref())?;
     if max_failures.is_some() && !gateways.is_empty() && options.batch.is_none() {
         return Err(Fail::usage("--max-failures with gateways requires --batch")
-            .hint("a gateway starts on all of its hosts regardless of failures"));
+            .hint("a gateway runs the command on all of its hosts, regardless of failures"));
     }
     let interactive = options.interactive;
     if interactive && targets.stdin_used {

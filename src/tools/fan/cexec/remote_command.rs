@@ -104,7 +104,7 @@ fn variable(text: &str) -> Result<(OsString, OsString), Fail> {
     if !begins || !name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
         return Err(Fail::usage(format!("--env: invalid variable name '{name}'")));
     }
-    let value = value.ok_or_else(|| Fail::usage(format!("--env: the variable {name} is not set here")))?;
+    let value = value.ok_or_else(|| Fail::usage(format!("--env: the variable {name} is not set locally")))?;
     Ok((name.into(), value))
 }
 

@@ -56,7 +56,7 @@ pub static CLUBAK: Spelling = Spelling {
         value(
             &["--errdir"],
             Mapping::Unsupported(
-                "standard error is not separate in the input",
+                "the input does not distinguish standard error",
                 "--outdir receives all output",
             ),
         ),
@@ -73,7 +73,7 @@ fn dshbak(spelling: &Spelling, items: Vec<ParsedArg>) -> Result<Exit, Fail> {
     let mut command = CommandLine::translate("ccollate", items)?;
     if command.has("-f") {
         if !command.contains("--dir") {
-            return Err(Fail::usage("-f requires -d").hint("-d names the directory that -f creates"));
+            return Err(Fail::usage("-f requires -d").hint("-f creates the directory given by -d"));
         }
         command.push("--force");
     }

@@ -59,7 +59,7 @@ fn expected_hours(contact: &Contact) -> f64 {
 /// `ShowState(rootprocs)`: reports a measured value and its average.
 pub(super) fn show(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
     let [name] = args else {
-        return Err("ShowState takes the name of a measure".to_string());
+        return Err("ShowState takes the name of a metric".to_string());
     };
     let Some(measure) = MEASURES
         .iter()

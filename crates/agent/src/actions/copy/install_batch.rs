@@ -187,7 +187,7 @@ impl InstallBatch {
                         saved.take_back();
                     }
                     run.effects.report.error(format_args!(
-                        "Cannot put {} in place: {error}; the old file is unchanged",
+                        "Cannot install {}: {error}; the old file is unchanged",
                         file.place.path.display()
                     ));
                     run.copy_failed(job);

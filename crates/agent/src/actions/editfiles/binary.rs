@@ -79,7 +79,7 @@ fn replace(bytes: &mut [u8], pattern: &BStr, with: &BStr, padding: u8) -> Result
         }
         if with.len() > to - from {
             return Err(format!(
-                "ReplaceAll [{pattern}] With [{with}]: the text is longer than what it replaces"
+                "ReplaceAll [{pattern}] With [{with}]: the replacement is longer than the matched text"
             ));
         }
         let (text, rest) = new[from..to].split_at_mut(with.len());

@@ -188,7 +188,7 @@ fn record_call(run: &mut Run<'_>, digest: &str, until: i64) -> Result<(), String
     if fits {
         Ok(())
     } else {
-        Err("another run is handling it, or the limit of answered calls is reached".into())
+        Err("another run is handling it, or the limit of answered calls has been reached".into())
     }
 }
 

@@ -48,7 +48,7 @@ pub struct MethodRule {
 impl MethodRule {
     pub(crate) fn of(query: &Query<'_>, job: &Job) -> Result<MethodRule, String> {
         if !matches!(job.rule.body, Body::Call(_)) {
-            return Err("a method is written Name(arguments), without quotes around it".into());
+            return Err("a method must be written as Name(arguments), without quotes".into());
         }
         let name = job.object.clone();
         if !bundle::is_name(&name) {

@@ -67,7 +67,7 @@ pub(crate) fn calls(
     let found = ask(run, peer, |source| {
         let entries = source.manifest(dir, &below())?;
         if let Some((_, why)) = source.unread().first() {
-            return Err(SourceError::Refused(format!("some files there cannot be read: {why}")));
+            return Err(SourceError::Refused(format!("some remote files cannot be read: {why}")));
         }
         let wanted = entries
             .iter()

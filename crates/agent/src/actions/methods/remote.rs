@@ -64,7 +64,7 @@ fn allowed(run: &Run<'_>, host: &BStr) -> Result<(), String> {
     if peers::listed(&run.query).contains(&peers::whole(&run.query, host)) {
         Ok(())
     } else {
-        Err(format!("{host} is not one of MethodPeers"))
+        Err(format!("{host} is not listed in MethodPeers"))
     }
 }
 

@@ -79,7 +79,7 @@ pub(crate) fn exchange(old: &Address, mask: Ipv4Addr, cast: Option<Ipv4Addr>, al
     let mut result = old.delete().and_then(|()| {
         new.add().map_err(|why| match old.add() {
             Ok(()) => why,
-            Err(again) => format!("{why}; and the old address cannot be restored: {again}"),
+            Err(again) => format!("{why}; the old address cannot be restored either: {again}"),
         })
     });
     for other in all

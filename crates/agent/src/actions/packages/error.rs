@@ -20,7 +20,7 @@ pub(super) enum PackageError {
         variable: &'static str,
         operation: &'static str,
     },
-    #[error("{0} has no %s, which stands for the package names")]
+    #[error("{0} has no %s placeholder for the package names")]
     NoPlaceholder(&'static str),
     #[error("cannot run {program}: {source}")]
     Spawn { program: BString, source: io::Error },
@@ -30,7 +30,7 @@ pub(super) enum PackageError {
     Compare(Output),
     #[error("{0}")]
     Command(Output),
-    #[error("another process holds the lock of the package manager: {0}")]
+    #[error("another process holds the package manager's lock: {0}")]
     Locked(Output),
     #[error("not found in the package lists")]
     Unknown,
@@ -55,7 +55,7 @@ impl PackageError {
     /// Without the output of programs, which may have addresses and passwords of repositories.
     pub fn public_cause(&self) -> String {
         match (self, self.output()) {
-            (Self::Locked(_), _) => "another process holds the lock of the package manager".into(),
+            (Self::Locked(_), _) => "another process holds the package manager's lock".into(),
             (_, Some(output)) => format!("{} exited with status {}", output.program, output.status),
             (_, None) => self.to_string(),
         }

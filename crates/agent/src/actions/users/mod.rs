@@ -40,7 +40,7 @@ enum UserError {
     UnknownGroup(BString),
     #[error("shell {0} does not exist")]
     UnknownShell(BString),
-    #[error("not a local account; it comes from a directory service")]
+    #[error("not a local account; it is provided by a directory service")]
     NotLocal,
     #[error("refusing to lock or remove an account with user ID 0")]
     Superuser,

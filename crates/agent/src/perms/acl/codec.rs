@@ -86,7 +86,7 @@ impl Acl {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Acl, &'static str> {
         let (version, entries) = bytes.split_first_chunk::<4>().ok_or("truncated access list")?;
         if u32::from_le_bytes(*version) != VERSION {
-            return Err("unknown version of access list");
+            return Err("unsupported access list version");
         }
         let (entries, rest) = entries.as_chunks::<8>();
         if !rest.is_empty() {
@@ -114,14 +114,14 @@ impl Acl {
                 GROUP => drop(acl.groups.insert(id, perms)),
                 MASK => acl.mask = Some(perms),
                 OTHER => acl.other = perms,
-                _ => return Err("unknown type of entry in access list"),
+                _ => return Err("unknown entry type in access list"),
             }
         }
         if tags & (USER_OBJ | GROUP_OBJ | OTHER) != USER_OBJ | GROUP_OBJ | OTHER {
             return Err("the access list lacks an entry");
         }
         if acl.is_extended() && acl.mask.is_none() {
-            return Err("the access list lacks its mask");
+            return Err("the access list has no mask");
         }
         Ok(acl)
     }
@@ -174,7 +174,7 @@ mod tests {
         assert!(Acl::decode(&list(&[user.clone(), group.clone(), other.clone()])).is_ok());
         for (bytes, why) in [
             (vec![], "truncated"),
-            (1u32.to_le_bytes().to_vec(), "unknown version"),
+            (1u32.to_le_bytes().to_vec(), "unsupported access list version"),
             (list(&[user.clone(), other.clone()]), "lacks an entry"),
             (list(&[group.clone(), user.clone(), other.clone()]), "out of order"),
             (
@@ -183,7 +183,7 @@ mod tests {
             ),
             (
                 list(&[user.clone(), entry(USER, 4, 7), group.clone(), other.clone()]),
-                "lacks its mask",
+                "has no mask",
             ),
             (
                 list(&[entry(USER_OBJ, 8, NOBODY), group.clone(), other.clone()]),
@@ -191,7 +191,7 @@ mod tests {
             ),
             (
                 list(&[user, group, other, entry(0x40, 4, NOBODY)]),
-                "unknown type of entry",
+                "unknown entry type",
             ),
         ] {
             let error = Acl::decode(&bytes).unwrap_err();

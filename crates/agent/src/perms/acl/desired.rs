@@ -91,7 +91,7 @@ impl DesiredAcl {
             _ => return Err(form()),
         };
         let change = change(perms).ok_or_else(|| {
-            format!("{word}: permissions are letters of rwx, with + - or = before them, noaccess or default")
+            format!("{word}: permissions must be letters from rwx with an optional +, - or =, noaccess, or default")
         })?;
         if change == PermChange::Gone && !matches!(tag, AclTag::User(_) | AclTag::Group(_)) {
             return Err(format!(

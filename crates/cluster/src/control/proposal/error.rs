@@ -68,7 +68,7 @@ pub enum ProposalError {
         error: MemberError,
     },
     /// The system gives no random numbers.
-    #[error("cannot get random numbers from the system")]
+    #[error("cannot obtain random numbers from the system")]
     Random,
     /// The cluster refuses it.
     #[error(transparent)]
@@ -86,7 +86,7 @@ impl ProposalError {
             }
             ProposalError::OldVersion { .. } => Some("upgrade all nodes first".to_string()),
             ProposalError::UnknownVersion { node, .. } => Some(format!(
-                "switch {node} on, or remove it from the cluster file; only the first such change needs all nodes"
+                "power on {node}, or remove it from the cluster file; only the first such change needs all nodes"
             )),
             ProposalError::Online { log, error, .. } => Some(format!("see {} on {}", log.display(), error.node())),
             ProposalError::Control(error) => error.hint(),

@@ -206,7 +206,7 @@ fn file_that_is_no_text() {
         ),
         (
             &b"\xff\xfea\0\n\0\0\xd8"[..],
-            "c:2:1: the text is UTF-16, but damaged here; save it as UTF-8",
+            "c:2:1: invalid UTF-16 sequence; save it as UTF-8",
         ),
         (&damaged, "c:1:1: not a UTF-8 text file"),
     ] {
@@ -300,7 +300,7 @@ fn parameter_of_a_modular_package() {
     bad_package(
         "SUBNET 10.0.0.0",
         "ip_address 10.0.0.9\nip_subnet 10.0.0.0",
-        "p:9:1: ip_address is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT (remove those two lines, or do this in the script)",
+        "p:9:1: ip_address is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT (remove those two lines, or move this setting to the script)",
     );
 }
 
@@ -410,10 +410,10 @@ fn lines_without_effect_are_warnings() {
     );
     assert_eq!(
         said("USER_NAME john mary", "USER_NAME john, mary"),
-        ["c:22:11: 'john,' is not a valid login name, so nobody gets this role"]
+        ["c:22:11: 'john,' is not a valid login name, so the role is not granted"]
     );
     assert_eq!(
         said("USER_HOST b", "USER_HOST noir"),
-        ["c:22:11: noir is not a node of the cluster, so nobody gets this role"]
+        ["c:22:11: noir is not a node of the cluster, so the role is not granted"]
     );
 }

@@ -64,7 +64,7 @@ impl From<io::Error> for Refusal {
         Refusal {
             status: Status::Generic,
             why: format!(
-                "cannot access the state of the package: {}",
+                "cannot access the package state: {}",
                 dsau_base::diag::plain(&error.to_string())
             ),
         }
@@ -345,8 +345,8 @@ impl Agent {
         match self.state.read()?.map(|record| record.phase) {
             None => return refuse(Status::NotRunning, ""),
             Some(Phase::Up) => {}
-            Some(Phase::Starting) => return refuse(Status::Generic, "the start of the package did not complete"),
-            Some(Phase::Halting) => return refuse(Status::Generic, "the halt of the package did not complete"),
+            Some(Phase::Starting) => return refuse(Status::Generic, "package startup did not complete"),
+            Some(Phase::Halting) => return refuse(Status::Generic, "package shutdown did not complete"),
         }
         // An earlier version has started the package: record what it holds before its script can be edited.
         if !StartRecord::is_recorded(&self.state) {
@@ -410,7 +410,7 @@ impl Agent {
 
     fn check_services(&self) -> Result<(), String> {
         let Reply::Services { services } = self.supervisor_answer(&Request::Status)? else {
-            return Err("the supervisor of the services sent an unexpected reply".to_string());
+            return Err("the service supervisor sent an unexpected reply".to_string());
         };
         match services.iter().find(|service| service.status == ServiceStatus::Failed) {
             Some(service) => {
@@ -432,7 +432,7 @@ impl Agent {
         let answer = ask(&self.state.socket(), request, Some(ANSWER_TIMEOUT));
         answer.map_err(|error| {
             let why = dsau_base::diag::plain(&error.to_string());
-            format!("the supervisor of the services is not responding: {why}")
+            format!("the service supervisor is not responding: {why}")
         })
     }
 

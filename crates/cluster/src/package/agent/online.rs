@@ -27,7 +27,7 @@ pub enum ChangeError {
     #[error("cannot halt the {0}")]
     Halt(Box<Part>),
     /// The state directory cannot be used.
-    #[error("cannot access the state of the package: {0}")]
+    #[error("cannot access the package state: {0}")]
     State(#[from] io::Error),
 }
 
@@ -66,7 +66,7 @@ impl Agent {
         if let Err(error) = &result {
             change
                 .log
-                .line(&format!("Change failed: {error}; restoring the earlier state"));
+                .line(&format!("Change failed: {error}; restoring the previous state"));
             is_whole = change.reach(&before).is_ok();
         }
         let failure = result.as_ref().err().map(ToString::to_string);

@@ -72,7 +72,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         0 => Vec::new(),
         count => vec![format!(
             "{count} of {} hosts have not reported since the master moved here from {former_owners}; \
-             if it failed there, reports of its last seconds are missing",
+             if it crashed there, its most recent reports are missing",
             hosts.len()
         )],
     };

@@ -277,7 +277,7 @@ fn targets(command: &mut CommandLine, groups: &GroupsOf) -> Result<(), Fail> {
             .filter(|list| split_list::is_file_here(OsStr::new(list.as_str())))
         {
             stderr_line(&format!(
-                "clush: '{}' of -w is also a local file name: if the shell has expanded a list, put it in quotes",
+                "clush: '{}' after -w is also a local file name: if the shell has expanded a list, put it in quotes",
                 list.escape_debug()
             ));
         }
@@ -315,7 +315,7 @@ fn worker(command: &CommandLine) -> Result<bool, Fail> {
         Some("exec") => Ok(true),
         Some(other) => Err(
             Fail::usage(format!("-R {other} is not supported: hosts are reached only by ssh"))
-                .hint("-R exec runs the command here"),
+                .hint("-R exec runs the command locally"),
         ),
     }
 }
@@ -347,7 +347,7 @@ fn parameters(word: &OsString) -> Result<OsString, Fail> {
                 let rest = String::from_utf8_lossy(rest);
                 let name = rest.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
                 return Err(Fail::new(Exit::Failed, format!("'%{name}' is not a placeholder"))
-                    .hint("%host, %hosts and %rank are; %% is a percent sign"));
+                    .hint("only %host, %hosts and %rank are supported; %% is a percent sign"));
             }
         }
     }

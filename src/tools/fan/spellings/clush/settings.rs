@@ -62,7 +62,7 @@ impl Settings {
                 .filter(|file| file.is_file())
                 .collect(),
         };
-        let unusable = |e| Fail::new(Exit::Failed, "cannot use the settings of clush").because(e);
+        let unusable = |e| Fail::new(Exit::Failed, "cannot use the clush configuration").because(e);
         let mut found: Vec<Section> = Vec::new();
         for file in files {
             found.extend(sections(&file).map_err(unusable)?);

@@ -56,7 +56,7 @@ impl Setup<'_> {
             let user = login(&self.hosts[index], &self.effective[index], &self.trust.ssh);
             if ask && takes_password(seen) && !known.contains_key(&user) {
                 let question = format!(
-                    "password of {user}, to look for the reason on {}: ",
+                    "password of {user}, to diagnose the problem on {}: ",
                     self.hosts[index].name
                 );
                 let Some(answer) = self.dialog.ask_password(&question)? else {

@@ -161,7 +161,7 @@ impl Setup<'_> {
                 several => {
                     let bare: Vec<_> = self.hosts_at(several).into_iter().map(bare).collect();
                     format!(
-                        "{refused}password of {user} on {} hosts, {} (Enter alone: asked for each): ",
+                        "{refused}password of {user} on {} hosts, {} (press Enter to be asked for each): ",
                         several.len(),
                         hosts::fold(&bare)
                     )
@@ -187,7 +187,7 @@ impl Setup<'_> {
             } else {
                 ""
             };
-            let question = format!("{refused}password of {user} on {name} (Enter alone: leave it out): ");
+            let question = format!("{refused}password of {user} on {name} (press Enter to skip): ");
             let Some(answer) = self.dialog.ask_password(&question)? else {
                 return Ok(None);
             };

@@ -100,7 +100,7 @@ impl Setup<'_> {
         let names: Vec<String> = self.hosts_at(reached).iter().map(|host| host.name.clone()).collect();
         let width = names.iter().map(String::len).max().unwrap_or(0);
         let head: String = (1..=names.len()).map(|n| format!(" {n:>2}")).collect();
-        let title = format!("     {:width$}{head}   + reaches, x does not, ? not known", "from");
+        let title = format!("     {:width$}{head}   + reachable, x unreachable, ? unknown", "from");
         self.dialog.say(None, &title)?;
         for (n, (name, row)) in names.iter().zip(bad).enumerate() {
             let sign = |to: &String| match row {
