@@ -13,9 +13,9 @@ pub fn exec_dsau(tool: &str) -> ExitCode {
         Ok(dsau) => {
             let error = Command::new(&dsau).arg0(tool).args(std::env::args_os().skip(1)).exec();
             let dsau = dsau.display();
-            format!("cannot start {dsau}: {error}; it must be in the directory of this program")
+            format!("cannot start {dsau}: {error}; it must be in the same directory as this program")
         }
-        Err(error) => format!("cannot find the directory of this program: {error}"),
+        Err(error) => format!("cannot find this program's directory: {error}"),
     };
     let _ = writeln!(std::io::stderr(), "{tool}: {why}");
     ExitCode::FAILURE

@@ -76,7 +76,8 @@ impl AgentRun {
             command.env.push(("LD_LIBRARY_PATH".into(), path.clone()));
         }
         if let Some(pid) = self.ended {
-            let told = format!("cfexecd: the run of process {pid} took more than ten minutes and was terminated");
+            let told =
+                format!("cfexecd: the previous run (process {pid}) took more than ten minutes and was terminated");
             record.line(told.as_bytes()).map_err(SchedError::file(&record.file))?;
         }
         let mut lost = None;

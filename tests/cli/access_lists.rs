@@ -181,7 +181,10 @@ fn foreign_acl_is_noted_and_invalid_one_refused() {
     );
     for (rule, why) in [
         ("acl=nothing", "acl=nothing: not defined in the acl: section"),
-        ("acl=odd", "acl odd: user:8:q: permissions must be letters from rwx"),
+        (
+            "acl=odd",
+            "acl odd: user:8:q: permissions must be a combination of r, w and x",
+        ),
     ] {
         let odd = "acl:\n { odd\n  user:8:q\n }\n";
         let said = fixture.run(

@@ -67,7 +67,7 @@ fn one_odd_group_leaves_the_others() {
 fn exclusion_that_matches_nobody_is_told() {
     let hosts = Hosts::new();
     for (list, exclusion, told, served) in [
-        ("n[1-2]", "n3", "-x n3: no such host is in the list", 2),
+        ("n[1-2]", "n3", "-x n3: no such host in the list", 2),
         ("n[1-2]", "n2,m[1-9]", "-x m[1-9]: no such host", 1),
         ("n[1-2].x.org", "n1", "-x n1 excludes n1.x.org", 1),
         ("joe@n[1-2]", "n1", "", 1),
@@ -193,7 +193,7 @@ fn exclusion_without_effect_is_reported() {
         (&["-w", "@web", "-x", "/^db/"], "-x /^db/"),
     ] {
         let output = run(&hosts, &[args, &["-q"]].concat());
-        assert_eq!(err(&output), format!("cexec: {word}: no such host is in the list\n"));
+        assert_eq!(err(&output), format!("cexec: {word}: no such host in the list\n"));
     }
 }
 

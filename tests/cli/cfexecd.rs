@@ -276,7 +276,7 @@ fn a_run_whose_time_is_up_is_ended_by_the_next_which_says_so() {
     let newest = fs::read_to_string(host.work("outputs/previous")).unwrap();
     assert_eq!(
         newest,
-        format!("cfexecd: the run of process {pid} took more than ten minutes and was terminated\nsecond\n")
+        format!("cfexecd: the previous run (process {pid}) took more than ten minutes and was terminated\nsecond\n")
     );
 }
 

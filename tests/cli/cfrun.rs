@@ -101,7 +101,7 @@ fn hosts_that_fail_are_named_with_the_reason_and_the_others_still_run() {
         ),
     );
     let all = || {
-        predicate::str::contains("cfrun: 127.0.0.3 refused: this host and user may not start the agent here\n")
+        predicate::str::contains("cfrun: 127.0.0.3 refused: this host and user are not allowed to start the agent here\n")
             .and(predicate::str::contains(
                 "cfrun: Key-authentication for 127.0.0.4 failed: The public key of 127.0.0.4=127.0.0.4 is not the trusted one",
             ))

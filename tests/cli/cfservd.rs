@@ -542,7 +542,7 @@ fn cfrun_request_starts_permitted_agent() {
         } else {
             assert_eq!(
                 refused(result),
-                "127.0.0.1: this host and user may not start the agent here"
+                "127.0.0.1: this host and user are not allowed to start the agent here"
             );
             master.says(why);
             assert!(lines.is_empty());
@@ -604,7 +604,7 @@ fn policy_errors_prevent_start() {
     };
     run(&["-p"])
         .code(3)
-        .stderr(predicates::str::contains("there is no policy file cfservd.conf"));
+        .stderr(predicates::str::contains("policy file cfservd.conf does not exist"));
     write_policy(&host, "deny:\n   /srv 300.1.1.1\n");
     let place = predicates::str::contains("cfservd.conf:2:");
     run(&["-p"])

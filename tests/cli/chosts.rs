@@ -168,7 +168,7 @@ fn groups_are_listed_and_regrouped() {
     assert_eq!(out(&["-c", "@s:*"]), "2\n");
     assert_eq!(
         run(&["@s:small"]).1.lines().next().unwrap(),
-        "chosts: the command of source 's' for the group 'small' exited with status 1"
+        "chosts: the command of source 's' that resolves group 'small' exited with status 1"
     );
     assert_eq!(run(&["@nix"]).0, Some(2));
 }

@@ -463,7 +463,7 @@ fn node_without_script_or_subnet_is_skipped() {
     let node = Node::new().with("subnets", "203.0.113.0");
     assert_eq!(
         node.run("start"),
-        (5, "no interface of this node is in the subnet 203.0.113.0".to_string())
+        (5, "no interface on this node is in the subnet 203.0.113.0".to_string())
     );
     fs::remove_file(node.path("control")).unwrap();
     let (status, why) = node.run("validate-all");
@@ -552,7 +552,7 @@ fn commands_of_control_scripts_name_what_is_missing() {
         Some("csync"),
     );
     let expected =
-        "cmrunserv: cannot run the service mon: the package csync is not up on this node: No such file or directory\n";
+        "cmrunserv: cannot run service mon: the package csync is not up on this node: No such file or directory\n";
     assert_eq!((status, said.as_str()), (1, expected));
     let output = Command::new(env!("CARGO_BIN_EXE_cmversion")).output().unwrap();
     let release = String::from_utf8(output.stdout).unwrap();

@@ -396,7 +396,7 @@ fn new_keys_are_for_all_or_none() {
     let (exit, screen) = site.menu("\n4\ny\n\n9\n");
     assert_eq!(exit, Exit::Unreachable);
     assert!(screen.contains("c2.example.com cannot be updated:"), "{screen}");
-    assert!(words(&screen).contains("so no key was changed"), "{screen}");
+    assert!(words(&screen).contains("so no keys were changed"), "{screen}");
     assert_eq!(old, all());
 
     site.dead.lock().unwrap().clear();

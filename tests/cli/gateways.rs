@@ -66,7 +66,9 @@ fn the_hosts_of_a_gateway_that_cannot_serve_are_served_from_here_and_that_is_sai
     let refused = "cannot connect: connect to host down7 port 22: Connection refused";
     assert_eq!(
         err(&output),
-        [format!("cexec: gateway down7: {refused}; 2 hosts are served from here")]
+        [format!(
+            "cexec: gateway down7: {refused}; 2 hosts are contacted directly instead"
+        )]
     );
     assert_eq!(output.status.code(), Some(0));
 
@@ -256,7 +258,7 @@ fn hosts_of_a_gateway_that_was_lost_are_not_begun_a_second_time_though_it_named_
         (
             "exit 5",
             0,
-            "cexec: gateway gw1: exit status 5; 1 host is served from here",
+            "cexec: gateway gw1: exit status 5; 1 host is contacted directly instead",
         ),
     ] {
         support::write_program(&suite, format!("#!/bin/sh\necho dsau relay 1\n{end}\n"));

@@ -90,7 +90,7 @@ fn the_rules_of_a_server_are_judged_too() {
     let output = serve(policy, &["-p", "--lint"]);
     let out = text(&output.stdout);
     assert!(
-        out.contains("cfservd.conf:5:3: admit of /srv/sub never applies"),
+        out.contains("cfservd.conf:5:3: admit rule for /srv/sub never applies"),
         "{out}"
     );
     assert!(

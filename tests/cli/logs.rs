@@ -143,7 +143,7 @@ fn options_select_entries_across_hosts() {
     assert_eq!(json["__REALTIME_TIMESTAMP"], "1577836801000000");
     assert_eq!(json["_SYSTEMD_UNIT"], "nginx.service");
     assert_eq!(server.run("clog -g web").0, 1);
-    assert_eq!(server.run("clog -w web[2-3]").2, "clog: no logs of web3\n");
+    assert_eq!(server.run("clog -w web[2-3]").2, "clog: no logs from web3\n");
     wait_for("the check to pass", || server.run("clog --check").0 == 0);
 }
 
@@ -188,7 +188,7 @@ fn gaps_and_refused_logins_are_reported() {
     server.log("web", 12, &format!("MESSAGE=last|_TRANSPORT=driver|N_DROPPED=7|{now}"));
     let _clogd = server.start();
     server.await_message("last");
-    assert!(server.messages("").starts_with("first 10 entries of web are missing"));
+    assert!(server.messages("").starts_with("first 10 entries from web are missing"));
     wait_for("the warning", || {
         server
             .run("clog")

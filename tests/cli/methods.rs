@@ -174,20 +174,20 @@ fn a_method_that_cannot_be_trusted_or_understood_is_a_promise_not_kept() {
     let call = |rule: &str| fixture.run(&["--exit-status"], &policy(&format!("methods:\n {rule}\n")));
     for (rule, why) in [
         ("Echo(x) action=cf.none", "cf.none: No such file or directory"),
-        ("Echo(x) action=cf.other", "cf.other is the method Other, not Echo"),
+        ("Echo(x) action=cf.other", "cf.other defines method Other, not Echo"),
         ("Echo(x) action=cf.nameless", "cf.nameless sets no MethodName"),
         ("Echo(x) action=cf.broken", "method Echo: it ended with status 1"),
         (
             "Echo(x,y) action=cf.echo",
-            "cf.echo takes 1 arguments (MethodParameters), and 2 were given",
+            "cf.echo takes 1 arguments (MethodParameters), but 2 were given",
         ),
         (
             "Echo(x) action=../cf.echo",
-            "action= must name a file of the modules directory",
+            "action= must name a file in the modules directory",
         ),
         (
             "Echo(x) action=cf.echo returnvars=a,b",
-            "it returned 1 variables, but returnvars= names 2",
+            "it returned 1 variables, but returnvars= lists 2",
         ),
         (
             "Echo(x) action=cf.echo returnvars=a-b",

@@ -170,7 +170,7 @@ fn resource_that_goes_down_fails_the_package() {
     assert!(
         tool(&node, "cmsetresource -r load -s down")
             .1
-            .contains("takes a number")
+            .contains("requires a numeric value")
     );
     assert!(
         tool(&node, "cmsetresource -r ../x 1")

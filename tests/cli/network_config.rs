@@ -21,7 +21,7 @@ fn an_interface_gets_its_mask_and_broadcast_address_and_keeps_its_routes_and_oth
     let Some(said) = in_net(&fixture, script, rules) else {
         return;
     };
-    let what = "interface d0, 10.9.0.5, from netmask 255.255.255.0 and broadcast 10.9.0.255 to netmask 255.255.0.0 and broadcast 10.9.255.255";
+    let what = "interface d0 (10.9.0.5) from netmask 255.255.255.0 and broadcast 10.9.0.255 to netmask 255.255.0.0 and broadcast 10.9.255.255";
     let wanted = [
         &format!("cfengine:HOST: Need to change {what}"),
         "10.9.0.5/24 brd 10.9.0.255",
@@ -61,7 +61,7 @@ fn the_default_route_leads_where_the_policy_says_and_its_lack_is_a_class() {
         "default via 10.9.0.1 dev d0",
         "cfengine:HOST: Set the default route from 10.9.0.1 to 10.9.0.2",
         "default via 10.9.0.2 dev d0",
-        "cfengine:HOST: Set the default route to 10.9.0.2; there was none",
+        "cfengine:HOST: Set the default route to 10.9.0.2 (previously unset)",
         "cfengine:HOST: there was none",
         "default via 10.9.0.2 dev d0",
     ];
@@ -189,7 +189,7 @@ fn a_wrong_time_zone_is_told_with_the_place_of_the_setting() {
     let said = fixture.run(&[], "control:\n actionsequence = ( checktimezone )\n");
     assert_eq!(
         said.out,
-        ["cfengine:HOST: checktimezone: timezone is not set in control: nothing was compared"]
+        ["cfengine:HOST: checktimezone: timezone is not set in control; nothing to check"]
     );
 }
 

@@ -228,7 +228,7 @@ fn zypper_waits_for_its_lock_and_a_dead_repository_is_no_failure() {
     };
     said.has(&[
         "Waiting",
-        "although /usr/bin/zypper exited with status 106",
+        "despite an error: /usr/bin/zypper exited with status 106",
         "status 0\ninstalled: app=1",
     ]);
 }

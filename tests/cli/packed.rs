@@ -258,12 +258,7 @@ fn invalid_or_unrequested_packing_is_refused() {
             frame(&good, 1 << 30, 0),
             "exceeds the limit of 131081",
         ),
-        (
-            ON,
-            wire::FEATURES,
-            frame(&good, size, 1),
-            "the number of a packed piece",
-        ),
+        (ON, wire::FEATURES, frame(&good, size, 1), "the ID of a packed frame"),
         (
             ON,
             wire::FEATURES,

@@ -70,7 +70,7 @@ fn a_state_function_that_is_wrong_is_told_with_its_place() {
             "SetState(a,5,Sometimes)",
             "SetState: 'Sometimes' is neither Preserve nor Reset",
         ),
-        ("SetState(a,-5,Reset)", "SetState: -5 minutes is not between 0 and"),
+        ("SetState(a,-5,Reset)", "SetState: minutes must be between 0 and"),
         (
             "ShowState(incoming.nfs)",
             "ShowState: unknown measure incoming.nfs; available: users, rootprocs,",

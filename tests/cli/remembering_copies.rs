@@ -111,7 +111,7 @@ fn what_cannot_be_repeated_is_refused_with_the_reason() {
     let of_cexec = fs::read_dir(&reports).unwrap().next().unwrap().unwrap().path();
     refused(
         &["--retry", "all", "--report", of_cexec.to_str().unwrap()],
-        "it is a report of cexec",
+        "it is a report from cexec",
     );
     let place = tempfile::tempdir().unwrap();
     fs::write(place.path().join("f"), "x").unwrap();

@@ -328,7 +328,7 @@ fn a_dry_run_sends_nothing_and_says_what_would_be_sent() {
     assert!(!exists(&pair.a.host.work("rpc_out")));
     pair.a(&PLAIN);
     pair.a(&dry)
-        .says("Need to fetch the answer of b.lab to method Echo(hello)");
+        .says("Need to fetch the answer from b.lab for method Echo(hello)");
     pair.b(&dry).says("Method Echo(hello) would be executed for a.lab");
     assert!(!exists(&pair.b.host.work("rpc_out")) && pair.ran().is_empty());
     // It was not taken for carried out.
@@ -487,7 +487,7 @@ fn what_goes_wrong_there_or_on_the_way_is_a_promise_not_kept_that_says_what() {
     .unwrap();
     pair.b.says("reloaded the policy");
     let said = pair.a(&PLAIN);
-    said.says("method Echo: b.lab does not admit this host: ");
+    said.says("method Echo: b.lab denied access to this host: ");
     assert_eq!((said.status, pair.left(&pair.a).len()), (1, 1), "the call still waits");
     // Its key is not the one we know.
     let other = Host::new("127.0.0.4");

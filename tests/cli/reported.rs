@@ -124,7 +124,7 @@ fn clean_up_leaves_what_is_alive() {
         let tidy = "control:\n actionsequence = ( tidy )\ntidy:\n @T@/d pattern=* age=0 r=inf\n";
         let said = fixture.run(&["-I"], tidy).out.join("\n");
         assert!(
-            said.contains("T/d/s is not deleted: the socket is in use"),
+            said.contains("T/d/s was not deleted: the socket is in use"),
             "{bound}: {said}"
         );
         assert_eq!(fixture.names("d"), ["s"]);
@@ -157,7 +157,7 @@ fn purge_keeps_the_source_below_its_destination() {
         first
             .out
             .join("\n")
-            .contains("T/sub is not purged: it is the source of this rule"),
+            .contains("T/sub was not purged: it is the source of this rule"),
         "{:?}",
         first.out
     );

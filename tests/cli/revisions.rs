@@ -352,7 +352,7 @@ fn client_gets_only_the_changes_of_a_manifest() {
     site.server.kill();
     site.server.again();
     let patched = list(&site);
-    site.server.says("sent 4 changes");
+    site.server.says("sent 4 manifest changes");
     site.server.says("sent the manifest");
     assert_eq!(site.server.log().matches("sent the manifest").count(), 1);
     assert_eq!(patched, site.connect(0).manifest(&root, &all()).unwrap());

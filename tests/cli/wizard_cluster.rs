@@ -417,7 +417,10 @@ fn every_command_on_a_standby_names_the_owner() {
     ]);
     for (number, (result, screen)) in results.into_iter().enumerate() {
         let error = result.expect_err(&screen).to_string();
-        assert_eq!(error, "the package csync runs on m, not on this system", "{number}");
+        assert_eq!(
+            error, "the package csync is running on m, not on this system",
+            "{number}"
+        );
     }
     assert_eq!((site.state(), site.read("n2", "called")), before);
     assert!(!site.paths().master().exists());

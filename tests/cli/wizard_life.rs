@@ -74,7 +74,7 @@ fn an_older_backup_is_put_back_by_its_name_and_a_wrong_name_changes_nothing() {
         let (exit, _) = site.silent(|wizard| wizard.undo(Some(wrong)));
         let error = exit.unwrap_err();
         assert_eq!(error.exit(), Exit::Policy);
-        assert_eq!(error.to_string(), format!("there is no backup '{wrong}'"));
+        assert_eq!(error.to_string(), format!("there is no backup named '{wrong}'"));
     }
     assert_eq!(site.state(), now);
     let second = names[1].to_string();

@@ -213,7 +213,7 @@ fn master_survives_power_cut_and_new_member_takes_over() {
     let refused = lab.sh("n1", "csync_dispatcher MEMBER_ADDED: n2");
     assert_eq!(refused.code, 1);
     assert!(
-        refused.err.contains("the package csync runs on n3, not here"),
+        refused.err.contains("the package csync is running on n3, not here"),
         "{}",
         refused.err
     );
@@ -235,7 +235,7 @@ fn master_survives_power_cut_and_new_member_takes_over() {
     lab.write("client1", "/root/hosts", "n1.lab.example.com\nn3.lab.example.com\n");
     let said = lab.sh("client1", "cfrun -f /root/hosts").all();
     assert!(
-        said.contains("n[1,3] refused: this host and user may not start"),
+        said.contains("n[1,3] refused: this host and user are not allowed to start"),
         "{said}"
     );
 

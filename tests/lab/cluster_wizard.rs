@@ -101,7 +101,7 @@ fn highly_available_master_is_set_up_or_taken_back() {
 
     // The next master is served without a question, and the wizard works there.
     lab.ok("n1", "cmrunpkg -n n2 csync && cmmodpkg -e csync");
-    fails(&lab, ANSWERS, "the package csync runs on n2, not on this system");
+    fails(&lab, ANSWERS, "the package csync is running on n2, not on this system");
     lab.wait("n2", "test -e /var/opt/dsau/cfengine_master/inputs/cf.main");
     lab.ok("client1", "cfagent --no-splay --no-lock");
     Site::new(&lab, "n2", true).daily_work(true);

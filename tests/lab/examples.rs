@@ -107,7 +107,7 @@ fn examples_work_alone_and_together() {
     for (mistake, cause) in [
         ("echo 'PermitRootLogn no' >>etc/ssh/sshd_config", "PermitRootLogn"),
         ("echo 'listne 80;' >etc/nginx/conf.d/golden.conf", "listne"),
-        ("rm opt/site/one", "is not purged"),
+        ("rm opt/site/one", "was not purged"),
     ] {
         let push = lab.sh("master", &format!("cd {FILES}; {mistake}; cfrun --exit-status"));
         assert!(

@@ -84,7 +84,7 @@ fn changed_host_key_and_wrong_password_are_refused() {
     );
     assert!(
         ran.err
-            .contains("client2: the key could not be installed: the password of root@client2 was refused: "),
+            .contains("client2: the key could not be installed: the password for root@client2 was rejected: "),
         "{}",
         ran.all()
     );

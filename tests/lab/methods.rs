@@ -61,7 +61,7 @@ fn remote_method_returns_variables_and_classes() {
     assert!(
         refused
             .all()
-            .contains("master.lab.example.com does not admit this host: "),
+            .contains("master.lab.example.com denied access to this host: "),
         "{}",
         refused.all()
     );

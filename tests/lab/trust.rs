@@ -142,7 +142,7 @@ fn old_known_hosts_pins_are_kept() {
         ran.code == 1
             && ran
                 .err
-                .contains("client1: another host key is pinned for it in ~/.ssh/known_hosts"),
+                .contains("client1: a different host key is pinned for it in ~/.ssh/known_hosts"),
         "{}",
         ran.all()
     );
@@ -212,7 +212,7 @@ fn one_password_question_for_all_hosts() {
             (again, ""),
         ],
     );
-    assert!(ran.contains("the password of root@client1 was refused"), "{ran}");
+    assert!(ran.contains("the password for root@client1 was rejected"), "{ran}");
 }
 
 #[test]
@@ -372,7 +372,7 @@ fn check_names_the_reason_and_changes_nothing() {
     );
     for part in [
         "client1: works: 10.78.1.2 port 22, OpenSSH_",
-        "client2: does not work: it refuses our key (/root/.ssh/id_ed25519): ",
+        "client2: does not work: it rejects our key (/root/.ssh/id_ed25519): ",
         "client2: does not work: on the host, /root can be written by others (mode 777); chmod go-w /root",
         "client3: does not work: its login prints 8 bytes before the output of every command: 'Welcome'",
         "client4: does not work: its host key has changed: it presents ssh-ed25519 SHA256:",

@@ -10,7 +10,7 @@ use support::lab::{DOMAIN, Lab};
 const PATIENCE: u64 = 120_000;
 /// The recorded answers, see csync_wizard(1).
 const ANSWERS: &str = "/var/opt/dsau/cfengine/tmpdir/csync_wizard_input.txt";
-const LOGIN: &str = "Set up the ssh login for root there now? [Y]: ";
+const LOGIN: &str = "Set up ssh access for root now? [Y]: ";
 const MASTER_INPUTS: &str = "/var/opt/dsau/cfengine_master/inputs";
 const INPUTS: &str = "/var/opt/dsau/cfengine/inputs";
 

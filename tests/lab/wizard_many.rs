@@ -28,7 +28,7 @@ fn retry_configures_returned_clients() {
     let screen = ran.out.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(took < Duration::from_secs(600), "{took:?}");
     for n in 1..=CLIENTS {
-        let told = format!("The client client{n}.{DOMAIN} could not be configured: root cannot run commands there");
+        let told = format!("The client client{n}.{DOMAIN} could not be configured: root cannot run commands on it");
         assert_eq!(screen.contains(&told), DEAD.contains(&n), "client{n}: {}", ran.out);
     }
     assert!(ran.out.contains("17 of 19 clients are configured."), "{}", ran.out);

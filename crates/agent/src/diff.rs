@@ -40,7 +40,7 @@ pub fn unified(path: &Path, old: &[u8], new: &[u8]) -> Vec<BString> {
 
 /// Stands for the diff of contents above [`MAX_SIZE`].
 pub fn too_large(path: &Path) -> Vec<BString> {
-    vec![format!("{} is too large to be shown", path.display()).into()]
+    vec![format!("{} is too large to display", path.display()).into()]
 }
 
 /// Stands for the diff of a file that not everybody may read.

@@ -16,7 +16,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
         return run
             .effects
             .report
-            .verbose(format_args!("Dry run: module {name} is not run"));
+            .verbose(format_args!("Dry run: module {name} was not run"));
     }
     let classes = all_classes(run);
     match run.query.machine.run_module(name, args, classes.as_bstr()) {

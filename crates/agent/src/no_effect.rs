@@ -49,7 +49,7 @@ static TABLE: &[IgnoredFeature] = &[
     attribute("flags", "only BSD has such flags"),
     attribute(
         "expireafter",
-        "only one agent runs at a time; ExpireAfter limits how long",
+        "only one agent runs at a time; ExpireAfter limits its run time",
     ),
     attribute("verify", "received files are always compared with their digest"),
     attribute("oldserver", "there is only one protocol"),

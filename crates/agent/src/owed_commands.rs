@@ -148,9 +148,9 @@ fn report_one(run: &mut Run<'_>, owed: &Owed) {
         None => "did not finish".into(),
     };
     effects.report.error(format_args!(
-        "Command {} is still pending: a change triggered it at {at}, and it {what}. Run it by hand, then 'cfagent --dismiss'",
+        "Command {} is still pending: a change triggered it at {at}, but it {what}. Run it by hand, then run 'cfagent --dismiss'",
         owed.command
     ));
-    effects.owes(program, "triggered by a change, and has not succeeded");
+    effects.owes(program, "triggered by a change, but has not yet succeeded");
     effects.count(Outcome::Failed);
 }

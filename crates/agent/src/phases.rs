@@ -427,7 +427,7 @@ impl<'a> AgentRun<'a> {
             let here = std::path::Path::new(".").join(super::job::BytesPath::as_path(entry));
             hint = here
                 .is_file()
-                .then(|| format!("to use the one in this directory, write ./{entry}"));
+                .then(|| format!("to use the one in this directory, specify ./{entry}"));
         }
         let message = format!("there is no policy file {entry}{place}, so nothing was {done}");
         parts.report.complain(&format!("{prefix}: {message}"));

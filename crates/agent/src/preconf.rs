@@ -25,7 +25,7 @@ pub fn run(paths: &Paths, hard_class: &str, report: &mut Report<'_>) -> bool {
     let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
     if !ours || meta.mode() & 0o022 != 0 {
         report.error(format_args!(
-            "{shown} is not run: it is owned by another user or writable by others"
+            "{shown} was not run: it is owned by another user or writable by others"
         ));
         return true;
     }

@@ -70,7 +70,7 @@ impl CallResult {
         let reported = self.report.as_ref().and_then(|report| report.revision.as_ref());
         if let Some(other) = reported.filter(|reported| reported.id != pushed.id && self.failure.is_none()) {
             let text = format!(
-                "{} ran revision {}, not {}: it has another master, or connects with a key that is not trusted for its name",
+                "{} ran revision {}, not {}: it has a different master, or connects with a key that is not trusted for its name",
                 host.name, other.number, pushed.number
             );
             self.failure = Some((FailureKind::Failed, text));
@@ -117,7 +117,7 @@ impl Run<'_> {
                 let thread = thread::Builder::new().stack_size(THREAD_STACK);
                 if let Err(error) = thread.spawn_scoped(scope, worker.clone()) {
                     // Fewer threads only take longer. Without any, this thread does the work.
-                    ::log::info!("calling only {started} hosts at once: {error}");
+                    ::log::info!("calling only {started} hosts at a time: {error}");
                     if started == 0 {
                         worker();
                     }

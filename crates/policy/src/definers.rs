@@ -53,7 +53,7 @@ impl Definers {
                 for suffix in entry.text.split(|byte| *byte == b'.').skip(1) {
                     all.add(
                         suffix,
-                        format!("the entry {} of the action sequence", entry.text),
+                        format!("the entry {} in the action sequence", entry.text),
                         When::Running,
                         &entry.pos,
                     );

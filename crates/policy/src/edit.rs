@@ -183,7 +183,7 @@ pub(super) fn check(commands: &[EditCommand]) -> Vec<(Pos, String)> {
             if command.name != "With" {
                 say(
                     &replace.pos,
-                    &format!("{}/With mismatch: With does not follow", replace.name),
+                    &format!("{}/With mismatch: With is missing", replace.name),
                 );
             }
         } else if command.name == "With" {
@@ -218,7 +218,7 @@ pub(super) fn check(commands: &[EditCommand]) -> Vec<(Pos, String)> {
     if let Some(replace) = wants_with {
         say(
             &replace.pos,
-            &format!("{}/With mismatch: With does not follow", replace.name),
+            &format!("{}/With mismatch: With is missing", replace.name),
         );
     }
     for pos in groups {

@@ -166,7 +166,7 @@ impl<'a> Evaluation<'a> {
             let text = format!("the text contains the list separator '{separator}' and is split there");
             let mut warning = self.source.error_at(rule.pos.clone(), text);
             warning.hint = Some(format!(
-                "write \\{separator} for the character, or choose another Split"
+                "write \\{separator} for a literal separator, or choose another Split"
             ));
             self.program.warnings.push(warning);
         }

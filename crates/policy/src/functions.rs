@@ -114,7 +114,7 @@ pub(super) fn out_of_place(name: &[u8], section: &str) -> String {
     if name.eq_ignore_ascii_case(b"ExecResult") || name.eq_ignore_ascii_case(b"ExecShellResult") {
         "Use of Exec[Shell]Result(s) outside of variable assignment".into()
     } else if find(name).is_some() {
-        format!("Function {name} out of place: {section}: does not accept it")
+        format!("Function {name} out of place: not allowed in {section}:")
     } else {
         format!("Internal function ({name}) not recognized")
     }

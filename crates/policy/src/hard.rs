@@ -165,7 +165,7 @@ fn time(text: &str) -> Option<Shape> {
     if let Some(rest) = text.strip_prefix("Hr").filter(|rest| numeric(rest)) {
         let (hour, quarter) = rest.split_once("_Q").unwrap_or((rest, "1"));
         let fine = number(hour, 0, 23, true) && number(quarter, 1, 4, false);
-        return Some(judged(fine, "Hr00 to Hr23, with a quarter Hr00_Q1 to Hr23_Q4"));
+        return Some(judged(fine, "Hr00 to Hr23, or quarter hours Hr00_Q1 to Hr23_Q4"));
     }
     if let Some(rest) = text.strip_prefix("Min").filter(|rest| numeric(rest)) {
         let fine = match rest.split_once('_') {
@@ -176,7 +176,10 @@ fn time(text: &str) -> Option<Shape> {
                 both && matches!(ends, (Some(a), Some(b)) if a % 5 == 0 && b == (a + 5) % 60)
             }
         };
-        return Some(judged(fine, "Min00 to Min59, or five minutes Min00_05 to Min55_00"));
+        return Some(judged(
+            fine,
+            "Min00 to Min59, or five-minute intervals Min00_05 to Min55_00",
+        ));
     }
     if let Some(rest) = text.strip_prefix("Day").filter(|rest| numeric(rest)) {
         return Some(judged(
@@ -187,7 +190,7 @@ fn time(text: &str) -> Option<Shape> {
     if let Some(rest) = text.strip_prefix("Yr").filter(|rest| numeric(rest)) {
         return Some(judged(
             rest.len() == 4 && number(rest, 1970, 9999, false),
-            "Yr and four digits",
+            "Yr followed by four digits",
         ));
     }
     if let Some(rest) = text.strip_prefix('Q').filter(|rest| numeric(rest) && rest.len() == 1) {
@@ -216,7 +219,7 @@ pub(super) fn rivals(name: &BStr) -> Option<&'static str> {
     }
     Some(match text.as_bytes() {
         [b'G', ..] => "the hour in UTC",
-        [b'H', ..] if text.contains('_') => "the quarter of an hour",
+        [b'H', ..] if text.contains('_') => "the quarter hour",
         [b'H', ..] => "the hour",
         [b'M', ..] if text.contains('_') => "the five minutes",
         [b'M', ..] => "the minute",

@@ -233,7 +233,7 @@ pub fn load(
     }
     if unlikely > 0 {
         world.verbose(&format!(
-            "{unlikely} rules are kept although their classes are not defined yet"
+            "{unlikely} rules are kept even though their classes are not defined yet"
         ));
     }
     if !errors.is_empty() {

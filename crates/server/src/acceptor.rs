@@ -127,7 +127,7 @@ impl Acceptor {
             match before.and_then(|before| connections.expire(before)) {
                 Some((1, last)) => ::log::warn!("{last}: refused: handshake timed out"),
                 Some((count, last)) => {
-                    ::log::warn!("{last}: refused: handshake timed out, and {} more", count - 1);
+                    ::log::warn!("{last}: refused: handshake timed out (and {} more like it)", count - 1);
                 }
                 None => {}
             }

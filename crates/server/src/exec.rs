@@ -14,7 +14,7 @@ use dsau_transfer::state::{CurrentPolicy, Runs, Store};
 use dsau_transfer::wire::{MAX_TEXT, RunCounts};
 
 /// The client's text, whatever the reason is. The log has the reason.
-pub const REFUSED: &str = "this host and user may not start the agent here";
+pub const REFUSED: &str = "this host and user are not allowed to start the agent here";
 
 /// Removes options that would run another policy or ignore locks: `-K`, `--no-lock`, `-A`, `--auto`, `-f FILE` and
 /// `--file FILE`, also inside a cluster of short options, with a joined value, and with an abbreviated long name. Also

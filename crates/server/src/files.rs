@@ -434,8 +434,8 @@ fn missing(path: &BStr) -> Refusal {
 pub(super) fn changed(path: &BStr) -> Refusal {
     Refusal::request(
         Code::Changed,
-        format!("{path} changed since it was listed"),
-        format!("{path} changed since it was listed"),
+        format!("{path} has changed since it was listed"),
+        format!("{path} has changed since it was listed"),
     )
 }
 

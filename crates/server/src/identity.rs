@@ -77,7 +77,7 @@ pub fn identify(
             file: store.trusted_file(user, trusted.address)?,
             address: trusted.address,
             note: Some(format!(
-                "dynamic address (DynamicAddresses), key of {}",
+                "dynamic address (DynamicAddresses), using the key stored for {}",
                 trusted.address
             )),
         });

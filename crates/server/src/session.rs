@@ -303,7 +303,7 @@ fn describe(request: &Request) -> &'static str {
         Request::Owners { .. } => "a request for owner names",
         Request::Ranges { .. } => "a request for parts of a file",
         Request::Policy(_) => "the name of its policy",
-        Request::Report(_) => "the report of a run",
+        Request::Report(_) => "a run report",
         Request::Pin(_) => "the ID of a revision",
     }
 }

@@ -257,7 +257,7 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
         trouble.push("its key does not match the stored one".to_string());
     }
     if !master {
-        trouble.push("it does not know the master's key".to_string());
+        trouble.push("it does not have the master's key".to_string());
     }
     for (file, (digest, age)) in &here.policy {
         if policy.get(file) != Some(digest) {
@@ -371,7 +371,7 @@ mod tests {
     fn each_problem_is_reported() {
         for (from, to, trouble) in [
             ("key cc", "key xx", "its key does not match the stored one"),
-            ("trusts mm\n", "", "it does not know the master's key"),
+            ("trusts mm\n", "", "it does not have the master's key"),
             ("cf.main aa", "cf.main old", "its policy is 5 min behind (cf.main)"),
             ("policy update.conf bb\n", "", "its policy is 25 h behind (update.conf)"),
             ("running\n", "", "cfservd is not running"),

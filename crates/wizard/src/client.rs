@@ -23,13 +23,13 @@ pub(super) const CONFIGURED: &str = "CSYNC_CONFIGURED";
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// ssh could not connect or log in without a password.
-    #[error("root cannot run commands there over ssh: {0}")]
+    #[error("root cannot run commands on it over ssh: {0}")]
     Unreachable(SshFailure),
     /// dsau is not installed.
     #[error("dsau is not installed there (no /opt/dsau/sbin/cfkey)")]
     NotInstalled,
     /// ssh logs in as another user.
-    #[error("the ssh login there is not root")]
+    #[error("ssh does not log in to it as root")]
     NotRoot,
     /// Its /etc/hosts has another address for the master.
     #[error("its /etc/hosts maps the master {master} to {there} instead of {here}")]
@@ -252,7 +252,7 @@ pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
         let read = super::cluster::parse_read(&output.stdout);
         read.map(Some).ok_or_else(|| ClientError::Step {
             step: what,
-            why: "the file arrived truncated".to_string(),
+            why: "the file was truncated in transit".to_string(),
         })
     })
 }

@@ -148,27 +148,27 @@ impl WizardError {
                 "give it a fully qualified name in DNS or in /etc/hosts: ADDRESS NAME.DOMAIN NAME".to_string()
             }
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
-            WizardError::NotMaster => "set up the master first: choice 1 of the menu".to_string(),
+            WizardError::NotMaster => "set up the master first: menu option 1".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
-                "remove it from {master} first, with choice 3 of csync_wizard there; if that master no longer exists: \
-                 'rm /var/opt/dsau/cfengine/inputs/update.conf'"
+                "remove it from {master} first, using option 3 of csync_wizard on that system; if that master no longer \
+                 exists: 'rm /var/opt/dsau/cfengine/inputs/update.conf'"
             ),
             WizardError::NoClientList(_) => {
-                "restore it, or run csync_wizard with the recorded answers, which name the clients".to_string()
+                "restore it, or run csync_wizard with the recorded answers, which list the clients".to_string()
             }
             WizardError::NoExample(_) => "'csync_wizard --examples' lists them".to_string(),
             WizardError::OtherMaster { .. } => {
                 "the file was recorded elsewhere; change or remove its POLICYHOST line to use it here".to_string()
             }
             WizardError::Renamed { .. } => {
-                "choice 1 of the menu makes this system the master of its clients again, under its own name".to_string()
+                "menu option 1 makes this system the master of its clients again, under its own name".to_string()
             }
-            WizardError::NotClient(_) => "choice 5 of the menu lists the managed clients".to_string(),
+            WizardError::NotClient(_) => "menu option 5 lists the managed clients".to_string(),
             WizardError::Member(name) => {
                 let short = name.split('.').next().unwrap_or(name);
                 format!(
-                    "add and delete members with 'cmapplyconf'; 'csync_dispatcher MEMBER_ADDED: {short}' on the master's node configures \
-                     this one again"
+                    "add and delete members with 'cmapplyconf'; 'csync_dispatcher MEMBER_ADDED: {short}' on the master's node \
+                     reconfigures this member"
                 )
             }
             WizardError::AddressTaken { .. } => {
@@ -177,7 +177,7 @@ impl WizardError {
             WizardError::Busy(_) => "wait for it to finish".to_string(),
             WizardError::NoBackup(_) => "'csync_wizard --backups' lists the available ones".to_string(),
             WizardError::PartialRekey(_) => {
-                "fix the cause and run csync_wizard again: it installs the new keys on all systems".to_string()
+                "fix the cause and run csync_wizard again to install the new keys on all systems".to_string()
             }
             WizardError::RolledBack(cause) => {
                 let mut hints = cause.hints();
@@ -185,7 +185,7 @@ impl WizardError {
                 return hints;
             }
             WizardError::RollbackFailed { dir, .. } => format!(
-                "fix the cause and run csync_wizard again: it undoes the other changes; the old files are in {}",
+                "fix the cause and run csync_wizard again to undo the remaining changes; the old files are in {}",
                 dir.display()
             ),
             _ => return Vec::new(),
@@ -212,7 +212,7 @@ impl fmt::Display for WizardError {
             WizardError::NoClientList(path) => {
                 write!(f, "{} does not exist, so clients would be skipped", path.display())
             }
-            WizardError::NoExample(name) => write!(f, "cf.main has no example '{name}'"),
+            WizardError::NoExample(name) => write!(f, "cf.main has no example named '{name}'"),
             WizardError::OtherMaster { file, own } => {
                 write!(
                     f,
@@ -230,18 +230,18 @@ impl fmt::Display for WizardError {
             WizardError::Member(name) => {
                 write!(
                     f,
-                    "{name} is a member of the master's cluster and is configured with it"
+                    "{name} is a member of the master's cluster and is configured along with the master"
                 )
             }
             WizardError::AddressTaken { name, address, by } => {
                 write!(f, "{name} has the address {address}, which belongs to {by}")
             }
             WizardError::NoBackup(None) => f.write_str("there is no backup"),
-            WizardError::NoBackup(Some(name)) => write!(f, "there is no backup '{name}'"),
-            WizardError::PartialRekey(cause) => write!(f, "new keys are in use on some systems only: {cause}"),
+            WizardError::NoBackup(Some(name)) => write!(f, "there is no backup named '{name}'"),
+            WizardError::PartialRekey(cause) => write!(f, "new keys are in use on only some systems: {cause}"),
             WizardError::Busy(who) => write!(f, "another csync_wizard is running on this system{who}"),
-            WizardError::NotAll(1) => f.write_str("a managed client cannot be updated, so no key was changed"),
-            WizardError::NotAll(n) => write!(f, "{n} managed clients cannot be updated, so no key was changed"),
+            WizardError::NotAll(1) => f.write_str("a managed client cannot be updated, so no keys were changed"),
+            WizardError::NotAll(n) => write!(f, "{n} managed clients cannot be updated, so no keys were changed"),
             WizardError::RolledBack(cause) => write!(f, "the configuration failed and was rolled back: {cause}"),
             WizardError::RollbackFailed { cause, source, .. } => {
                 write!(

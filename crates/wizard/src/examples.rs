@@ -120,7 +120,7 @@ impl Wizard<'_> {
             self.edit_examples(&examples, on)?;
             if staging::staged_master(self.paths).is_some() {
                 self.dialog
-                    .line("With staging, this takes effect with the next push: run cfrun.")?;
+                    .line("With staging enabled, this takes effect on the next push: run cfrun.")?;
             }
         }
         // Last, so that the first revision has the examples.

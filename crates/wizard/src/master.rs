@@ -88,7 +88,7 @@ impl<'w> Wizard<'w> {
         staging::clear_request(self.paths)?;
         if run.journal.new_package {
             let retired = Master::single(self.paths).retire_records();
-            retired.map_err(WizardError::io("cannot rename the records of the single master"))?;
+            retired.map_err(WizardError::io("cannot rename the records of the standalone master"))?;
         }
         hold.release();
 
@@ -109,7 +109,7 @@ impl<'w> Wizard<'w> {
 
     /// A run that sets up a master on this system alone, and the clients that cannot be part of it.
     fn plan_single(&mut self, answers: &Answers) -> Result<(Run<'w>, Vec<String>), WizardError> {
-        self.refuse_beside_package("a master on a single machine")?;
+        self.refuse_beside_package("setting up a standalone master")?;
         if let Some(cluster) = self.cluster()? {
             self.refuse_over_subnets(&cluster)?;
         }
@@ -208,7 +208,7 @@ impl<'w> Wizard<'w> {
         for made in &made {
             if made.replaced {
                 self.note(&format!(
-                    "{} lacked the wizard's setting and was recreated from its template; the old file is in the backup.",
+                    "{} was missing the wizard's setting and was recreated from its template; the old file is in the backup.",
                     made.name
                 ));
             }

@@ -207,7 +207,7 @@ impl Wizard<'_> {
             .collect();
         if !locked.is_empty() && self.remote.can_set_up_logins() {
             self.dialog
-                .say(&format!("Root cannot log in by ssh yet: {}", locked.join(", ")))?;
+                .say(&format!("Root cannot log in over ssh yet: {}", locked.join(", ")))?;
             if self.ask_yes(&question::LOGIN)? {
                 self.remote.set_up_logins(&locked);
                 for member in fleet.members.iter_mut().filter(|member| needs_login(member)) {

@@ -22,7 +22,7 @@ pub const CLIENTS: Question = Question {
     prompt: "Would you like to manage clients? [N]:",
     default: "N",
     help: "Answer y to enter the systems that this master will manage, or n to skip this: option 2 of the menu adds \
-           clients at any time. Root must be able to run commands on each of them by ssh without a password; csshsetup sets this up.",
+           clients at any time. Root must be able to run commands on each of them over ssh without a password; csshsetup sets this up.",
 };
 
 /// Choice 2; also asked for each client of choice 1 until an empty answer.
@@ -35,16 +35,16 @@ pub const ADD: Question = Question {
 
 /// After the name of a client that refuses root's login.
 pub const LOGIN: Question = Question {
-    prompt: "Set up the ssh login for root there now? [Y]:",
+    prompt: "Set up ssh access for root now? [Y]:",
     default: "Y",
-    help: "Answer y to run csshsetup for it here: it shows the host key, and asks for root's password once.",
+    help: "Answer y to run csshsetup now: it shows the host key and asks for root's password once.",
 };
 
 /// Choice 3.
 pub const REMOVE: Question = Question {
     prompt: "Enter the name of the client to remove:",
     default: "",
-    help: "Enter the name of a managed client; option 5 of the menu lists them. An empty answer removes none.",
+    help: "Enter the name of a managed client; option 5 of the menu lists them. An empty answer removes nothing.",
 };
 
 /// Choice 3, if the client cannot be reached.
@@ -73,7 +73,7 @@ pub const STOP: Question = Question {
 pub const UNDO: Question = Question {
     prompt: "Restore these files? [N]:",
     default: "N",
-    help: "Answer y to go back to the backup. The current files are saved first: the next --undo restores them. \
+    help: "Answer y to restore the backup. The current files are saved first: the next --undo restores them. \
            Clients that are not in the backup are no longer managed. If a later --undo brings them back, --retry \
            configures them again.",
 };
@@ -82,7 +82,7 @@ pub const UNDO: Question = Question {
 pub const FINISH: Question = Question {
     prompt: "Finish it now? [N]:",
     default: "N",
-    help: "Answer y to repeat the last run from its beginning. Answer n to undo its changes: \
+    help: "Answer y to repeat the last run from the beginning. Answer n to undo its changes: \
            this system and the clients then return to their previous state.",
 };
 

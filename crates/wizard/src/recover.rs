@@ -84,7 +84,7 @@ impl<'w> Wizard<'w> {
         let new = match revert(name, versions, &run.journal.touched, &self.paths.templates()) {
             Revert::Keep => {
                 if old.is_none() && now.is_some() {
-                    self.note(&format!("{name} was edited after the run and is kept."));
+                    self.note(&format!("{name} was edited after the run and has been kept."));
                 }
                 return Ok(());
             }
@@ -93,13 +93,13 @@ impl<'w> Wizard<'w> {
                 let kept = run.backups.keep_edited(name, now.as_deref().unwrap_or_default());
                 let kept = kept.map_err(WizardError::io(TAKE_BACK))?;
                 self.note(&format!(
-                    "{name} was edited after the run. That version is saved as {}.",
+                    "{name} was edited after the run. That version has been saved as {}.",
                     kept.display()
                 ));
                 old
             }
             Revert::Merge(ref merged) => {
-                self.note(&format!("{name} was edited after the run; the edits are kept."));
+                self.note(&format!("{name} was edited after the run; the edits have been kept."));
                 return self.write_policy_at(place, name, Some(merged));
             }
         };

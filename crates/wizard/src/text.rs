@@ -156,7 +156,7 @@ pub const FILES_TAKEN_BACK: &str = "\nThe last run of this wizard was interrupte
 
 /// After a run that was interrupted while systems switched to new keys.
 pub const KEYS_GO_ON: &str =
-    "\nThe last run of this wizard was interrupted while it was switching to new keys. This is being completed now.";
+    "\nThe last run of this wizard was interrupted while it was switching to new keys. Completing the switch now.";
 
 /// After a change of keys in which clients were lost.
 pub const KEYS_RETRY: &str = "'csync_wizard --retry' installs the new keys once they are reachable again.";
@@ -170,10 +170,10 @@ pub fn remaining(done: usize, all: usize) -> String {
 }
 
 /// After a run with names that could not be resolved.
-pub const MISSPELLED: &str = "If a name is misspelled, remove it with choice 3 of the menu.";
+pub const MISSPELLED: &str = "If a name is misspelled, remove it with menu option 3.";
 
 pub fn not_retried(name: &str) -> String {
-    format!("{name} was never configured, and is removed from the retry list.")
+    format!("{name} was never configured and has been removed from the retry list.")
 }
 
 /// Folds lines at 80 columns and keeps their indent.

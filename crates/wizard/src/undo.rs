@@ -170,7 +170,7 @@ fn local_time(at: std::time::SystemTime) -> String {
 
 /// What follows from a backup, before it is put back.
 fn consequences(made: &str, saved: &[SavedFile], left: &[String], back: &[String]) -> Vec<String> {
-    let mut lines = vec![format!("The backup was made on {made}. After restoring it,")];
+    let mut lines = vec![format!("The backup was made on {made}. Once it is restored,")];
     let is_master = saved
         .iter()
         .any(|saved| saved.name == "update.conf" && saved.content.is_some());
@@ -207,8 +207,9 @@ fn clients_in_backup(saved: &[SavedFile]) -> Result<Vec<String>, WizardError> {
 /// The report: what changed, and for which clients.
 fn report(fleet: &Fleet<'_>, back: &[String]) -> Vec<String> {
     let mut lines = vec![
-        "The configuration files are as they were in the backup.".to_string(),
-        "The files that were replaced are the newest backup: 'csync_wizard --undo' restores them.".to_string(),
+        "The configuration files have been restored from the backup.".to_string(),
+        "The files that were replaced have been saved as the newest backup: 'csync_wizard --undo' restores them."
+            .to_string(),
     ];
     for name in fleet.succeeded_names() {
         lines.push(format!("The client {name} is no longer managed."));

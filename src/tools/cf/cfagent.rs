@@ -290,9 +290,9 @@ fn can_read_policy(paths: &Paths) -> Result<(), Fail> {
     };
     let fail = Fail::new(Exit::Code(1), format!("cannot read {}", file.display())).because(error);
     Err(if nix::unistd::geteuid().is_root() {
-        fail.hint("name another policy with -f")
+        fail.hint("specify another policy with -f")
     } else {
-        fail.hint("only root can read the policy of this machine: run this as root, or name a file with -f")
+        fail.hint("only root can read this machine's policy: run this as root, or specify a file with -f")
     })
 }
 

@@ -136,7 +136,7 @@ fn fail(error: SchedError) -> Fail {
     let fail = Fail::new(Exit::Failed, &error);
     match error {
         SchedError::NoAgent(..) => fail.hint("is dsau installed?"),
-        SchedError::Untrusted { .. } => fail.hint("it must belong to root, mode 0755"),
+        SchedError::Untrusted { .. } => fail.hint("it must be owned by root, with mode 0755"),
         _ => fail,
     }
 }

@@ -128,5 +128,5 @@ fn public(base: &Path) -> Result<PublicKey, Fail> {
     let file = PathBuf::from(file);
     let bad = |why: String| Fail::new(Exit::Failed, format!("cannot read {}", file.display())).because(why);
     let text = std::fs::read(&file).map_err(|e| bad(e.to_string()))?;
-    PublicKey::from_pem(&text).ok_or_else(|| bad("it is not an Ed25519 public key in PEM".to_string()))
+    PublicKey::from_pem(&text).ok_or_else(|| bad("it is not an Ed25519 public key in PEM format".to_string()))
 }

@@ -171,7 +171,7 @@ fn refuse_on_client(hosts: &[&CfrunHost], paths: &Paths) -> Result<(), Fail> {
     match policy_check::master_name(paths) {
         Some(master) => Err(
             Fail::new(Exit::Failed, "this machine is not the master, so no host was called")
-                .hint(format!("run cfrun on {master}, which knows the keys of the clients")),
+                .hint(format!("run cfrun on {master}, which has the clients' keys")),
         ),
         None => Ok(()),
     }

@@ -108,7 +108,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     if policy.seen.is_empty() {
         return Err(
-            Fail::new(Exit::Policy, format!("there is no policy file {}", policy.entry))
+            Fail::new(Exit::Policy, format!("policy file {} does not exist", policy.entry))
                 .hint(format!("it belongs in {}", policy.paths.inputs().display())),
         );
     }
@@ -155,7 +155,7 @@ fn separate_privileges(server: Server) -> Result<Server, Fail> {
     let server = server.separate_privileges(user).map_err(|e| failed(e.to_string()))?;
     if let Some(name) = fallback {
         info!(
-            "there is no user {}: the network process runs as {name}",
+            "user {} does not exist: the network process will run as {name}",
             NETWORK_USERS[0]
         );
     }

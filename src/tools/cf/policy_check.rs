@@ -44,7 +44,7 @@ pub fn check(paths: &Paths) -> Result<(), Fail> {
     }
     if findings.len() > MAX_FINDINGS {
         let more = findings.len() - MAX_FINDINGS;
-        stderr_line(&format!("and {more} more: cfagent -p --lint shows all"));
+        stderr_line(&format!("and {more} more: cfagent -p --lint shows them all"));
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ impl PolicyQuery {
     pub fn answer(&self, programs: &[Program]) -> Result<Exit, Fail> {
         if programs.is_empty() {
             let fail = Fail::new(Exit::Code(1), "no policy found");
-            return Err(fail.hint("name one with -f, or put cfagent.conf into the inputs directory"));
+            return Err(fail.hint("specify one with -f, or put cfagent.conf in the inputs directory"));
         }
         let terminal = std::io::stdout().is_terminal();
         let mut out = Out::stdout();
@@ -178,7 +178,7 @@ fn golden_files(program: &Program, path: &BString) -> Vec<String> {
             Ok(files) => found.extend(files.into_iter().map(|(class, file)| {
                 let place = match class.as_str() {
                     "all" => "on every machine".to_string(),
-                    class => format!("where the class {class} holds"),
+                    class => format!("where the class {class} is defined"),
                 };
                 format!("{}: copy: kept as {} {place}", rule.pos, file.display())
             })),

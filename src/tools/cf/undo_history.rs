@@ -182,7 +182,7 @@ impl UndoHistory {
                     format!("Would put back {path}: {}", changed_properties(change).join(", ")),
                 ),
                 Progress::Restored => ("put-back", format!("Put back {path}")),
-                Progress::NotEmpty => ("stays", format!("Left {path}: it is not empty")),
+                Progress::NotEmpty => ("stays", format!("Left {path} in place: it is not empty")),
             };
             if printed.is_ok() {
                 printed = self.done(event, change, &text);
@@ -225,7 +225,7 @@ impl UndoHistory {
         let standing: Option<CurrentPolicy> = Store::peek(&self.state.join(CurrentPolicy::FILE)).map_err(cannot)?;
         let Some(standing) = standing.filter(|standing| !standing.id.is_empty()) else {
             let fail = Fail::new(Exit::Code(1), "no policy has run on this machine yet");
-            return Err(fail.hint("cfagent runs it; cfagent -p only checks it"));
+            return Err(fail.hint("cfagent runs the policy; cfagent -p only checks it"));
         };
         let kept: Option<PolicySnapshot> = Store::peek(&self.state.join(MAIN)).map_err(cannot)?;
         let kept = kept.unwrap_or_default();
@@ -239,14 +239,14 @@ impl UndoHistory {
                     lines.push(format!("version {version}"));
                 }
                 lines.push(match (changed.as_slice(), files.len()) {
-                    ([], 1) => "its 1 file has not changed since".to_string(),
+                    ([], 1) => "its only file has not changed since".to_string(),
                     ([], count) => format!("its {count} files have not changed since"),
                     ([one], _) => format!(
-                        "{} has changed since: the change has not run yet, or has errors",
+                        "{} has changed since: the change has not been applied yet, or has errors",
                         one.display()
                     ),
                     (many, count) => format!(
-                        "{} of its {count} files have changed since: the changes have not run yet, or have errors",
+                        "{} of its {count} files have changed since: the changes have not been applied yet, or have errors",
                         many.len()
                     ),
                 });

@@ -83,7 +83,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     super::print("cmapplyconf: Completed the cluster configuration.");
     if !absent.is_empty() {
         super::print(&format!(
-            "Not reached; will be configured when they start: {}",
+            "Unreachable nodes will be configured when they start: {}",
             absent.join(", ")
         ));
     }

@@ -48,7 +48,7 @@ fn reset(node: &str, force: bool) -> Result<Exit, Fail> {
     let running = site.running_packages(&member);
     if !force {
         running.check_reset(node)?;
-        super::confirm(&format!("Reset node {node} now, as a power failure would"))?;
+        super::confirm(&format!("Reset node {node} now, as in a power failure"))?;
     }
     // Packages elsewhere are halted if they depend on one on that node.
     protect_caller(&site.paths, || {

@@ -11,7 +11,7 @@ use dsau_cluster::engine::EngineError;
 
 pub static TOOL: Tool = Tool {
     name: "cmhaltnode",
-    about: "Halt nodes of the cluster",
+    about: "Halt cluster nodes",
     section: 8,
     place: InstallDir::Sbin,
     options: Options::augment_args,

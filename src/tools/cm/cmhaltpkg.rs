@@ -79,7 +79,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                 if options.verbose {
                     let log = package.log_file();
                     stderr_line(&format!(
-                        "{}: {name} stays down until cmrunpkg or 'cmmodpkg -e'; its log is {}",
+                        "{}: {name} stays down until you run cmrunpkg or 'cmmodpkg -e'; its log is {}",
                         TOOL.name,
                         log.display()
                     ));

@@ -13,7 +13,7 @@ use dsau_cluster::package::NodeRequest;
 
 pub static TOOL: Tool = Tool {
     name: "cmmodpkg",
-    about: "Change the switching and the maintenance mode of packages",
+    about: "Change the switching settings and maintenance mode of packages",
     section: 8,
     place: InstallDir::Sbin,
     options: Options::augment_args,

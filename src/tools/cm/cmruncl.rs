@@ -14,7 +14,7 @@ use dsau_cluster::node::HaltedNodes;
 
 pub static TOOL: Tool = Tool {
     name: "cmruncl",
-    about: "Start the cluster on all its nodes, or on some",
+    about: "Start the cluster on all or some of its nodes",
     section: 8,
     place: InstallDir::Sbin,
     options: Options::augment_args,
@@ -120,7 +120,7 @@ fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
         ));
         if !force {
             super::confirm(&format!(
-                "If {silent} runs the cluster and cannot be fenced, two clusters write to the same disks.\n\
+                "If {silent} is running the cluster and cannot be fenced, two clusters will write to the same disks.\n\
                  Start the cluster without {silent}"
             ))?;
         }

@@ -121,7 +121,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     options.nodes.iter().try_for_each(|node| site.check_node(node))?;
     let packages = site.packages(&options.packages)?;
     if options.nodes.len() > 1 && packages.iter().any(|package| package.kind == PackageType::Failover) {
-        return Err(Fail::usage("a failover package runs on one node: give -n once"));
+        return Err(Fail::usage("a failover package runs on one node: specify -n only once"));
     }
     let member = site.running_member()?;
     let running = site.running_packages(&member);
@@ -168,7 +168,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
                 .is_ok_and(|disabled| disabled.contains(name.as_str()))
             {
                 stderr_line(&format!(
-                    "{}: {name} does not fail over until 'cmmodpkg -e {name}'",
+                    "{}: {name} will not fail over until you run 'cmmodpkg -e {name}'",
                     TOOL.name
                 ));
             }

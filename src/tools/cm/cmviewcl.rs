@@ -109,7 +109,7 @@ fn selection(site: &Site, options: &Options) -> Result<Selection, Fail> {
         let before = nodes.len();
         nodes.extend(members.map(|node| node.name.to_string()));
         if nodes.len() == before {
-            return Err(Fail::new(Exit::Failed, format!("no node is in site {name}")));
+            return Err(Fail::new(Exit::Failed, format!("no nodes in site {name}")));
         }
     }
     Ok(Selection {

@@ -267,7 +267,7 @@ pub(super) fn warn_unfenced(tool: &'static Tool, proposal: &Proposal) {
             nodes.join(", ")
         ));
         stderr_line(
-            "  hint: add a FENCE_AGENT to each node; without a power switch, FENCE_AGENT fence_watchdog. See cmclconf(5)",
+            "  hint: add a FENCE_AGENT to each node; without a power switch, use FENCE_AGENT fence_watchdog. See cmclconf(5)",
         );
     }
 }
@@ -464,7 +464,7 @@ pub(super) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), Fail> 
     write().map_err(|error: std::io::Error| {
         let fail = Fail::new(Exit::Failed, format!("cannot create {}", path.display())).because(&error);
         match error.kind() {
-            std::io::ErrorKind::AlreadyExists => fail.hint("name another file, or remove this one"),
+            std::io::ErrorKind::AlreadyExists => fail.hint("specify another file, or remove this one"),
             _ => fail,
         }
     })

@@ -68,9 +68,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     match (errors.is_empty(), added) {
         (false, _) => return Err(Fail::silent(Exit::Failed)),
-        (true, true) => ::log::info!("the member {member} is configured"),
+        (true, true) => ::log::info!("member {member} has been configured"),
         (true, false) => ::log::info!(
-            "the key of the member {member} is removed; it still has the key of the master, which csync_wizard can renew"
+            "the key of member {member} has been removed; that host still has the master's key, which csync_wizard can renew"
         ),
     }
     Ok(Exit::Done)
@@ -95,7 +95,7 @@ fn others(paths: &Paths, member: &str, added: bool) -> Result<(Vec<String>, Clus
     let masters = running_on(&state, "csync");
     if !masters.iter().any(|master| master == own) {
         return Err(match masters.first() {
-            Some(master) => failed(format!("the package csync runs on {master}, not here"))
+            Some(master) => failed(format!("the package csync is running on {master}, not here"))
                 .hint(format!("run the command on {master}")),
             None => failed("the package csync is not running".to_string()).hint("start it with 'cmmodpkg -e csync'"),
         });

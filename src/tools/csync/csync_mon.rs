@@ -16,7 +16,7 @@ use dsau_wizard::csync::MasterService;
 
 pub static TOOL: Tool = Tool {
     name: "csync_mon",
-    about: "Serve the master's files on the node that runs the package csync",
+    about: "Serve the master's files on the node that runs the csync package",
     section: 8,
     place: InstallDir::Sbin,
     options: Options::augment_args,

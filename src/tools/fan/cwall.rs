@@ -49,7 +49,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if words.is_empty() {
         if targets.stdin_used {
             return Err(Fail::usage(
-                "standard input cannot be both the list of hosts and the message",
+                "standard input cannot be used for both the list of hosts and the message",
             ));
         }
         io::stdin()

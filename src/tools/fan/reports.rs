@@ -87,21 +87,21 @@ pub fn retry(
     let shown = path.display();
     let run = history::read(&path).map_err(|e| unusable(&format!("{shown}: {e}")))?;
     if run.tool != prog {
-        return Err(unusable(&format!("{shown}: it is a report of {}", run.tool)));
+        return Err(unusable(&format!("{shown}: it is a report from {}", run.tool)));
     }
     if !run.exact {
         return Err(unusable(&format!("{shown}: {what} is not valid UTF-8")));
     }
     if run.stdin && !others.stdin {
         return Err(
-            unusable(&format!("{shown}: its command read standard input, which is not kept"))
+            unusable(&format!("{shown}: its command read standard input, which is not saved"))
                 .hint("supply it again with --stdin"),
         );
     }
     let has = |name: &String| others.env.iter().any(|text| text.split('=').next() == Some(name));
     if let Some(name) = run.env.iter().find(|name| !has(name)) {
         return Err(unusable(&format!(
-            "{shown}: its command had the variable {name}, whose value is not kept"
+            "{shown}: its command used the variable {name}, whose value is not saved"
         ))
         .hint(format!("supply it again with --env {name}=...")));
     }

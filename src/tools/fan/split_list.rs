@@ -18,7 +18,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
     let hint = match () {
         () if expanded => {
             stderr_line(&format!(
-                "{prog}: '{}' is treated as {what}; it and '{}' are local file names",
+                "{prog}: '{}' is treated as {what}; both it and '{}' are local file names",
                 text.escape_debug(),
                 list.escape_debug()
             ));
@@ -26,7 +26,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
         }
         () if list.trim_end().ends_with(',') || is_like_one_of(&text, hosts) => {
             stderr_line(&format!(
-                "{prog}: '{}' is treated as {what}, and the list of hosts ends before it, with '{}'",
+                "{prog}: '{}' is treated as {what}; the list of hosts ends at '{}'",
                 text.escape_debug(),
                 list.escape_debug()
             ));
@@ -41,7 +41,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
 pub fn hint_at_empty_variable(fail: Fail, matches: &ArgMatches) -> Fail {
     match last_list(matches) {
         Some(list) if !list.is_empty() => fail.hint(format!(
-            "'{}' is treated as the list of hosts; if it is the command, a variable after -w is empty",
+            "'{}' is treated as the list of hosts; if you meant it as the command, a variable after -w may be empty",
             list.escape_debug()
         )),
         _ => fail,

@@ -337,9 +337,9 @@ pub fn unusable_list(option: Option<&str>, error: &ListError) -> Fail {
 /// The members of the cluster of this machine; empty outside a cluster.
 fn cluster_members() -> Result<HostSet, Fail> {
     let cluster = dsau_cluster::here(&Paths::from_env())
-        .map_err(|e| Fail::new(Exit::Policy, "cannot read the members of the cluster").because(e))?;
+        .map_err(|e| Fail::new(Exit::Policy, "cannot read the list of cluster members").because(e))?;
     let named = cluster.members().iter().map(|name| Host::named(name));
     named
         .collect::<Result<HostSet, _>>()
-        .map_err(|e| Fail::new(Exit::Policy, "invalid name of a cluster member").because(e))
+        .map_err(|e| Fail::new(Exit::Policy, "invalid cluster member name").because(e))
 }

@@ -55,12 +55,13 @@ impl Selection {
             } else {
                 &unknown
             };
-            return Err(Fail::usage(format!("no logs of {names}")).hint("'clog --check' lists the collected hosts"));
+            return Err(Fail::usage(format!("no logs of {names}"))
+                .hint("'clog --check' lists the hosts that logs are collected from"));
         }
         if unknown.is_empty() {
             return Ok(Exit::Done);
         }
-        stderr_line(&format!("clog: no logs of {unknown}"));
+        stderr_line(&format!("clog: no logs from {unknown}"));
         Ok(Exit::Failed)
     }
 }

@@ -105,7 +105,7 @@ fn a_dry_run_changes_nothing_at_all_and_says_what_every_action_would_do() {
         "Need to link W/wrong -> W/mode",
         "Need this: W/dest/fresh wasn't at destination (copying)",
         "Need this: update of image W/dest/changed from master W/source/changed on localhost",
-        "Need to purge W/dest/surplus: the source does not have it",
+        "Need to purge W/dest/surplus: it does not exist in the source",
         "Need this: W/nowhere/deep/copy wasn't at destination (copying)",
         "Object W/samecontent had permission 644, changed it to 600",
         "Need to edit file W/edited",

@@ -177,11 +177,7 @@ fn an_update_conf_that_arrives_broken_is_told_by_the_run_that_fetches_it_and_one
     let ran = lab.run(&["-K"]);
     assert_eq!(ran.status, 3, "{}", ran.err);
     assert!(ran.err.contains("--> I/update.conf:5:13"), "{}", ran.err);
-    assert!(
-        ran.out.contains("update.conf that was fetched is broken"),
-        "{}",
-        ran.out
-    );
+    assert!(ran.out.contains("the fetched update.conf is broken"), "{}", ran.out);
     assert_eq!(mode(), 0o640, "the rest of what arrived holds");
 
     // It is told once a run, the kept one fetches what is new, and what was fetched holds.
@@ -189,7 +185,7 @@ fn an_update_conf_that_arrives_broken_is_told_by_the_run_that_fetches_it_and_one
     let ran = lab.run(&["-K"]);
     assert_eq!((ran.status, mode()), (3, 0o644), "{}", ran.err);
     assert_eq!(ran.err.matches("--> I/update.conf:5:13").count(), 1, "{}", ran.err);
-    assert!(!ran.out.contains("that was fetched"), "{}", ran.out);
+    assert!(!ran.out.contains("the fetched"), "{}", ran.out);
 
     // Broken otherwise: told anew.
     lab.file("master/update.conf", "control:\n actionsequence = ( copy\n", 0o644);

@@ -10,7 +10,7 @@ fn invalid_file_is_never_installed() {
     let client = client(rule);
     client.file("it's here/a.conf", "old\n", 0o644);
     client.file("golden/a.conf", "typo\n", 0o644);
-    let error = "W/it's here/a.conf is not installed: validation failed (exit status 1): W/it's here/a.conf:typo";
+    let error = "W/it's here/a.conf was not installed: validation failed (exit status 1): W/it's here/a.conf:typo";
     for mode in ["-n", "-K"] {
         let ran = client.run(&[mode, "--exit-status"]);
         assert_eq!((ran.status, ran.out.as_str()), (1, error));
@@ -43,7 +43,7 @@ fn empty_source_purges_unless_forbidden() {
     assert_ran(
         &run(&client),
         1,
-        "W/etc is not purged: its source W/golden has no files",
+        "W/etc was not purged: its source W/golden has no files",
     );
     assert_eq!(client.read("etc/a.conf"), "old\n");
     policy(&client, &format!("{COPY} purge=true"));

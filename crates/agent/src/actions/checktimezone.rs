@@ -25,7 +25,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
     if wanted.is_empty() {
         run.effects
             .report
-            .error("checktimezone: timezone is not set in control: nothing was compared");
+            .error("checktimezone: timezone is not set in control; nothing to check");
         run.effects.count(Outcome::Failed);
         return;
     }

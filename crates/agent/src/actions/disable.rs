@@ -211,7 +211,10 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
         Some(dest) if dest.starts_with(b"/") => dest.as_path().to_path_buf(),
         Some(dest) => place.path.with_file_name(dest.as_path()),
         None if meta.is_dir() => {
-            return Err(format!("{}: directory {shown} needs dest= to be renamed", job.rule.pos));
+            return Err(format!(
+                "{}: directory {shown} cannot be renamed without dest=",
+                job.rule.pos
+            ));
         }
         None => {
             let mut name = place.name.clone();

@@ -171,7 +171,7 @@ fn is_plausible(run: &mut Run<'_>, path: &Path) -> io::Result<bool> {
         let least = setting(run, "SensibleSize", 1000);
         if meta.len() < least {
             run.effects.report.inform(format_args!(
-                "File {shown} has only {} bytes, fewer than {least}",
+                "File {shown} is only {} bytes long (expected at least {least})",
                 meta.len()
             ));
             return Ok(false);

@@ -50,8 +50,8 @@ fn work(run: &mut Run<'_>, job: &Job) {
         let separator = char::from(run.query.split());
         let (pos, command, part) = (&job.rule.pos, &job.object, &job.other);
         run.effects.report.error(format_args!(
-            "{pos}: {command} is not run: the list separator '{separator}' splits it, and '{part}' is not a command \
-             (write \\{separator} for the character)"
+            "{pos}: {command} was not run: the list separator '{separator}' splits it, and '{part}' is not a command (escape \
+             the separator as \\{separator})"
         ));
         run.effects.broken = true;
         return run.record(job, Outcome::Failed);

@@ -94,7 +94,7 @@ impl Called {
         match name {
             None => return Err(format!("{file} sets no MethodName")),
             Some(name) if name != self.call.name => {
-                return Err(format!("{file} is the method {name}, not {}", self.call.name));
+                return Err(format!("{file} defines method {name}, not {}", self.call.name));
             }
             Some(_) => {}
         }
@@ -102,7 +102,7 @@ impl Called {
         let (parameters, args) = (meant(&words), &self.call.args);
         if parameters.len() != args.len() {
             return Err(format!(
-                "{file} takes {} arguments (MethodParameters), and {} were given",
+                "{file} takes {} arguments (MethodParameters), but {} were given",
                 parameters.len(),
                 args.len()
             ));
@@ -126,7 +126,7 @@ impl Called {
                 };
                 write_whole(&place.dir, place.name(), content, &wanted, None)
             };
-            write().map_err(|error| format!("the argument for {path} cannot be written: {error}"))?;
+            write().map_err(|error| format!("the argument cannot be written to {path}: {error}"))?;
         }
         Ok(())
     }
@@ -188,7 +188,7 @@ fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
         let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
         if !ours || meta.mode() & 0o022 != 0 {
             return Err(format!(
-                "{shown} is not run: {what} is owned by another user or writable by others"
+                "{shown} was not run: {what} is owned by another user or writable by others"
             ));
         }
     }

@@ -48,7 +48,7 @@ impl AgentRun<'_> {
             .to_zoned(parts.now.time_zone().clone())
             .strftime("%Y-%m-%d %H:%M:%S");
         parts.report.error(format_args!(
-            "{entry} is broken, see above: running the last valid policy, first read {when}"
+            "{entry} is broken (see above); running the last valid policy, first read at {when}"
         ));
         self.outdated = true;
         Ok(Loaded { program, read, errors })
@@ -74,7 +74,7 @@ impl AgentRun<'_> {
                 let report = &mut self.parts()?.report;
                 say_errors(report, &errors);
                 report.error(format_args!(
-                    "the {UPDATE} that was fetched is broken (see above); the last valid one stays in effect"
+                    "the fetched {UPDATE} is broken (see above); the last valid one stays in effect"
                 ));
             }
         }
@@ -128,9 +128,9 @@ impl AgentRun<'_> {
             });
             match stands {
                 Ok(id) => parts.state.undo().set_policy(&id),
-                Err(error) => parts
-                    .report
-                    .error(format_args!("Cannot keep this policy as the last good one: {error}")),
+                Err(error) => parts.report.error(format_args!(
+                    "Cannot save this policy as the last known good one: {error}"
+                )),
             }
         }
         Ok((loaded, read))

@@ -150,7 +150,7 @@ impl<'a> Run<'a> {
     ) -> Result<T, SourceError> {
         // Taken out of the run, which is borrowed as a whole while the source lives.
         let Some(sources) = self.query.sources.take() else {
-            let why = "no connection to servers is available";
+            let why = "no server connection is available";
             return Err(SourceError::Unreachable(why.into()));
         };
         let result = sources.open(server, options).map(|mut source| {

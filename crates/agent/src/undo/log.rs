@@ -130,7 +130,9 @@ impl OpenLog {
                 }
                 Ok(OldContent::Content(number))
             }
-            Ok(false) => Ok(OldContent::Lost(format!("its {size} bytes exceed the size limit"))),
+            Ok(false) => Ok(OldContent::Lost(format!(
+                "its size ({size} bytes) exceeds the size limit"
+            ))),
             Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
             Err(error) => Ok(OldContent::Lost(error.to_string())),
         }

@@ -90,7 +90,7 @@ impl PendingChange {
             if n.is_none() || inner.trouble.is_some() {
                 let why = inner.trouble.as_deref().unwrap_or("cannot stat it");
                 return Err(io::Error::other(format!(
-                    "cannot save the old version for a revert: {why}"
+                    "cannot save the old version for rollback: {why}"
                 )));
             }
         }

@@ -135,7 +135,7 @@ impl Restore {
             },
             ObjectState::File(plain) => {
                 let OldContent::Content(number) = change.keep else {
-                    return Err(io::Error::other("its content was not kept"));
+                    return Err(io::Error::other("its content was not saved"));
                 };
                 content::fresh(&self.dir, number, plain, dir)?.commit(name, &content::wanted(plain), None)?;
             }
@@ -295,7 +295,7 @@ impl Restore {
                 let is_dir = there.is_ok_and(|meta| meta.is_some_and(|meta| meta.is_dir()));
                 (!is_dir).then(|| format!("it was moved to {}, which no longer exists", to.display()))
             }
-            (OldContent::Whole, ObjectState::File(_)) => Some("its content was not kept".into()),
+            (OldContent::Whole, ObjectState::File(_)) => Some("its content was not saved".into()),
             _ => None,
         }
     }

@@ -310,9 +310,9 @@ impl<'a> Expander<'a> {
         self.globs += matcher.words();
         match (self.filters, self.globs) {
             (0..=MAX_FILTERS, 0..=MAX_GLOBS) => Ok(()),
-            (0..=MAX_FILTERS, _) => Err(ListError::limit(format!("more than {MAX_GLOBS} wildcard words"))),
+            (0..=MAX_FILTERS, _) => Err(ListError::limit(format!("more than {MAX_GLOBS} wildcard patterns"))),
             _ => Err(ListError::limit(format!(
-                "more than {MAX_FILTERS} expressions or wildcard words"
+                "more than {MAX_FILTERS} expressions or wildcard patterns"
             ))),
         }
     }

@@ -30,7 +30,7 @@ impl Matcher {
             return regex.map(|regex| Some(Matcher::Regex(regex))).map_err(|error| {
                 let text = error.to_string();
                 let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                ListError::new(format!("'{word}' is not a regular expression: {why}"))
+                ListError::new(format!("'{word}' is not a valid regular expression: {why}"))
             });
         }
         if !word.contains(['*', '?']) {
@@ -39,7 +39,7 @@ impl Matcher {
         let pattern = range::Pattern::parse(word).map_err(|why| ListError::new(format!("'{word}': {why}")))?;
         if pattern.count() > MAX_GLOBS {
             return Err(ListError::new(format!(
-                "'{word}' expands to more than {MAX_GLOBS} wildcard words"
+                "'{word}' expands to more than {MAX_GLOBS} wildcard patterns"
             )));
         }
         Ok(Some(Matcher::Globs(pattern.names())))
@@ -111,8 +111,8 @@ mod tests {
     #[test]
     fn invalid_and_huge_patterns_are_refused() {
         let why = |word| Matcher::parse(word).unwrap_err().to_string();
-        assert_eq!(why("/a(/"), "'/a(/' is not a regular expression: unclosed group");
+        assert_eq!(why("/a(/"), "'/a(/' is not a valid regular expression: unclosed group");
         assert!(why("/(((a{99}){99}){99}){99}/").contains("size limit"));
-        assert!(why("n[1-99999]*").contains("more than 10000 wildcard words"));
+        assert!(why("n[1-99999]*").contains("more than 10000 wildcard patterns"));
     }
 }

@@ -176,7 +176,7 @@ fn errors_name_the_limit() {
     assert!(why(&ranges).ends_with("more than 1000000 ranges"));
     assert_eq!(why(&"a,".repeat(1_000_001)), "more than 1000000 words on one line");
     let globs = "-n[1-6000]*,-m[1-6000]*";
-    assert_eq!(why(globs), "more than 10000 wildcard words");
+    assert_eq!(why(globs), "more than 10000 wildcard patterns");
 }
 
 /// Files and groups that refer to each other: `^N` and some groups name the next one ten thousand times.

@@ -70,7 +70,7 @@ impl Range {
             None => (text, 1),
         };
         if step == 0 {
-            return Err(format!("the step of '{text}' is 0"));
+            return Err(format!("the step in '{text}' must not be 0"));
         }
         let (low, high) = span.split_once('-').unwrap_or((span, span));
         let (first, last) = (number(low, text)?, number(high, text)?);

@@ -36,7 +36,7 @@ pub enum ListNote {
 impl fmt::Display for ListNote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ListNote::RemovesNothing(word) => write!(f, "{word}: no such host is in the list"),
+            ListNote::RemovesNothing(word) => write!(f, "{word}: no such host in the list"),
             ListNote::OtherSpelling(word, hosts) => write!(f, "{word} excludes {}", super::fold(hosts)),
         }
     }

@@ -108,7 +108,7 @@ fn huge_lists_are_refused_before_expansion() {
 #[test]
 fn errors_are_one_sentence() {
     assert_eq!(why("n[3-1]"), "'n[3-1]': '3-1' runs backwards");
-    assert_eq!(why("n[1-3/0]"), "'n[1-3/0]': the step of '1-3/0' is 0");
+    assert_eq!(why("n[1-3/0]"), "'n[1-3/0]': the step in '1-3/0' must not be 0");
     assert_eq!(
         why("n[1-010]"),
         "'n[1-010]': the two ends of '1-010' have different numbers of digits"
@@ -244,7 +244,7 @@ fn filters_match_names_and_patterns() {
     assert_eq!(why("a^/b/"), "a regular expression cannot follow '^'");
     assert_eq!(why("web*"), "groups are not supported here");
     let many = "-a*,".repeat(257);
-    assert_eq!(why(&many), "more than 256 expressions or wildcard words");
+    assert_eq!(why(&many), "more than 256 expressions or wildcard patterns");
     for (filter, kept, left) in [("n1,w*,/9$/", "n[1,9],web1", "n2"), ("n[1-9]", "n[1-2,9]", "web1")] {
         let filter = HostFilter::parse("-x", filter, &mut TextOnly).unwrap();
         let all = expand("n[1-2],web1,n9").unwrap();

@@ -214,7 +214,7 @@ fn is_blank_rest(raw: &[u8]) -> bool {
 
 fn in_quotes(found: Option<LookAlike>) -> String {
     let what = found.map_or(String::new(), |found| found.to_string());
-    format!("the value has {what}; if this is intended, enclose the value in plain quotes: \"...\"")
+    format!("the value contains {what}; if this is intended, enclose the value in plain quotes: \"...\"")
 }
 
 /// Quotes a value for the shell if needed, or always.
@@ -278,8 +278,8 @@ mod tests {
     #[test]
     fn unquoted_look_alikes_are_named() {
         let error = |text: &str| parse(text.as_bytes(), UnknownLines::Keep).unwrap_err();
-        assert!(error("A=“x”\n").starts_with("the value has a typographic quote (U+201C); if"));
-        assert!(error("A=x\u{ad}y\n").starts_with("the value has a soft hyphen (U+00AD); if"));
+        assert!(error("A=“x”\n").starts_with("the value contains a typographic quote (U+201C); if"));
+        assert!(error("A=x\u{ad}y\n").starts_with("the value contains a soft hyphen (U+00AD); if"));
         assert_eq!(value("A=\"“x\u{ad}y”\"\n").unwrap(), "“x\u{ad}y”");
     }
 

@@ -66,7 +66,7 @@ pub fn receive(from: BorrowedFd<'_>, space: &mut [u8], wait: bool) -> io::Result
         }
     }
     if got.flags.intersects(MsgFlags::MSG_TRUNC | MsgFlags::MSG_CTRUNC) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a message is too long"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "message too long"));
     }
     Ok((got.bytes, fds))
 }

@@ -294,10 +294,7 @@ mod tests {
                 "{{{{#*inline \"one\"}}}}{one}{{{{/inline}}}}{{{{#*inline \"two\"}}}}{{{{> one}}}}{{{{/inline}}}}\n{{{{> one}}}}"
             );
             let error = go(&text).unwrap_err();
-            assert!(
-                error.ends_with("partials include each other more than 1000 deep"),
-                "{error}"
-            );
+            assert!(error.ends_with("partials are nested more than 1000 deep"), "{error}");
         }
         assert_eq!(
             go("{{#*inline \"p\"}}\n {{gone}}{{/inline}}{{> p}}").unwrap_err(),

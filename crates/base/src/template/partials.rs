@@ -53,7 +53,7 @@ impl HelperDef for Counter {
         if helper.name() == END {
             self.depth.fetch_sub(1, Relaxed);
         } else if self.depth.fetch_add(1, Relaxed) > MAX_DEPTH || self.start.abs_diff(stack_address()) > self.most {
-            let what = format!("partials include each other more than {MAX_DEPTH} deep");
+            let what = format!("partials are nested more than {MAX_DEPTH} deep");
             return Err(RenderErrorReason::Other(what).into());
         }
         Ok(ScopedJson::Derived("".into()))

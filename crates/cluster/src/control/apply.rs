@@ -344,7 +344,7 @@ fn tell_csync(
     let Some(master) = master else {
         let word = event.word();
         let hosts = hosts.join(", ");
-        log::warn!("package csync is not running; when it is, run 'csync_dispatcher {word}' there for {hosts}");
+        log::warn!("package csync is not running; once it is, run 'csync_dispatcher {word}' on its node for {hosts}");
         return;
     };
     for host in hosts {

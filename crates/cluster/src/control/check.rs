@@ -27,7 +27,7 @@ pub(super) fn check_nodes(
         if info.protocol != VERSION {
             let own = env!("CARGO_PKG_VERSION");
             wrong.push(format!(
-                "node {name} has dsau {}, but this node has {own}",
+                "node {name} runs dsau {}, but this node runs {own}",
                 info.version
             ));
         }
@@ -35,11 +35,11 @@ pub(super) fn check_nodes(
             wrong.push(format!("node {name} lacks packages: {}", info.missing.join(" ")));
         }
         if info.skew > CLOCKS {
-            warn(&format!("the clock of node {name} differs by {} s", info.skew));
+            warn(&format!("the clock on node {name} is off by {} s", info.skew));
         }
         if info.applied.is_some() && info.auth_key.as_ref() != auth_key {
             wrong.push(format!(
-                "node {name} is configured in another cluster; delete that with 'cmdeleteconf' there"
+                "node {name} is configured in another cluster; delete that configuration by running 'cmdeleteconf' there"
             ));
         }
         wrong.extend(check_addresses(node, info));

@@ -33,7 +33,7 @@ fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineStat
         }
         let mut active = state.instances(package).filter(|instance| !instance.nodes.is_empty());
         if active.any(|one| one.failed || one.role != "Started") || state.starting_in_background(package).count() > 0 {
-            return refuse(package, "it is starting, halting or has failed");
+            return refuse(package, "it is starting or halting, or has failed");
         }
     }
     Ok(())

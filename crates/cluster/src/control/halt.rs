@@ -104,7 +104,7 @@ pub enum LostRedundancy {
     LastNode(String),
     /// Two nodes of a larger cluster run, without a quorum server.
     #[error(
-        "once the halted nodes are powered off, {0} and {1} have quorum only together: if one fails, the other halts its \
+        "once the halted nodes are powered off, {0} and {1} are both needed for quorum: if one fails, the other halts its \
          packages; a quorum server (QS_HOST) would prevent this"
     )]
     BareQuorum(String, String),
@@ -159,7 +159,7 @@ mod tests {
         assert!(
             left(3, 3, false)
                 .unwrap()
-                .contains("n2 and n3 have quorum only together")
+                .contains("n2 and n3 are both needed for quorum")
         );
         assert!(left(2, 3, false).unwrap().contains("n2 is the last running node"));
         assert_eq!(left(3, 3, true), None);

@@ -179,7 +179,7 @@ pub enum ControlError {
     #[error("cannot save the list of halted nodes: {0}")]
     Memory(std::io::Error),
     /// The nodes did not become a cluster in time.
-    #[error("the cluster has not formed within {seconds} s: {why}")]
+    #[error("the cluster did not form within {seconds} s: {why}")]
     NotFormed {
         /// How long it was waited for.
         seconds: u64,
@@ -228,7 +228,7 @@ impl ControlError {
                 Some(format!("to enter maintenance mode: 'cmmodpkg -m on {package}'"))
             }
             ControlError::PartlyStarted(package) => Some(format!("halt it first: 'cmhaltpkg {package}'")),
-            ControlError::Unfinished(_) => Some("apply the same file again to finish it".to_string()),
+            ControlError::Unfinished(_) => Some("apply the same file again to complete the change".to_string()),
             ControlError::NoQuorum => Some("start the other nodes, or halt this part first: 'cmhaltcl'".to_string()),
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),
             ControlError::Deleted { node, .. } => {
@@ -239,7 +239,7 @@ impl ControlError {
                 Some(start::start_without_others(present))
             }
             ControlError::Engine(EngineError::NotRunning) => {
-                Some("start it with 'cmruncl', or this node alone with 'cmrunnode'".to_string())
+                Some("start it with 'cmruncl', or start only this node with 'cmrunnode'".to_string())
             }
             _ => None,
         }

@@ -288,7 +288,7 @@ impl Proposal {
             if let Some(what) = self.texts.conflict(before, now.as_ref()) {
                 return Err(ProposalError::ChangedMeanwhile(what));
             }
-            say("Another command has changed the configuration: checking again.");
+            say("Another command has changed the configuration; checking again.");
             let Proposal {
                 nodes, texts, paths, ..
             } = self;
@@ -350,7 +350,7 @@ fn absent_members(
                 ));
                 continue;
             }
-            warn(&format!("{error}; it gets the configuration when it starts"));
+            warn(&format!("{error}; it will receive the configuration when it starts"));
             absent.push(error.node().to_string());
             continue;
         }

@@ -240,7 +240,7 @@ pub fn waiting(state: &EngineState) -> Option<(String, String)> {
         return None;
     }
     let what = format!(
-        "no quorum on {}: no package starts until {} joins",
+        "no quorum on {}: no package will start until {} joins",
         present.join(", "),
         missing.join(" or ")
     );

@@ -20,7 +20,7 @@ impl AccessReader {
             let words: Vec<&str> = entry.text()?.split_whitespace().collect();
             let any = words.iter().any(|word| word.eq_ignore_ascii_case("ANY_USER"));
             if any && words.len() > 1 {
-                return Err(entry.wrong("ANY_USER cannot be combined with other names: it includes them"));
+                return Err(entry.wrong("ANY_USER cannot be combined with other names: it already includes them"));
             }
             if words.len() > USERS_MAX {
                 return Err(entry.wrong(format!("USER_NAME takes at most {USERS_MAX} names")));

@@ -105,7 +105,7 @@ fn names_and_addresses(config: &ClusterConfig, notes: &mut Notes) {
         for (_, address) in node.addresses() {
             let ip = &address.ip;
             if let Some((other, first)) = addresses.insert(ip.value, (&node.name, &ip.pos)) {
-                let wrong = format!("{ip} is already the address of node '{other}' in line {}", first.line);
+                let wrong = format!("{ip} is already the address of node '{other}' on line {}", first.line);
                 notes.errors.push(problem(&ip.pos, wrong));
             }
         }
@@ -192,7 +192,7 @@ pub fn unfenced_nodes(config: &ClusterConfig) -> Vec<&str> {
 fn timeouts(config: &ClusterConfig, notes: &mut Notes) {
     if let (Some(node), Some(member)) = (&config.node_timeout, &config.member_timeout) {
         let warning = format!(
-            "NODE_TIMEOUT has no effect: MEMBER_TIMEOUT in line {} replaces it",
+            "NODE_TIMEOUT has no effect: MEMBER_TIMEOUT on line {} overrides it",
             member.pos.line
         );
         notes.warnings.push(problem(&node.pos, warning));
@@ -215,8 +215,7 @@ fn timeouts(config: &ClusterConfig, notes: &mut Notes) {
         }
         None => {
             let default = ClusterConfig::MEMBER_TIMEOUT.as_micros();
-            let wrong =
-                format!("HEARTBEAT_INTERVAL is more than half of MEMBER_TIMEOUT, which is {default} unless set");
+            let wrong = format!("HEARTBEAT_INTERVAL is more than half of MEMBER_TIMEOUT, which defaults to {default}");
             problem(&interval.pos, wrong)
         }
     });
@@ -424,7 +423,7 @@ fn in_cluster(cluster: &ClusterConfig, package: &PackageConfig, errors: &mut Vec
         } else {
             "FAILBACK_POLICY AUTOMATIC"
         };
-        let wrong = format!("{policy} cannot be combined with capacities of nodes");
+        let wrong = format!("{policy} cannot be combined with node capacities");
         errors.push(problem(&package.name.pos, wrong));
     }
     let by_site =

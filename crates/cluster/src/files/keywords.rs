@@ -37,7 +37,7 @@ pub(super) const fn inert(name: &'static str, about: &'static str) -> Keyword {
     }
 }
 
-const LOCK_DISK: &str = "lock disks in volume groups need HP-UX; use QS_HOST or CLUSTER_LOCK_LUN";
+const LOCK_DISK: &str = "lock disks in volume groups require HP-UX; use QS_HOST or CLUSTER_LOCK_LUN";
 const STANDBY: &str = "the operating system switches between the interfaces of a bond";
 
 /// The keywords of the cluster file.
@@ -53,7 +53,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     inert(
         "QS_ADDR",
-        "only one address of the quorum server is used; give QS_HOST a name that has both",
+        "only one address of the quorum server is used; set QS_HOST to a name that resolves to both",
     ),
     inert(
         "QS_POLLING_INTERVAL",
@@ -90,17 +90,17 @@ pub(super) static CLUSTER: &[Keyword] = &[
     used("CAPACITY_VALUE", "The amount, 0 to 1000000."),
     used(
         "FENCE_AGENT",
-        "The program that cuts the node's power when it does not answer. A second one is tried when the first fails.",
+        "The program that cuts the node's power when the node does not respond. A second one is tried if the first fails.",
     ),
     used("FENCE_PARAMETER", "A parameter of the fence agent, NAME=VALUE."),
     used("HEARTBEAT_INTERVAL", "Microseconds between heartbeats."),
     used(
         "NODE_TIMEOUT",
-        "Microseconds of silence after which a node counts as dead. Superseded by MEMBER_TIMEOUT.",
+        "Microseconds of silence after which a node is considered dead. Superseded by MEMBER_TIMEOUT.",
     ),
     used(
         "MEMBER_TIMEOUT",
-        "Microseconds of silence after which a node counts as dead and its packages start elsewhere.",
+        "Microseconds of silence after which a node is considered dead and its packages start elsewhere.",
     ),
     used(
         "AUTO_START_TIMEOUT",
@@ -110,14 +110,14 @@ pub(super) static CLUSTER: &[Keyword] = &[
         "NETWORK_POLLING_INTERVAL",
         "Microseconds between checks of the network interfaces.",
     ),
-    used("SUBNET", "A subnet that is monitored, by its network address."),
+    used("SUBNET", "A subnet to monitor, specified by its network address."),
     used(
         "IP_MONITOR",
-        "ON: the subnet counts as up only while a POLLING_TARGET answers.",
+        "ON: the subnet is considered up only while a POLLING_TARGET responds.",
     ),
     used(
         "POLLING_TARGET",
-        "An address outside the cluster, such as a router's, that is polled.",
+        "An address to poll outside the cluster, such as a router's.",
     ),
     used("MAX_CONFIGURED_PACKAGES", "The maximum number of packages."),
     used("WEIGHT_NAME", "A capacity for which packages have a default weight."),
@@ -132,7 +132,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
     ),
     used(
         "USER_ROLE",
-        "What they may do: MONITOR can view, PACKAGE_ADMIN can also run and halt packages, FULL_ADMIN also nodes.",
+        "What they may do: MONITOR can view, PACKAGE_ADMIN can also run and halt packages, FULL_ADMIN can also run and halt nodes.",
     ),
     inert("FIRST_CLUSTER_LOCK_VG", LOCK_DISK),
     inert("SECOND_CLUSTER_LOCK_VG", LOCK_DISK),
@@ -173,7 +173,7 @@ pub(super) static CLUSTER: &[Keyword] = &[
 
 const CLUSTER_RESOURCE: &str = "run the monitor as a service of a system_multi_node package";
 
-const EMS: &str = "the Event Monitoring Service needs HP-UX";
+const EMS: &str = "the Event Monitoring Service requires HP-UX";
 
 /// The keywords of a package file.
 pub(super) static PACKAGE: &[Keyword] = &[
@@ -189,7 +189,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     ),
     used(
         "FAILBACK_POLICY",
-        "AUTOMATIC: it returns to its first node as soon as that node can run it. MANUAL: it stays.",
+        "AUTOMATIC: it returns to its first node as soon as that node can run it. MANUAL: it stays where it is.",
     ),
     used(
         "NODE_NAME",
@@ -240,14 +240,14 @@ pub(super) static PACKAGE: &[Keyword] = &[
     used("SUBNET", "A subnet without which the package cannot run."),
     used(
         "DEPENDENCY_NAME",
-        "A condition on another package; the name is arbitrary.",
+        "A dependency on another package; the name is arbitrary.",
     ),
     used("DEPENDENCY_CONDITION", "PACKAGE = UP or PACKAGE = DOWN."),
     used(
         "DEPENDENCY_LOCATION",
         "Where the condition must be met: SAME_NODE, ANY_NODE or DIFFERENT_NODE.",
     ),
-    used("WEIGHT_NAME", "A CAPACITY_NAME of the cluster file."),
+    used("WEIGHT_NAME", "A CAPACITY_NAME from the cluster file."),
     used("WEIGHT_VALUE", "The amount that the package needs."),
     used(
         "USER_NAME",
@@ -268,7 +268,7 @@ pub(super) static PACKAGE: &[Keyword] = &[
     inert("RESOURCE_POLLING_INTERVAL", EMS),
     inert("RESOURCE_START", EMS),
     inert("RESOURCE_UP_VALUE", EMS),
-    inert("STORAGE_GROUP", "disk groups of CVM need HP-UX"),
+    inert("STORAGE_GROUP", "CVM disk groups require HP-UX"),
     inert("MODULE_NAME", "parameters are read from the package file").unless(&["*"]),
     inert("MODULE_VERSION", "parameters are read from the package file").unless(&["*"]),
     inert("OPERATION_SEQUENCE", "RUN_SCRIPT determines the order"),

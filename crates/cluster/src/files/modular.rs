@@ -41,7 +41,7 @@ pub(super) fn take_variable(modules: &mut Modules, entry: &Entry, notes: &mut No
     let name = variable_name(&entry.word);
     let valid = |c: char| c.is_ascii_alphanumeric() || c == '_';
     if !name.starts_with(|c: char| c.is_ascii_alphabetic()) || !name.chars().all(valid) || name == "PEV_" {
-        let hint = "a name consists of letters, digits and '_'".to_string();
+        let hint = "a name may contain only letters, digits and '_'".to_string();
         return Err(problem(&entry.pos, format!("invalid parameter name '{}'", entry.word)).with_hint(Some(hint)));
     }
     if name.starts_with("PEV_") && !entry.word.contains('/') {
@@ -216,7 +216,7 @@ fn criteria(entry: &Entry) -> Result<(Comparison, i64), Problem> {
         Some((comparison, limit.into()))
     };
     Comparison::ALL.into_iter().find_map(read).ok_or_else(|| {
-        let hint = "write ==, !=, <, <=, > or >= and an integer".to_string();
+        let hint = "use ==, !=, <, <=, > or >= followed by an integer".to_string();
         entry.wrong(format!("invalid criteria '{text}'")).with_hint(Some(hint))
     })
 }

@@ -37,7 +37,7 @@ pub static BASE_MODULES: &[Module] = &[
 pub static MODULES: &[Module] = &[
     module(
         "sg/dependency",
-        "Conditions on other packages",
+        "Dependencies on other packages",
         "dependency_name database\ndependency_condition db = up\ndependency_location same_node",
     ),
     module(
@@ -47,7 +47,7 @@ pub static MODULES: &[Module] = &[
     ),
     module(
         "sg/monitor_subnet",
-        "Subnets whose loss moves the package",
+        "Subnets whose failure causes the package to move",
         "monitored_subnet 192.0.2.0",
     ),
     module(

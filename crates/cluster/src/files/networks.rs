@@ -64,7 +64,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
         for (i, j) in chosen.iter().enumerate() {
             let Some(j) = j else {
                 let wrong = format!(
-                    "the node '{}' has no HEARTBEAT_IP in the network of {}",
+                    "the node '{}' has no HEARTBEAT_IP on the same network as {}",
                     node.name, own[i]
                 );
                 let hint = format!("{} is the heartbeat address of node '{}'", own[i], first.name);
@@ -74,7 +74,7 @@ pub fn heartbeat_links(config: &ClusterConfig) -> Result<Vec<Vec<IpAddr>>, Probl
         }
         if let Some((_, ip)) = theirs.iter().enumerate().find(|(j, _)| !chosen.contains(&Some(*j))) {
             let wrong = format!("{ip} is not in any heartbeat network of node '{}'", first.name);
-            let hint = "use STATIONARY_IP for a network that only some nodes are in".to_string();
+            let hint = "use STATIONARY_IP for a network that only some nodes are on".to_string();
             return Err(problem(&ip.pos, wrong).with_hint(Some(hint)));
         }
     }
@@ -113,14 +113,15 @@ pub fn check_networks(
             match common {
                 None if seen.contains(&network) => {
                     let wrong = format!(
-                        "{ip} is in {network}, like another HEARTBEAT_IP of node '{}'",
+                        "{ip} is in {network}, as is another HEARTBEAT_IP of node '{}'",
                         node.name
                     );
                     errors.push(problem(&at.pos, wrong));
                 }
                 None => {}
                 Some((first, other)) if other != network => {
-                    let wrong = format!("{ip} is in {network}, the heartbeat address of node '{first}' in {other}");
+                    let wrong =
+                        format!("{ip} is in {network}, but the heartbeat address of node '{first}' is in {other}");
                     errors.push(problem(&at.pos, wrong));
                 }
                 Some(_) => continue,

@@ -97,7 +97,7 @@ fn is_modular(entries: &[Entry]) -> bool {
 fn refuse_modular(entries: &[Entry]) -> Option<Problem> {
     let first = entries.first()?;
     let wrong = format!(
-        "{} is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT",
+        "{} is a parameter of modular packages, which have no RUN_SCRIPT or HALT_SCRIPT",
         first.word
     );
     let hint = "remove those two lines, or move this setting to the script".to_string();
@@ -250,7 +250,7 @@ impl Reader {
                 }
                 nodes.push(name);
             }
-            _ => return Err(entry.wrong("NODE_NAME * cannot be combined with other nodes: it includes them")),
+            _ => return Err(entry.wrong("NODE_NAME * cannot be combined with other nodes: it already includes them")),
         }
         Ok(())
     }

@@ -98,7 +98,7 @@ impl Entry {
             return Ok(Duration::from_micros(number));
         }
         let wrong = format!(
-            "{} must be from {least} to {most} microseconds, not {number}",
+            "{} must be between {least} and {most} microseconds, not {number}",
             self.keyword
         );
         Err(self.wrong(wrong).with_hint(hint(number)))
@@ -131,7 +131,7 @@ impl Entry {
             // A script that is killed at once can never succeed; 0 is how other tools write "no limit".
             "0" => Err(self
                 .wrong(format!("{} must be at least 1 second", self.keyword))
-                .with_hint(Some("for no limit, write NO_TIMEOUT".into()))),
+                .with_hint(Some("for no limit, use NO_TIMEOUT".into()))),
             _ => self.seconds().map(Some),
         }
     }
@@ -142,7 +142,7 @@ impl Entry {
         let wrong = || self.wrong(format!("{} must be an IP address, not '{word}'", self.keyword));
         let ip: IpAddr = word.parse().map_err(|_| match word.split_once('/') {
             Some((ip, _)) if ip.parse::<IpAddr>().is_ok() => {
-                wrong().with_hint(Some(format!("write '{ip}', without the prefix")))
+                wrong().with_hint(Some(format!("use '{ip}', without the prefix length")))
             }
             _ => wrong(),
         })?;
@@ -247,7 +247,7 @@ impl Entry {
             let ends = name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.ends_with(|c: char| c.is_ascii_alphanumeric());
             let inside = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
             if !ends || !inside {
-                return Err(format!("invalid package name '{name}': it must begin with a letter, end with a letter or digit, and contain only these and '.', '-', '_'"));
+                return Err(format!("invalid package name '{name}': it must begin with a letter, end with a letter or digit, and contain only letters, digits, '.', '-' and '_'"));
             }
             if name.starts_with("sg-") { Err(format!("invalid package name '{name}': the prefix 'sg-' is reserved")) } else { Ok(()) }
         })

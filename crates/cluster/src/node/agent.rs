@@ -344,7 +344,7 @@ fn check_quorum_server(host: &str) -> Result<(), String> {
         return Err("a quorum server needs corosync-qdevice, which is not installed here".to_string());
     }
     let addresses = (host, QUORUM_SERVER_PORT).to_socket_addrs();
-    let addresses = addresses.map_err(|_| format!("the quorum server {host} has no address"))?;
+    let addresses = addresses.map_err(|_| format!("the quorum server {host} cannot be resolved"))?;
     let mut last = "it has no address".to_string();
     for address in addresses {
         match TcpStream::connect_timeout(&address, QUORUM_SERVER_TIMEOUT) {

@@ -18,7 +18,7 @@ pub(super) enum FenceError {
     Run { program: PathBuf, source: io::Error },
     #[error("the fence device of {node} ({agent}) did not respond within {} s", LIMIT.as_secs())]
     Timeout { node: String, agent: String },
-    #[error("the fence device of {node} does not work: {reason}")]
+    #[error("the fence device of {node} is not working: {reason}")]
     Failed { node: String, reason: String },
     #[error(
         "the fence device of {0} reports 'off' although the node is running, so it would not fence the node; \

@@ -32,7 +32,7 @@ pub(super) enum SbdError {
     NoBlockDevice(String),
     #[error("sbd is not installed here (package sbd)")]
     NotInstalled,
-    #[error("{0} has no message slots; if nothing else is on it, create them: 'sbd -d {0} create'")]
+    #[error("{0} has no message slots; if it holds no other data, create them: 'sbd -d {0} create'")]
     NoSlots(String),
     #[error(
         "{device} has a watchdog timeout of {watchdog} s and a msgwait of {msgwait} s: a node could be considered fenced before it has reset; with the cluster halted, run 'sbd -d {device} -1 {watchdog} -4 {} create'", 2 * watchdog
@@ -42,13 +42,13 @@ pub(super) enum SbdError {
         watchdog: u64,
         msgwait: u64,
     },
-    #[error("sbd does not read {device}: set SBD_DEVICE=\"{device}\" in {file}")]
+    #[error("sbd is not configured to use {device}: set SBD_DEVICE=\"{device}\" in {file}")]
     Unread { device: String, file: &'static str },
     #[error(
         "sbd also reads {other}, so it could miss a reset request and keep the node running: remove it from {file}"
     )]
     OtherDevice { other: String, file: &'static str },
-    #[error("sbd needs the watchdog {0}: load its driver, or softdog if the machine has no hardware watchdog")]
+    #[error("sbd needs the watchdog {0}: load its driver, or load softdog if the machine has no hardware watchdog")]
     NoWatchdog(String),
     #[error("{device} is not a watchdog, so nothing would reset this node: correct SBD_WATCHDOG_DEV in {file}")]
     NotAWatchdog { device: String, file: &'static str },
@@ -173,7 +173,7 @@ fn check_daemon(paths: &Paths) -> Result<(), SbdError> {
     let conf = fs::read_to_string(paths.at("/etc/corosync/corosync.conf"));
     if daemon_runs("corosync") && conf.is_ok_and(|conf| conf.starts_with(CONF_HEADER)) {
         return Err(SbdError::NotRunning(
-            "it starts only together with Corosync; halt the cluster first, or reboot this node",
+            "it can only be started along with Corosync; halt the cluster first, or reboot this node",
         ));
     }
     Ok(())

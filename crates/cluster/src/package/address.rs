@@ -35,7 +35,7 @@ pub enum AddressError {
     #[error("'{0}' is not the address of a subnet")]
     Subnet(String),
     /// No interface that is up has an address in the subnet.
-    #[error("no interface of this node is in the subnet {0}")]
+    #[error("no interface on this node is in the subnet {0}")]
     NoInterface(String),
     /// The address belongs to another network.
     #[error("{ip} is not in the subnet {subnet} of {interface}")]

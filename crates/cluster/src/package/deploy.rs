@@ -58,7 +58,7 @@ pub enum DeployError {
     #[error("{0}")]
     Invalid(String),
     /// This node is not in the network of the address.
-    #[error("no interface of this node is in the network of {0}")]
+    #[error("no interface on this node is on the same network as {0}")]
     NoSubnet(IpAddr),
     /// The address and who has it.
     #[error("{0} is in use by {1}")]

@@ -58,7 +58,7 @@ pub enum MigrateError {
     #[error("cannot evaluate the settings of the control script: {0}")]
     Evaluation(String),
     /// A setting and its value.
-    #[error("invalid value of {0} in the control script: '{1}'")]
+    #[error("invalid value for {0} in the control script: '{1}'")]
     Invalid(String, String),
     /// The customer's functions would be lost.
     #[error("the control script contains custom commands, which require an external script")]
@@ -352,7 +352,7 @@ pub fn migrate(
     let skipped = head
         .other
         .iter()
-        .map(|line| format!("{path}:{line}: this line is not converted"));
+        .map(|line| format!("{path}:{line}: this line was not converted"));
     let mut warnings: Vec<String> = skipped.collect();
     let dropped = legacy
         .services
@@ -360,7 +360,7 @@ pub fn migrate(
         .filter(|old| !config.services.iter().any(|new| new.name == old.name));
     warnings.extend(dropped.map(|service| {
         format!(
-            "the service {} has no SERVICE_CMD in the script, and is omitted",
+            "the service {} has no SERVICE_CMD in the script and was omitted",
             service.name
         )
     }));
@@ -451,6 +451,6 @@ exit 9
         let warnings = convert(&SCRIPT.replace("export SID=one", ". /etc/more"), None)
             .unwrap()
             .warnings;
-        assert_eq!(warnings, ["/c:12: this line is not converted"]);
+        assert_eq!(warnings, ["/c:12: this line was not converted"]);
     }
 }

@@ -87,7 +87,7 @@ const DESCRIBED: [Described; 9] = [
             "package",
             "string",
             "Package name",
-            "PACKAGE_NAME of the package configuration file.",
+            "PACKAGE_NAME from the package configuration file.",
         )
     },
     Described {
@@ -134,14 +134,14 @@ const DESCRIBED: [Described; 9] = [
         "subnets",
         "string",
         "Subnets",
-        "SUBNET lines, separated by blanks. The package does not start on a node that has no address in one of them.",
+        "SUBNET values, separated by spaces. The package starts only on a node that has an address in each of them.",
     ),
     described(
         "services",
         "string",
         "Services and their halt timeouts",
-        "NAME=SECONDS for each SERVICE_NAME with its SERVICE_HALT_TIMEOUT, separated by blanks. A service that is not named \
-         is killed at once.",
+        "NAME=SECONDS for each SERVICE_NAME with its SERVICE_HALT_TIMEOUT, separated by spaces. A service that is not listed \
+         is killed immediately.",
     ),
     described(
         "modules",

@@ -32,7 +32,7 @@ pub(super) enum ReleaseError {
     },
     #[error("{point} cannot be unmounted: it belongs to package {package}, which must be halted first")]
     OtherPackage { point: String, package: String },
-    #[error("{disk} is still mounted in the mount namespace of process {process}, such as a container")]
+    #[error("{disk} is still mounted in the mount namespace of process {process}, possibly in a container")]
     Namespace { disk: String, process: String },
     #[error("{disk} is unmounted, but still in use by process {process}")]
     Detached { disk: String, process: String },

@@ -28,10 +28,10 @@ pub enum ResourceError {
     #[error("no package has the generic resource '{0}'")]
     Unknown(String),
     /// A status was given for a resource with up criteria.
-    #[error("the generic resource {0} has up criteria, so it takes a number")]
+    #[error("the generic resource {0} has up criteria, so it requires a numeric value")]
     NeedsNumber(String),
     /// A number was given for a simple resource.
-    #[error("the generic resource {0} has no up criteria, so it takes -s up or -s down")]
+    #[error("the generic resource {0} has no up criteria, so it requires -s up or -s down")]
     NeedsStatus(String),
     /// Its file cannot be written.
     #[error("cannot store the value: {}", dsau_base::diag::plain(&.0.to_string()))]

@@ -123,7 +123,7 @@ pub fn metrics(
     out.sample(&[], u8::from(cluster.status == "up"));
     out.family(
         "tolerated_failures",
-        "How many nodes may fail at once without a loss of quorum.",
+        "How many nodes can fail at once without losing quorum.",
     );
     out.sample(&[], details.tolerated_failures.unwrap_or_default());
     out.family("warnings", "The number of cmviewcl warnings.");
@@ -178,11 +178,14 @@ fn event_metrics(out: &mut Metrics<'_>, events: &[&Event]) {
         let group = groups.entry((label, name, event.kind.name())).or_insert((0, event));
         *group = (group.0 + 1, event);
     }
-    out.family("events", "The number of such events in the history.");
+    out.family("events", "The number of events of this type in the history.");
     for ((label, name, kind), (count, _)) in &groups {
         out.sample(&[(label, name), ("event", kind)], count);
     }
-    out.family("last_event_timestamp_seconds", "The time of the latest such event.");
+    out.family(
+        "last_event_timestamp_seconds",
+        "The time of the latest event of this type.",
+    );
     for ((label, name, kind), (_, event)) in &groups {
         let [from, to] = [&event.from, &event.to].map(|node| node.as_deref().unwrap_or_default());
         let labels = [

@@ -44,7 +44,7 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
     troubles.extend(joining.map(|node| {
         let name = &node.name;
         trouble(
-            format!("node {name} has not joined yet: no package starts until it does"),
+            format!("node {name} has not joined yet: no package will start until it does"),
             format!("if this persists: 'cmrunnode {name}'"),
         )
     }));
@@ -119,9 +119,9 @@ pub fn unmanaged(state: &EngineState, flags: &PackageFlags, packages: &[&str]) -
     };
     let warning = |package: &&str| {
         trouble(
-            format!("package {package} is not managed by Pacemaker: it does not fail over"),
+            format!("package {package} is not managed by Pacemaker: it will not fail over"),
             format!(
-                "delete its meta attribute is-managed or maintenance: 'crm_resource --resource {package} --meta --delete-parameter NAME'"
+                "delete its is-managed or maintenance meta attribute: 'crm_resource --resource {package} --meta --delete-parameter NAME'"
             ),
         )
     };
@@ -146,10 +146,10 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             };
             Trouble {
                 what: format!(
-                    "node {name} failed and is not fenced: {why}; until then, its packages cannot start elsewhere"
+                    "node {name} failed and is not fenced: {why}; until it is, its packages cannot start elsewhere"
                 ),
                 hint: format!(
-                    "only if {name} is powered off, confirm that on a running node: 'stonith_admin --confirm {name}'"
+                    "if you are certain that {name} is powered off, confirm it from a running node: 'stonith_admin --confirm {name}'"
                 ),
             }
         })

@@ -58,7 +58,7 @@ impl Cause {
         match self {
             Cause::HostKeyUnknown | Cause::Auth => Some("set up ssh trust with 'csshsetup HOST'"),
             Cause::HostKeyChanged => Some(
-                "find out why; only if the host was reinstalled, replace the old key with 'csshsetup --new-host-key HOST'",
+                "find out why; replace the old key with 'csshsetup --new-host-key HOST' only if the host was reinstalled",
             ),
             _ => None,
         }

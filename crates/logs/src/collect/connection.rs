@@ -48,7 +48,7 @@ enum Interruption {
     Spawn(#[from] io::Error),
     #[error("paused: the log directory's file system is full")]
     DiskFull,
-    #[error("paused: the host exceeds its share of the log directory")]
+    #[error("paused: the host has exceeded its share of the log directory")]
     OverShare,
     #[error(transparent)]
     Store(#[from] Error),

@@ -128,12 +128,12 @@ fn add_gap(gap: &mut Option<Gap>, entries: Option<u64>, time: Timestamp) {
 
 fn gap_message(host: &str, count: Option<u64>) -> String {
     match count {
-        Some(1) => format!("1 entry of {host} is missing: it was removed from the journal before it was collected"),
+        Some(1) => format!("1 entry from {host} is missing: it was removed from the journal before it was collected"),
         Some(count) => {
             format!(
-                "{count} entries of {host} are missing: they were removed from the journal before they were collected"
+                "{count} entries from {host} are missing: they were removed from the journal before they were collected"
             )
         }
-        None => format!("entries of {host} may be missing: its journal no longer has the last collected entry"),
+        None => format!("entries from {host} may be missing: its journal no longer has the last collected entry"),
     }
 }

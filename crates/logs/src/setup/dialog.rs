@@ -22,7 +22,7 @@ const CONFIGURE: Question = question(
 const PACKAGE: Question = question(
     "Should the server be highly available, as the package \"clog\"? (y/n) [y]:",
     "y",
-    "The package needs a file system on storage that all members can open.",
+    "The package needs a file system on storage that all members can access.",
 );
 const VOLUME_GROUP: Question = question(
     "Enter the Volume group [none]:",
@@ -32,7 +32,7 @@ const VOLUME_GROUP: Question = question(
 const DEVICE: Question = question(
     "Enter the Logical Volume []:",
     "",
-    "The full path of the logical volume or disk. It must have an empty file system.",
+    "The full path of the logical volume or disk. It must contain an empty file system.",
 );
 const FS_TYPE: Question = question("Enter the Filesystem Type [ext4]:", "ext4", "For example ext4 or xfs.");
 const OWN_LOGS: Question = question(
@@ -43,13 +43,13 @@ const OWN_LOGS: Question = question(
 const HOSTS: Question = question(
     "Enter the hosts to collect logs from []:",
     "",
-    "A host list such as web[1-8],db1, or @cfrun for the clients of csync. Root must be able to log in to them by ssh; see csshsetup(1). \
-     'clog_wizard --add' adds hosts later.",
+    "A host list such as web[1-8],db1, or @cfrun for the clients of csync. Root must be able to log in to them over ssh; see \
+     csshsetup(1). 'clog_wizard --add' adds hosts later.",
 );
 const CONSOLIDATOR: Question = question(
     "Enter the hostname or IP address of the consolidator? []:",
     "",
-    "The log server, which must be configured already. For a cluster, the node that runs the package clog.",
+    "The log server, which must already be configured. For a cluster, the node that runs the package clog.",
 );
 const SERVER_KEY: Question = question(
     "Enter the consolidator's public key []:",
@@ -81,7 +81,7 @@ impl Wizard<'_> {
         let default = settings.dir.to_string_lossy().into_owned();
         let prompt =
             format!("Enter the fully qualified directory where the consolidated logs should be stored [{default}]:");
-        let help = "An empty directory, preferably a file system of its own.";
+        let help = "An empty directory, preferably on its own file system.";
         let dir = self.ask_until(&question(prompt.leak(), default.leak(), help), valid_directory)?;
         let mut server = Server {
             dir: Some(dir),
@@ -129,7 +129,7 @@ impl Wizard<'_> {
         let host = own.to_string();
         let host_key = host::key_in(&output).map_err(|source| SetupError::Host { host, source })?;
         self.say(&format!(
-            "{server} may now read the logs of this system. To start collecting, run there:"
+            "{server} may now read the logs of this system. To start collecting, run this on the server:"
         ))?;
         self.say(&format!("    clog_wizard --add {own} --host-key '{host_key}'"))
     }

@@ -30,9 +30,9 @@ pub enum SetupError {
     NotMember,
     #[error("cannot read the cluster configuration: {0}")]
     Cluster(Box<dyn std::error::Error>),
-    #[error("{0} is not among the collected hosts")]
+    #[error("{0} is not one of the hosts that logs are collected from")]
     UnknownHost(String),
-    #[error("{0} is a member of this cluster, and members are always collected")]
+    #[error("{0} is a member of this cluster, and logs are always collected from members")]
     Member(String),
     #[error("{program} failed: {message}")]
     Program { program: String, message: String },
@@ -86,8 +86,8 @@ impl SetupError {
             SetupError::NotEmpty(_) => "choose an empty directory with --directory",
             SetupError::AlreadyServer(_) => "add hosts with --add, or run 'clog_wizard --disable' first",
             SetupError::NotServer => "set one up with 'clog_wizard -w HOSTS'",
-            SetupError::UnknownHost(_) => "'clog --check' lists the collected hosts",
-            SetupError::Rollback { .. } => "run clog_wizard again to repeat the rollback",
+            SetupError::UnknownHost(_) => "'clog --check' lists the hosts that logs are collected from",
+            SetupError::Rollback { .. } => "run clog_wizard again to retry the rollback",
             _ => return None,
         };
         Some(hint.to_string())

@@ -264,7 +264,7 @@ impl Wizard<'_> {
         }
         if !hosts.is_empty() {
             let (names, dir) = (hosts::fold(&hosts), store.dir().display());
-            self.say(&format!("Stopped collecting from {names}. The logs stay in {dir}."))?;
+            self.say(&format!("Stopped collecting from {names}. The logs remain in {dir}."))?;
         }
         Ok(())
     }

@@ -300,7 +300,7 @@ impl<J: Journal> Tailer<J> {
                     end,
                     text,
                 });
-                sent.map_err(Error::io("send to the journal a line of", &log.path))?;
+                sent.map_err(Error::io("write a journal entry for", &log.path))?;
             }
             *offset = end;
         }

@@ -32,7 +32,7 @@ pub fn openmetrics(hosts: &[HostView]) -> String {
     );
     each(
         "dsau_host_revision",
-        "The revision of the last run, with staging.",
+        "The revision of the last run, if staging is enabled.",
         |host| i64::try_from(host.revision?).ok(),
     );
     each(

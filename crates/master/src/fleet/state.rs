@@ -139,7 +139,7 @@ impl Evidence<'_> {
         } else {
             (
                 HostState::Unknown,
-                "connects, but sends no reports; its dsau may be older",
+                "connects, but sends no reports; it may be running an older version of dsau",
             )
         };
         (state, why.into())

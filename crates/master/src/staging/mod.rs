@@ -49,7 +49,7 @@ pub enum StagingError {
     Link(&'static str),
     #[error("the working tree has no inputs/cfagent.conf")]
     NoPolicy,
-    #[error("the revision of this run is no longer available to this host")]
+    #[error("the revision for this run is no longer available to this host")]
     Withdrawn,
     #[error(transparent)]
     Hosts(#[from] dsau_base::text::FileError),

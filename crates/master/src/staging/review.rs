@@ -29,8 +29,10 @@ pub enum Warning {
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Warning::Readable(path) => write!(f, "{path} was private and becomes readable by every user"),
-            Warning::Published { from, to } => write!(f, "{to} has the content of {from}, and is served to every host"),
+            Warning::Readable(path) => write!(f, "{path} was private and will become readable by every user"),
+            Warning::Published { from, to } => {
+                write!(f, "{to} has the same content as {from}, and is served to every host")
+            }
             Warning::ClientClass { class, file } => write!(
                 f,
                 "{file} is private, but may be served to hosts outside the class {class}, which only clients can evaluate"

@@ -16,7 +16,7 @@ pub(super) fn check(rule: &Rule, report: &mut dyn FnMut(Pos, String, Option<&str
         }
     }
     if !pairs.iter().any(|(name, _, _)| name.eq_ignore_ascii_case(b"Result")) {
-        let hint = "Result: combines the criteria, such as \"Owner.Size\"";
+        let hint = "Result: combines the criteria, for example \"Owner.Size\"";
         report(
             rule.pos.clone(),
             format!("the filter {} has no Result", rule.promiser),

@@ -113,7 +113,7 @@ fn cut_in_two(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
     {
         let separator = char::from(context.split());
         let text = format!("the list separator '{separator}' splits the text, and '{part}' is not an absolute path");
-        let hint = format!("write \\{separator} for the character, or choose another Split");
+        let hint = format!("write \\{separator} for a literal separator, or choose another Split");
         report(rule.pos.clone(), text, Some(&hint));
     }
 }
@@ -148,7 +148,7 @@ pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         && let Some(value) = known(context, attr.value.as_ref())
         && values::number(&value).is_some_and(|count| count == 0 || count >= MAX_SENSIBLE_ROTATE)
     {
-        let hint = "rotate=N keeps N old copies, rotate=empty none";
+        let hint = "rotate=N keeps N old copies, rotate=empty keeps none";
         report(attr.pos.clone(), "rotate value looks silly", Some(hint));
     }
 }
@@ -272,7 +272,7 @@ fn lists_in_groups(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             report(
                 command.pos.clone(),
                 text,
-                Some("choose another EditSplit to use the text as a whole"),
+                Some("choose another EditSplit to keep the text from being split"),
             );
         }
     }

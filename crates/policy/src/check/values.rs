@@ -136,7 +136,7 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             hint: Some("for example validate=\"/usr/sbin/visudo -cf %s\"".into()),
         }),
         "validate" if section == Section::Services && value.contains_str(" %s") => Err(ValueError {
-            message: "validate= of a service checks the installed files and takes no %s".into(),
+            message: "validate= on a service checks the installed files and does not accept %s".into(),
             hint: Some("to check one file before it is installed, use validate= on its copy rule".into()),
         }),
         "validate" | "health" | "watch" | "shell" | "home" | "sshkeyfile" => check(

@@ -107,7 +107,7 @@ fn autodefined(program: &Program, path: &BStr) -> Vec<String> {
     let fits = bound
         .into_iter()
         .filter(|(_, pattern)| dsau_base::text::wildcard::matches(&program.context.expand(pattern.as_bstr()), path));
-    fits.map(|(class, _)| format!("autodefine: a copy to it sets the class {} first", class.text()))
+    fits.map(|(class, _)| format!("autodefine: copying to it sets the class {} first", class.text()))
         .collect()
 }
 
@@ -122,7 +122,7 @@ fn access(program: &Program, path: &BStr) -> Option<String> {
     };
     let rule = program.section(Section::Admit).find(covers)?;
     Some(format!(
-        "access: the admit rules for {} decide, the first of them at {}",
+        "access: the admit rules for {} apply, starting at {}",
         rule.promiser, rule.pos
     ))
 }

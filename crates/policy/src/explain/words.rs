@@ -212,7 +212,7 @@ pub(super) fn variable(program: &Program, name: &BStr) -> Explained {
             facts.push(format!("as a list it has {} elements", elements.len()));
         }
     } else {
-        facts.push(format!("$({name}) is not set now and is left unexpanded"));
+        facts.push(format!("$({name}) is not currently set and is left unexpanded"));
     }
     for assignment in program.text.iter().flat_map(|text| &text.assignments) {
         let same = assignment.name.as_bstr() == bare

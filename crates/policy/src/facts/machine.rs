@@ -279,7 +279,7 @@ fn trusted(program: &Path) -> io::Result<()> {
         let group = meta.mode() & 0o020 != 0 && meta.gid() != 0;
         if !(meta.uid() == 0 || meta.uid() == own) || group || meta.mode() & 0o002 != 0 {
             let text = format!(
-                "{} is not run: {what} is owned by another user or writable by others",
+                "{} was not run: {what} is owned by another user or writable by others",
                 program.display()
             );
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));

@@ -46,7 +46,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         });
         if let Some(earlier) = shadow.filter(|earlier| earlier.rule.pos != admit.rule.pos) {
             let message = format!(
-                "admit of {} never applies: the first matching rule decides, {} at {}",
+                "admit rule for {} never applies: the first matching rule wins ({} at {})",
                 admit.path, earlier.path, earlier.rule.pos
             );
             found.push(("shadowed-admit", admit, message, "put the longer path first"));
@@ -61,7 +61,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         });
         if let Some(deny) = denied {
             let message = format!(
-                "admit of {} has no effect: deny of {} at {} overrides it",
+                "admit rule for {} has no effect: the deny rule for {} at {} overrides it",
                 admit.path, deny.path, deny.rule.pos
             );
             found.push((
@@ -81,13 +81,14 @@ pub(super) fn check(lint: &mut Lint<'_>) {
                 "open-admit",
                 admit,
                 message,
-                "name the hosts, or admit only what they need",
+                "list the hosts explicitly, or admit only what they need",
             ));
         }
     }
     for deny in &denies {
         for host in deny.hosts.iter().filter(|host| host.starts_with(b".") && *host != ".*") {
-            let message = format!("{host} denies the whole domain, but it matches no host in cfservd before 0.3");
+            let message =
+                format!("{host} denies the whole domain, but it matches no host in cfservd versions before 0.3");
             found.push(("leading-dot", deny, message, "put '*' before the dot"));
         }
     }

@@ -52,13 +52,13 @@ fn never_runs(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             let kind = hard::rivals(name)?;
             let other = names[..at].iter().find(|other| hard::rivals(other) == Some(kind))?;
             Some(format!(
-                "'{other}' and '{name}' are never true together: {kind} has one value at a time; '|' means or"
+                "'{other}' and '{name}' are never both true: {kind} has only one value at a time; use '|' for 'or'"
             ))
         });
         let hint = match never {
             Some((name, how)) => format!("invalid time class '{name}': {how}"),
             None if text.contains_str("..") || text.contains_str("&&") => {
-                "an empty term is false; 'a.b' means both".into()
+                "an empty term is false; 'a.b' means 'a and b'".into()
             }
             None => rivals.unwrap_or_else(|| "it contradicts itself".into()),
         };
@@ -265,9 +265,12 @@ fn too_late(lint: &mut Lint<'_>) {
             }
             let first = &definers[0];
             let message = match first.when {
-                When::Reading => format!("'{name}' is not defined yet here: {} does so later", first.pos),
+                When::Reading => format!(
+                    "'{name}' is not defined yet at this point: it is defined later, at {}",
+                    first.pos
+                ),
                 When::Running => format!(
-                    "'{name}' cannot be defined at this point: it is set while rules run ({})",
+                    "'{name}' is not yet defined at this point: it is only set while rules run ({})",
                     first.pos
                 ),
             };

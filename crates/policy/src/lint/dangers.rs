@@ -179,7 +179,7 @@ fn one_mode(lint: &mut Lint<'_>, rule: &Rule) {
     let dirs = lint.program.context.iterate(rule.promiser.as_bstr());
     for dir in dirs.into_iter().take(100).filter(is_system) {
         let message = format!("everything below {dir} gets mode {}", mode.value);
-        let hint = "symbolic modes such as o-w change single permissions";
+        let hint = "symbolic modes such as o-w change individual permissions";
         lint.warn("recursive-mode", &mode.pos, message, hint);
     }
 }
@@ -214,7 +214,7 @@ fn purge(lint: &mut Lint<'_>, rule: &Rule) {
     };
     for dir in lint.program.context.iterate(dest.value.as_bstr()).into_iter().take(100) {
         if is_system(&dir) {
-            let message = format!("purge=true removes everything in {dir} that the source does not have");
+            let message = format!("purge=true removes everything in {dir} that is not in the source");
             lint.warn(
                 "clears-system",
                 &dest.pos,

@@ -143,7 +143,7 @@ impl Check<'_> {
             };
             if !file.is_dir {
                 let message = format!("{} is outside the class directories: no host gets it", file.path);
-                let hint = format!("files for every host are in {ALL}, with their full path: {ALL}/etc/motd");
+                let hint = format!("files for every host belong in {ALL}, under their full path: {ALL}/etc/motd");
                 self.warn(
                     "golden-directory",
                     self.pos(file.path.as_bstr(), 1),

@@ -67,12 +67,12 @@ pub static CHECKS: &[Check] = &[
     ("class-too-late", "a class that is used before it is defined"),
     ("unused-class", "a class that is defined but never used"),
     ("no-turn", "rules whose action is not in the action sequence"),
-    ("unset-variable", "a variable that is used and never set"),
+    ("unset-variable", "a variable that is used but never set"),
     (
         "variable-too-late",
         "a variable that is passed to a function before it is set",
     ),
-    ("unused-variable", "a variable that is set and never used"),
+    ("unused-variable", "a variable that is set but never used"),
     ("contradiction", "conflicting promises for the same object"),
     (
         "edited-copy",
@@ -83,7 +83,7 @@ pub static CHECKS: &[Check] = &[
         "an object that one rule creates and another removes",
     ),
     ("shadowed-admit", "an admit rule that an earlier one shadows"),
-    ("denied-admit", "an admit rule that a deny rule cancels"),
+    ("denied-admit", "an admit rule that a deny rule overrides"),
     ("open-admit", "sensitive files that any host can read"),
     ("leading-dot", "a deny rule that older servers ignore"),
     ("world-writable", "a world-writable mode"),
@@ -95,16 +95,16 @@ pub static CHECKS: &[Check] = &[
     ("clears-system", "a tidy or purge that empties a system directory"),
     (
         "unknown-value",
-        "an invalid value of a setting or attribute, or an undefined filter",
+        "an invalid value for a setting or attribute, or an undefined filter",
     ),
     ("chooses-nothing", "a rule that cannot match any file"),
     (
         "group-is-host",
-        "a group that has the name of a host which is not its member",
+        "a group named after a host that is not one of its members",
     ),
     ("split-url", "a URL in a variable that a rule splits at its colons"),
     ("unfilled-token", "a template token without a value"),
-    ("golden-directory", "a directory of golden files that no host gets"),
+    ("golden-directory", "a directory of golden files that no host receives"),
     ("golden-class", "a changed-file class that matches no golden file"),
 ];
 

@@ -66,7 +66,7 @@ fn compare(lint: &mut Lint<'_>, object: &BString, first: &DesiredState<'_>, seco
     let both = if a.class == b.class {
         String::new()
     } else {
-        format!(", where '{}' and '{}' both hold", a.class.text(), b.class.text())
+        format!(", where '{}' and '{}' are both true", a.class.text(), b.class.text())
     };
     if first.reach == second.reach {
         let mut differ = |what: &str, mine: Option<(String, &Pos)>, other: Option<(String, &Pos)>| {
@@ -128,7 +128,7 @@ fn meets(lint: &mut Lint<'_>, object: &BString, one: &DesiredState<'_>, other: &
     let (a, b) = (one.rule, other.rule);
     if b.section == Section::EditFiles && one.copied.is_some() && compares_content(a) {
         let message = format!(
-            "{object} is edited here, but the copy at {} compares its content",
+            "{object} is edited here, but the copy rule at {} compares its content",
             a.pos
         );
         let hint = "each run copies it and edits it again; copy to another name, or edit the original";

@@ -55,7 +55,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             format!("these {count} rules")
         };
         let message = format!(
-            "{rules} of {}: never run: {} is not in the action sequence",
+            "{rules} in {} will never run: {} is not in the action sequence",
             section.name(),
             words(section).join(" or ")
         );

@@ -25,7 +25,8 @@ fn groups_named_as_hosts(lint: &mut Lint<'_>, hosts: &[String]) {
             .filter(|one| one.groups && one.name == group.name)
             .flat_map(|one| &one.values);
         if !members.any(|member| matches!(member, Value::Word(word, _) if short(word) == name)) {
-            let message = format!("group '{name}' has the name of host {host}, so its rules also apply to that host");
+            let message =
+                format!("group '{name}' has the same name as host {host}, so its rules also apply to that host");
             found.push((&group.pos, message));
         }
     }
@@ -48,7 +49,7 @@ fn split_urls(lint: &mut Lint<'_>) {
                     "split-url",
                     &rule.pos,
                     message,
-                    "write \\: in the value, or choose another Split",
+                    "write \\: in the value, or choose a different Split character",
                 );
             }
         }

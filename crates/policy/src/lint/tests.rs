@@ -45,13 +45,13 @@ fn impossible_predicate_is_found() {
         ("linux.!linux", "it contradicts itself"),
         (
             "linux.hpux",
-            "'linux' and 'hpux' are never true together: the system has one value at a time; '|' means or",
+            "'linux' and 'hpux' are never both true: the system has only one value at a time; use '|' for 'or'",
         ),
         (
             "Hr24",
-            "invalid time class 'Hr24': Hr00 to Hr23, with a quarter Hr00_Q1 to Hr23_Q4",
+            "invalid time class 'Hr24': Hr00 to Hr23, or quarter hours Hr00_Q1 to Hr23_Q4",
         ),
-        ("linux..orc", "an empty term is false; 'a.b' means both"),
+        ("linux..orc", "an empty term is false; 'a.b' means 'a and b'"),
     ] {
         let policy = format!("control: actionsequence = ( files )\nfiles:\n  {class}::\n  /x mode=600\n");
         let findings = judge(&policy, Phase::Main);
@@ -174,7 +174,7 @@ fn rule_missing_from_actionsequence_is_found() {
     assert_eq!(found(policy), ["3:2 no-turn"]);
     assert_eq!(
         judge(policy, Phase::Main)[0].what.message,
-        "these 2 rules of tidy: never run: tidy is not in the action sequence"
+        "these 2 rules in tidy will never run: tidy is not in the action sequence"
     );
 }
 

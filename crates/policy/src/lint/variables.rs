@@ -173,7 +173,7 @@ fn too_late(lint: &mut Lint<'_>) {
                 }
                 if let Some(pos) = later.get(&BString::from(reference.name)) {
                     let message = format!(
-                        "{} gets {}, which is set only later, at {pos}",
+                        "{} is passed {}, which is not set until later, at {pos}",
                         call.name, reference.written
                     );
                     found.push((call.pos.clone(), message));

@@ -148,7 +148,7 @@ fn edit_commands_are_checked() {
     );
     assert_eq!(
         wrong("ReplaceAll \"x\"\nAutoCreate"),
-        ["3:1: ReplaceAll/With mismatch: With does not follow"]
+        ["3:1: ReplaceAll/With mismatch: With is missing"]
     );
     assert_eq!(
         wrong("With \"x\""),

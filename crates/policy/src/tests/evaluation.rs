@@ -234,7 +234,7 @@ fn value_functions_give_texts_and_arrays() {
         [
             "2:9: RandomInt(a,b) must have different non-negative arguments, a < b",
             "3:9: scripts or commands must have absolute path names: ls",
-            "4:9: Function SysLog out of place: control: does not accept it"
+            "4:9: Function SysLog out of place: not allowed in control:"
         ]
     );
 }

@@ -39,7 +39,7 @@ impl Served {
 fn unavailable(error: &StagingError) -> Refusal {
     let text = match error {
         StagingError::Withdrawn => error.to_string(),
-        _ => "the revision of this host cannot be read on the server".to_string(),
+        _ => "the revision for this host cannot be read on the server".to_string(),
     };
     Refusal::request(Code::Failed, text, error.to_string())
 }
@@ -123,7 +123,7 @@ impl Connection<'_> {
         if changes > wire::MAX_DELTA.min(new.len() / 2) {
             return Ok(false);
         }
-        ::log::debug!("{}: sent {changes} changes of a manifest", self.client);
+        ::log::debug!("{}: sent {changes} manifest changes", self.client);
         self.reply(id, &Reply::Delta(Vec::new()))?;
         for removed in delta.removed.chunks(wire::MAX_REMOVED) {
             self.reply(id, &Reply::Delta(removed.to_vec()))?;

@@ -29,7 +29,7 @@ pub enum KeyError {
     Missing(PathBuf),
     #[error("{file} is not {expected}")]
     Format { file: PathBuf, expected: &'static str },
-    #[error("{public} does not belong to {private}")]
+    #[error("{public} does not match {private}")]
     Mismatch { public: PathBuf, private: PathBuf },
     /// Others may read or write the file.
     #[error("{file} has mode {mode:o}, must be {wanted:o}")]

@@ -243,7 +243,7 @@ fn load_public(file: &Path) -> Result<PublicKey, KeyError> {
     let (text, _) = read(file)?;
     PublicKey::from_pem(&text).ok_or(KeyError::Format {
         file: file.to_path_buf(),
-        expected: "an Ed25519 public key in PEM",
+        expected: "an Ed25519 public key in PEM format",
     })
 }
 
@@ -256,7 +256,7 @@ fn load_private(file: &Path) -> Result<PrivateKey, KeyError> {
     }
     PrivateKey::from_pem(&text).ok_or(KeyError::Format {
         file: file.to_path_buf(),
-        expected: "an Ed25519 private key in PEM (PKCS#8)",
+        expected: "an Ed25519 private key in PEM format (PKCS#8)",
     })
 }
 

@@ -340,11 +340,9 @@ impl ConnectParams {
                 shown.fingerprint(),
                 known.fingerprint()
             )),
-            TlsError::KeyRefused => {
-                SourceError::Authentication(format!("{server} does not accept the key of this host"))
-            }
+            TlsError::KeyRefused => SourceError::Authentication(format!("{server} does not accept this host's key")),
             TlsError::Denied => SourceError::Refused(format!(
-                "{server} refuses connections from this address, or already has one"
+                "{server} refuses connections from this address, or already has a connection from it"
             )),
             TlsError::Busy => SourceError::Busy(
                 format!("{server}: Server is currently too busy -- increase MaxConnections or Splaytime?"),

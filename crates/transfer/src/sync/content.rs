@@ -116,7 +116,7 @@ impl<'a> Content<'a> {
         self.stream.arm((self.deadline)())?;
         let header = self.stream.header()?;
         if header.id != self.id {
-            return broken("a reply to another request");
+            return broken("a reply to a different request");
         }
         if header.is_data() {
             if header.len == 0 || header.len > wire::MAX_DATA || header.len as u64 > self.left {
@@ -136,7 +136,7 @@ impl<'a> Content<'a> {
                 None => self.end = Some(End::Unverified(digest)),
             },
             Reply::FileError { code, text } => self.end = Some(End::Error(code, text)),
-            _ => return broken("an unexpected reply in a file"),
+            _ => return broken("an unexpected reply during a file transfer"),
         }
         Ok(())
     }

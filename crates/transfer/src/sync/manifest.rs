@@ -31,7 +31,7 @@ pub enum ManifestError {
     Entry,
     #[error("a manifest that does not match its digest")]
     Digest,
-    #[error("an unexpected reply in a manifest")]
+    #[error("an unexpected reply during a manifest transfer")]
     Reply,
 }
 

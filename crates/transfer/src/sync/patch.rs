@@ -116,11 +116,11 @@ impl Remote {
                     chunks.extend(more);
                 }
                 Reply::FileEnd { digest } if entry.digest.is_some_and(|wanted| wanted != digest) => {
-                    return Err(self.broken("chunks of another file"));
+                    return Err(self.broken("chunks of a different file"));
                 }
                 Reply::FileEnd { digest } => return Ok(Some((chunks, digest))),
                 Reply::FileError { .. } | Reply::Error { .. } => return Ok(None),
-                _ => return Err(self.broken("an unexpected reply in a chunk list")),
+                _ => return Err(self.broken("an unexpected reply during a chunk list transfer")),
             }
         }
     }

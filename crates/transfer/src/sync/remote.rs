@@ -154,7 +154,7 @@ impl Remote {
                 Reply::Delta(removed) => delta.removed.extend(removed),
                 Reply::Entries(entries) => delta.changed.extend(entries),
                 end @ Reply::ManifestEnd { .. } => break end,
-                _ => return Err(self.broken("an unexpected reply in a delta")),
+                _ => return Err(self.broken("an unexpected reply during a delta transfer")),
             }
             if delta.removed.len() + delta.changed.len() > wire::MAX_DELTA {
                 return Err(self.broken("a delta that is too long"));
@@ -290,7 +290,7 @@ impl Remote {
                 self.stream = None;
                 Err(self.params.server_error(code, &text))
             }
-            Ok(_) => Err(self.broken("a reply to another request")),
+            Ok(_) => Err(self.broken("a reply to a different request")),
             Err(error) => {
                 self.stream = None;
                 Err(self.params.lost(error))
@@ -341,7 +341,7 @@ impl Remote {
                 self.stream = None;
                 return Err(self.params.server_error(code, &text));
             }
-            _ => return Err(self.broken("an unexpected reply in a fetch")),
+            _ => return Err(self.broken("an unexpected reply during a fetch")),
         };
         if size != entry.size {
             return Err(self.broken("a file of the wrong size"));
@@ -532,7 +532,7 @@ impl Source for Remote {
         match self.reply(id)? {
             Reply::FetchEnd => Ok(()),
             Reply::Error { code, text } => Err(self.params.server_error(code, &text)),
-            _ => Err(self.broken("an unexpected reply in a fetch")),
+            _ => Err(self.broken("an unexpected reply during a fetch")),
         }
     }
 

@@ -108,7 +108,7 @@ impl HandshakeVerifier {
         messages.take(HandshakeType::ClientHello)?;
         let server_hello = messages.take(HandshakeType::ServerHello)?;
         if server_hello.get(SERVER_RANDOM) != Some(&self.nonce[..]) {
-            return Err("it belongs to another handshake");
+            return Err("it belongs to a different handshake");
         }
         let algorithm = hash_algorithm(server_hello).ok_or("unknown cipher suite")?;
         messages.take(HandshakeType::EncryptedExtensions)?;

@@ -127,7 +127,7 @@ impl Signer for RemoteSigningKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let sign = HANDSHAKE.with_borrow_mut(|handshake| handshake.as_mut().and_then(|asked| asked.sign.take()));
         let nobody = || Error::General("no signer for this handshake".to_string());
-        sign.ok_or_else(nobody)?(message).map_err(|error| Error::General(format!("it was not signed: {error}")))
+        sign.ok_or_else(nobody)?(message).map_err(|error| Error::General(format!("signing failed: {error}")))
     }
 
     fn scheme(&self) -> SignatureScheme {

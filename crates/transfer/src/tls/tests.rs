@@ -182,7 +182,7 @@ fn proof_of_other_handshake_is_rejected() {
     let (_, verified) = handshake_with_remote_key(|proof| *OLD.lock().unwrap() = Some(proof.clone()));
     assert!(verified.is_ok());
     let (_, verified) = handshake_with_remote_key(|proof| *proof = OLD.lock().unwrap().take().unwrap());
-    assert_eq!(verified, Err("it belongs to another handshake"));
+    assert_eq!(verified, Err("it belongs to a different handshake"));
 }
 
 #[test]

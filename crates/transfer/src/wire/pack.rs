@@ -113,7 +113,7 @@ pub fn unpack(header: Header, payload: &[u8], frames: &mut Vec<u8>) -> Result<()
         return Err(WireError::Type(header.kind));
     }
     if header.id != 0 {
-        return Err(WireError::Value("the number of a packed piece"));
+        return Err(WireError::Value("the ID of a packed frame"));
     }
     let mut take = PayloadReader::new(payload);
     let size = take.u32()? as usize;

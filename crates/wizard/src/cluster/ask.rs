@@ -28,7 +28,7 @@ impl Wizard<'_> {
             self.dialog.say(&text::unfenced(&unfenced))?;
         }
         if !self.ask_yes(&question::HA)? {
-            self.refuse_beside_package("a master on a single machine")?;
+            self.refuse_beside_package("setting up a standalone master")?;
             return Ok(None);
         }
         self.dialog.say(text::PACKAGE)?;

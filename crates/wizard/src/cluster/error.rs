@@ -11,7 +11,7 @@ pub enum ClusterError {
     #[error("this system is not a member of a cluster")]
     NotMember,
     /// The configuration of the cluster cannot be read.
-    #[error("cannot read the configuration of the cluster: {0}")]
+    #[error("cannot read the cluster configuration: {0}")]
     Configuration(String),
     /// The cluster does not run here.
     #[error("the cluster {name} is not running on this system: {why}")]
@@ -22,7 +22,7 @@ pub enum ClusterError {
         why: String,
     },
     /// Members are down.
-    #[error("{} not running in the cluster, and all members must be", are(.0))]
+    #[error("{} not running in the cluster; all members must be up", are(.0))]
     NodesDown(Vec<String>),
     /// MAX_CONFIGURED_PACKAGES
     #[error("the cluster's package limit ({0}) has been reached")]
@@ -31,7 +31,7 @@ pub enum ClusterError {
     #[error("the package csync already exists with different storage or address settings")]
     OtherSettings,
     /// Its package does not run here.
-    #[error("the package csync runs on {0}, not on this system")]
+    #[error("the package csync is running on {0}, not on this system")]
     RunsOn(String),
     /// Its package does not run.
     #[error("the package csync is halted")]
@@ -65,7 +65,7 @@ pub enum ClusterError {
         by: String,
     },
     /// The package's name has another address.
-    #[error("the name {name} has the address {there}, not {address}")]
+    #[error("the name {name} resolves to {there}, not {address}")]
     OtherAddress {
         /// The master's name.
         name: String,
@@ -102,7 +102,7 @@ pub enum ClusterError {
         why: String,
     },
     /// A choice that a highly available master does not have.
-    #[error("{0} is not possible while the cluster has the package csync")]
+    #[error("{0} is not possible while the package csync exists in the cluster")]
     PackageExists(&'static str),
 }
 
@@ -130,7 +130,7 @@ impl ClusterError {
             ClusterError::NodesDown(nodes) => format!("start them with 'cmrunnode {}'", nodes.join(" ")),
             ClusterError::Full(_) => "raise MAX_CONFIGURED_PACKAGES in the cluster file and apply it".to_string(),
             ClusterError::CrossSubnet { master: Some(_) } => {
-                "add this cluster's nodes to it as clients, with choice 2 of csync_wizard".to_string()
+                "add this cluster's nodes to it as clients, using option 2 of csync_wizard".to_string()
             }
             ClusterError::CrossSubnet { master: None } => {
                 "set the master up on an external system first, preferably a quorum server, then run csync_wizard on the cluster again"

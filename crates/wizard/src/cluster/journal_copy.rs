@@ -171,7 +171,7 @@ impl Wizard<'_> {
             };
             let restored = node_step::restore(&here, &journal.run, package).run(&this);
             restored.map_err(|source| ClusterError::node(&here, source))?;
-            self.note("The last run of this wizard was rolled back on another member. Rolling back this one now.");
+            self.note("The last run of this wizard was rolled back on another member. Rolling back this member now.");
         }
         self.end_run(run)
     }
@@ -217,7 +217,7 @@ impl Wizard<'_> {
 
     /// Has the wizard on another member do what the answers say, and shows its output.
     pub(crate) fn execute_on(&mut self, node: &str, answers: &Answers) -> Result<Exit, WizardError> {
-        self.note(&format!("The package csync runs on {node}: continuing there."));
+        self.note(&format!("The package csync is running on {node}: continuing there."));
         let done = client::replay(node, answers.to_text().as_bytes()).run(self.remote);
         let (said, exit) = done.map_err(|source| ClusterError::node(node, source))?;
         self.dialog.say(&said)?;

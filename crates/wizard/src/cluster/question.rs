@@ -35,7 +35,7 @@ pub const MOUNT_OPTIONS: Question = Question {
 pub const FS_TYPE: Question = Question {
     prompt: "Enter the Filesystem Type [ext4]:",
     default: "ext4",
-    help: "Enter the type of the file system on the volume: ext4, xfs ...",
+    help: "Enter the file system type of the volume: ext4, xfs ...",
 };
 
 pub const IP_ADDRESS: Question = Question {

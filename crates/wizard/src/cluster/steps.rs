@@ -96,7 +96,7 @@ pub(crate) fn restore_members(wizard: &mut Wizard<'_>, run: &Interrupted) -> Res
     for (node, fault) in nodes.failed() {
         match fault {
             ClientError::Unreachable(_) => failed.push(format!(
-                "The member {} could not be restored: {fault}. Start csync_wizard there when it is up.",
+                "The member {} could not be restored: {fault}. Run csync_wizard on it once it is back up.",
                 node.host.name
             )),
             _ => failed.push(format!("The member {} could not be restored: {fault}.", node.host.name)),
@@ -208,7 +208,7 @@ pub(crate) fn bring_edits_back(wizard: &mut Wizard<'_>, run: &Interrupted) -> Re
             let mut hosts = run.journal.touched.clone();
             hosts.extend(wizard.member_names()?);
             if let Revert::Merge(text) = revert(name, versions, &hosts, &paths.templates()) {
-                wizard.note(&format!("{name} was edited after the run; the edits are kept."));
+                wizard.note(&format!("{name} was edited after the run; the edits have been kept."));
                 local::write(&master.join("inputs").join(name), &text, files::MODE)?;
             }
         }

@@ -81,7 +81,7 @@ fn complete(paths: &Paths, node: &str) -> bool {
     let wanted = hex(&sha256(own.public().pem().as_bytes()));
     match client::member_key(node).run(&SshRemote::new(None, None)) {
         Ok(Some(key)) if key == wanted => return true,
-        Ok(_) => ::log::warn!("the member {node} lacks the master's key or files; installing them"),
+        Ok(_) => ::log::warn!("the member {node} is missing the master's key or files; installing them"),
         Err(error) => {
             ::log::warn!("cannot check whether the member {node} has the master's key: {error}");
             return false;

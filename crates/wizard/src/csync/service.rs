@@ -216,7 +216,7 @@ impl<'a> MasterService<'a> {
         // In a thread: it may wait for a push, or copy the whole tree.
         thread::spawn(move || {
             if let Err(error) = adopting.take_over() {
-                ::log::warn!("cannot import the history of this node: {error}");
+                ::log::warn!("cannot import this node's history: {error}");
             }
         });
         'watching: loop {

@@ -59,7 +59,7 @@ fn dismiss(paths: &Paths) -> Result<Exit, Fail> {
     let commands = commands.iter().map(|command| format!("Dismissed command {command}"));
     let services = services
         .iter()
-        .map(|name| format!("The next run retries the reverted change of service {name}"));
+        .map(|name| format!("The next run will retry the reverted change to service {name}"));
     let mut out = Out::stdout();
     for line in commands.chain(services) {
         out.line(harmless(line.as_bytes()))

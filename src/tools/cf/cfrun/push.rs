@@ -91,7 +91,7 @@ pub fn freeze(master: &Master, staging: &mut Staging<'_>, options: &Options, is_
     if is_dry || options.allow_deletions || options.pushes.is_rollback() || confirm() {
         return Ok(frozen);
     }
-    Err(Fail::new(Exit::Failed, text).hint("nothing was pushed; --allow-deletions confirms it"))
+    Err(Fail::new(Exit::Failed, text).hint("nothing was pushed; use --allow-deletions to confirm"))
 }
 
 fn warn(review: &Review) {

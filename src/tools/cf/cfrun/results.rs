@@ -116,7 +116,7 @@ impl<'a> Results<'a> {
                 ));
             }
             Event::Waiting(hosts, time) => stderr_line(&format!(
-                "cfrun: waiting up to {} seconds for {} to revert and answer",
+                "cfrun: waiting up to {} seconds for {} to revert and respond",
                 time.as_secs(),
                 names(self.hosts, hosts)
             )),

@@ -24,7 +24,7 @@ pub fn refusal(paths: &Paths, role: NotMaster) -> Fail {
             Ok(state) => match running_on(&state, "csync").first() {
                 Some(node) => Fail::new(
                     Exit::Failed,
-                    format!("the package csync runs on {node}, not on this node"),
+                    format!("the package csync is running on {node}, not on this node"),
                 )
                 .hint(format!("run this on {node}")),
                 None => {

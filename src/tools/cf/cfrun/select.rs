@@ -95,7 +95,10 @@ fn keep_named(selection: &mut Selection<'_>, named: &HostSet, file: &Path) {
         if found.is_empty() {
             found = (0..all.len()).filter(|at| begins(all[*at], name)).collect();
             if found.len() != 1 {
-                stderr_line(&format!("cfrun: {name} is not in {}: it is not called", file.display()));
+                stderr_line(&format!(
+                    "cfrun: {name} is not in {}: it will not be called",
+                    file.display()
+                ));
                 if !found.is_empty() {
                     let several: Vec<&str> = found.iter().map(|at| all[*at].name.as_str()).collect();
                     stderr_line(&format!("  hint: the name is ambiguous: {}", several.join(" ")));
@@ -125,7 +128,7 @@ pub fn keep_members(hosts: &mut Vec<&CfrunHost>, classes: &[BString], paths: &Pa
     hosts.retain(|host| members.contains(&host.name));
     if hosts.is_empty() {
         return Err(Fail::usage(format!(
-            "no host of cfrun.hosts has the class {}",
+            "no host in cfrun.hosts has the class {}",
             bstr::join(" or ", classes).as_bstr()
         )));
     }

@@ -145,7 +145,7 @@ fn forget(master: &Master, name: &str) -> Result<Exit, Fail> {
     }
     attempts::forget(master.records(), name).map_err(cannot)?;
     if count == 0 {
-        return Err(Fail::new(Exit::Failed, format!("no reports of host '{name}'")));
+        return Err(Fail::new(Exit::Failed, format!("no reports from host '{name}'")));
     }
     Ok(Exit::Done)
 }

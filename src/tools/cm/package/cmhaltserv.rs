@@ -32,7 +32,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let Options { verbose, service } = crate::tools::options(&TOOL, args)?;
     let package = control_script::package().map_err(control_script::explain)?;
     package::halt_service(&Paths::from_env(), &package, &service)
-        .map_err(|why| Fail::new(Exit::Failed, format!("cannot halt the service {service}")).because(why))
+        .map_err(|why| Fail::new(Exit::Failed, format!("cannot halt service {service}")).because(why))
         .map_err(control_script::explain)?;
     if verbose {
         let _ = Out::stdout().line(format!("The service {service} of the package {package} is halted."));

@@ -162,7 +162,7 @@ fn modular(options: &Options, name: &str) -> Result<String, Fail> {
             .extend(parameters.map_err(|error| failed().because(error))?);
         modules.names.push((toolkit.clone(), Some("1".to_string())));
         cm::warner(&TOOL)(&format!(
-            "add the script of {toolkit} as an external_script: nothing runs it otherwise"
+            "add the {toolkit} script as an external_script: otherwise it will not be run"
         ));
     } else if names.is_empty() && earlier.is_none() {
         names.push("sg/all".to_string());

@@ -47,7 +47,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     let package = control_script::package().map_err(control_script::explain)?;
     package::run_service(&Paths::from_env(), &package, &service, &options.command, restarts)
-        .map_err(|why| Fail::new(Exit::Failed, format!("cannot run the service {service}")).because(why))
+        .map_err(|why| Fail::new(Exit::Failed, format!("cannot run service {service}")).because(why))
         .map_err(control_script::explain)?;
     if options.verbose {
         let _ = Out::stdout().line(format!("The service {service} of the package {package} is running."));

@@ -130,7 +130,7 @@ fn pass_on(
         let said = answer.err.lines().next().unwrap_or_default().as_bstr();
         let label = &recipients[at].1;
         stderr_line(&format!(
-            "{}: {label}: could not relay to all of its hosts ({}{}{said}); the remainder is sent directly",
+            "{}: {label}: could not relay to all of its hosts ({}{}{said}); sending to the rest directly",
             TOOL.name,
             answer.report.state,
             if said.is_empty() { "" } else { ": " },

@@ -128,7 +128,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
     let interactive = options.interactive;
     if interactive && targets.stdin_used {
         return Err(Fail::usage(
-            "standard input cannot be both the list of hosts and the commands",
+            "standard input cannot be used for both the list of hosts and the commands",
         ));
     }
     let (wrap, script) = remote_command::wrap(&options.command, options.targets.dry_run, kept)?;

@@ -285,7 +285,8 @@ fn parse(line: &[u8]) -> Result<PromptCommand<'_>, Fail> {
         (b'=' | b'@', [_, ..]) => HostChange::Set,
         (b'!' | b'+' | b'-' | b'@' | b'?', _) => {
             let line = String::from_utf8_lossy(line.trim_ascii_end());
-            return Err(Fail::usage(format!("unknown command '{line}'")).hint("'?' shows the commands of this prompt"));
+            return Err(Fail::usage(format!("unknown command '{line}'"))
+                .hint("'?' shows the commands available at this prompt"));
         }
         _ if matches!(line.trim_ascii_end(), b"quit" | b"exit") => return Ok(PromptCommand::Exit),
         _ => return Ok(PromptCommand::Run(line)),

@@ -81,7 +81,7 @@ fn ask_sudo_password() -> Result<Vec<u8>, Fail> {
     match password_prompt::ask("password for sudo: ") {
         Ok(answer) => Ok(answer.unwrap_or_default()),
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(Fail::silent(Exit::Code(130))),
-        Err(error) => Err(Fail::new(Exit::Internal, "cannot ask for the password").because(error)),
+        Err(error) => Err(Fail::new(Exit::Internal, "cannot prompt for the password").because(error)),
     }
 }
 
@@ -119,7 +119,7 @@ pub fn jobs(
     let stdin = options.stdin;
     if stdin && targets.stdin_used {
         return Err(Fail::usage(
-            "standard input cannot be both the list of hosts and the input of the command",
+            "standard input cannot be used for both the list of hosts and the command's input",
         ));
     }
     let keep = |e: io::Error| Fail::new(Exit::Internal, "cannot buffer standard input").because(e);

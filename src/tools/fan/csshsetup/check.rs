@@ -80,7 +80,7 @@ fn print_exchange(out: &mut Out, exchange: &ExchangeCost) -> io::Result<()> {
     let Some(cost) = exchange.cost else { return Ok(()) };
     let ExchangeCost { name, .. } = exchange;
     out.line(format!(
-        "key exchange {name} ({}): a connection takes {:.1} ms of CPU here and {:.0} ms",
+        "key exchange {name} ({}): a connection takes {:.1} ms of CPU here and {:.0} ms of elapsed time",
         hosts::fold(&exchange.hosts),
         cost.cpu,
         cost.wall

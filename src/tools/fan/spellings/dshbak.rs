@@ -56,7 +56,7 @@ pub static CLUBAK: Spelling = Spelling {
         value(
             &["--errdir"],
             Mapping::Unsupported(
-                "the input does not distinguish standard error",
+                "the input does not distinguish standard error from standard output",
                 "--outdir receives all output",
             ),
         ),

@@ -33,7 +33,7 @@ pub(crate) fn format(format: &str, value: Value<'_>) -> Result<String, String> {
     }
     match used {
         1 => Ok(out + rest),
-        _ => Err(format!("'{format}' has {used} conversions for one value")),
+        _ => Err(format!("'{format}' has {used} conversions, but must have exactly one")),
     }
 }
 

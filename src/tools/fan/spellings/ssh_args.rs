@@ -41,7 +41,7 @@ pub fn translate(source: &str, text: &str) -> Result<Vec<String>, Fail> {
     let words = split(source, text)?;
     let refuse = |what: &str| {
         Fail::usage(format!("{source}: unsupported ssh argument '{what}'"))
-            .hint("--ssh-option of cexec(1) takes options of ssh_config(5)")
+            .hint("--ssh-option in cexec(1) takes ssh_config(5) options")
     };
     let mut ours = Vec::new();
     let mut rest = words.iter();

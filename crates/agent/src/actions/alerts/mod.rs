@@ -108,7 +108,7 @@ fn set_state(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
     };
     if !(0..=MAX_MINUTES).contains(&minutes) {
         return Err(format!(
-            "SetState: {minutes} minutes is not between 0 and {MAX_MINUTES}"
+            "SetState: minutes must be between 0 and {MAX_MINUTES}, not {minutes}"
         ));
     }
     run.define(class.as_bstr());

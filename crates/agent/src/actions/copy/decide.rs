@@ -160,7 +160,7 @@ fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, path: &Path) 
         return false;
     }
     run.effects.report.verbose(format_args!(
-        "{} is not copied: a service has rejected this content",
+        "{} was not copied: a service has rejected this content",
         path.display()
     ));
     run.effects.left(copy.job);

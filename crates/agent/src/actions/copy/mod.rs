@@ -239,7 +239,7 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
 fn report_refused(run: &mut Run<'_>, job: &Job, server: &BStr, error: &SourceError, told: bool) {
     match error {
         SourceError::Unreachable(why) | SourceError::Authentication(why) if told => {
-            let text = format!("{server} is skipped because it failed earlier: {why}");
+            let text = format!("{server} was skipped because it failed earlier: {why}");
             run.effects.report.verbose(text);
             return run.copy_failed(job);
         }

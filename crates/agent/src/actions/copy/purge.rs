@@ -31,7 +31,7 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], u
         let cause = format!("not purged: its source {from} has no files");
         run.effects
             .report
-            .error(format_args!("{to} is {cause} (PurgeEmptySource is off)"));
+            .error(format_args!("{to} was {cause} (PurgeEmptySource is off)"));
         run.effects.failed(to, cause, &[] as &[&str]);
         return run.copy_failed(copy.job);
     }
@@ -129,17 +129,20 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
         } else if source.unread.contains(&below) {
             Ok(())
         } else if source.is_held_by(&path) {
-            let text = format_args!("{} is not purged: it is the source of this rule", path.display());
+            let text = format_args!("{} was not purged: it is the source of this rule", path.display());
             run.effects.report.inform(text);
             Ok(())
         } else if is_alive(dir, name.as_bstr(), &path) {
-            let text = format_args!("{} is not purged: a socket there is in use", path.display());
+            let text = format_args!(
+                "{} was not purged: it is or contains a socket that is in use",
+                path.display()
+            );
             run.effects.report.inform(text);
             Ok(())
         } else {
             let shown = path.display();
             if copy.dry {
-                let text = format_args!("Need to purge {shown}: the source does not have it");
+                let text = format_args!("Need to purge {shown}: it does not exist in the source");
                 run.effects.report.say(Level::Silent, text);
             } else {
                 run.effects

@@ -122,7 +122,7 @@ pub(super) fn copy(
     let is_tree = top.entry.kind == Kind::Dir;
     if is_tree && options.select.recurse == 0 {
         run.effects.report.verbose(format_args!(
-            "{} is a directory, and recurse= is not set: nothing is copied",
+            "{} is a directory, but recurse= is not set: nothing was copied",
             from.display()
         ));
         return Ok(());

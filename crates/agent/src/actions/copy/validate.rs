@@ -88,7 +88,7 @@ fn report(run: &mut Run<'_>, copy: &CopyContext<'_>, path: &Path, failed: &Faile
     let path = path.display();
     run.effects
         .report
-        .error(format_args!("{path} is not installed: validation failed {failed}"));
+        .error(format_args!("{path} was not installed: validation failed {failed}"));
     run.effects.failed(
         path,
         format_args!("validation failed ({})", failed.exit),

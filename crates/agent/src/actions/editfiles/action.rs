@@ -84,7 +84,7 @@ fn group(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome> {
     if let Some(job) = jobs.iter().find(|job| empty(job)) {
         let (pos, written) = (&job.rule.pos, &job.rule.promiser);
         run.effects.report.error(format_args!(
-            "{pos}: a variable of {written} is empty: refusing to edit the files of {file}"
+            "{pos}: a variable in {written} is empty: refusing to edit the files in {file}"
         ));
         return Some(Outcome::Failed);
     }
@@ -370,7 +370,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         run.effects
             .report
             .error(format_args!("File {shown} is bigger than the limit <{setting}>"));
-        return Err(format!("{name} = {limit} bytes: {shown} is not edited"));
+        return Err(format!("{name} = {limit} bytes: {shown} was not edited"));
     }
     let file = run.effects.files.read(place);
     let file = file.map_err(|error| format!("Cannot read {shown}: {error}"))?;
@@ -382,7 +382,7 @@ fn read(run: &mut Run<'_>, place: &Place, meta: &Meta, options: &EditOptions) ->
         .read_to_end(&mut content)
         .map_err(|error: io::Error| format!("Cannot read {shown}: {error}"))?;
     if content.len() as u64 > most {
-        return Err(format!("File {shown} is bigger than {most} bytes and is not edited"));
+        return Err(format!("File {shown} is bigger than {most} bytes and was not edited"));
     }
     Ok(content)
 }

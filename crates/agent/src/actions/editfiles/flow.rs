@@ -66,7 +66,7 @@ pub fn edit(file: &BStr, content: &[u8], blocks: &[Block<'_>], world: &mut dyn E
 
 /// Reports a file that cannot be decoded, or whose encoding cannot represent the new text, and leaves it unchanged.
 fn refused(file: &BStr, content: &[u8], why: &TextError, world: &mut dyn EditWorld) -> Edited {
-    let line = format!("{file}:{}: {why}; the file is not edited", why.line());
+    let line = format!("{file}:{}: {why}; the file was not edited", why.line());
     world.say(MessageLevel::Error, BStr::new(&line));
     Edited {
         content: content.to_vec(),
@@ -237,7 +237,7 @@ pub fn items(text: &mut Text<'_>, command: &str, arg: &BStr) -> Vec<BString> {
             if kept.len() < count {
                 text.say(
                     MessageLevel::Verbose,
-                    format!("{command}: empty lines of {path} are skipped"),
+                    format!("{command}: empty lines in {path} were skipped"),
                 );
             }
             kept

@@ -159,7 +159,7 @@ impl OnDisk<'_> {
             let shown = self.place.path.display();
             run.effects.report.say(
                 Level::Silent,
-                format_args!("File {shown} has other hard links, which keep the old content"),
+                format_args!("File {shown} has other hard links, which still point to the old content"),
             );
         }
         let keep = self.backup(run, options);

@@ -59,7 +59,7 @@ impl MethodRule {
         }
         let file = query.value(job, "action").unwrap_or_default();
         if file.is_empty() || file.starts_with(b".") || file.contains(&b'/') {
-            return Err("action= must name a file of the modules directory".into());
+            return Err("action= must name a file in the modules directory".into());
         }
         let server = query.value(job, "server").unwrap_or_default().to_ascii_lowercase();
         let server = match server.as_slice() {

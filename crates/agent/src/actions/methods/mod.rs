@@ -161,7 +161,7 @@ fn take(run: &mut Run<'_>, job: &Job, asked: &MethodRule, reply: &Reply) -> Resu
     }
     if reply.values.len() < asked.vars.len() {
         return Err(format!(
-            "it returned {} variables, but returnvars= names {}",
+            "it returned {} variables, but returnvars= lists {}",
             reply.values.len(),
             asked.vars.len()
         ));

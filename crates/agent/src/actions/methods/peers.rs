@@ -141,7 +141,7 @@ fn describe_error(peer: &BStr, error: &SourceError) -> String {
     match error {
         SourceError::Unreachable(_) => format!("{peer} cannot be reached: {text}"),
         SourceError::Authentication(_) => format!("authentication with {peer} failed: {text}"),
-        SourceError::Refused(_) => format!("{peer} does not admit this host: {text}"),
+        SourceError::Refused(_) => format!("{peer} denied access to this host: {text}"),
         _ => format!("{peer}: {text}"),
     }
 }

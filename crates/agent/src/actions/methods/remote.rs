@@ -58,7 +58,7 @@ pub fn call_remote(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job, as
 fn allowed(run: &Run<'_>, host: &BStr) -> Result<(), String> {
     if run.effects.called.is_some() {
         return Err(format!(
-            "a method cannot call a method on another host ({host}): the answer would arrive after it has ended"
+            "a method cannot call a method on another host ({host}): the answer would arrive after the caller has exited"
         ));
     }
     if peers::listed(&run.query).contains(&peers::whole(&run.query, host)) {
@@ -129,7 +129,7 @@ fn publish_call(run: &mut Run<'_>, asked: &MethodRule, host: &BStr) -> Result<()
 fn fetch(run: &mut Run<'_>, asked: &MethodRule, host: &BStr, waiting: &PendingCall) -> Result<Option<Reply>, String> {
     let shown = asked.shown();
     if run.effects.dry {
-        let text = format!("Need to fetch the answer of {host} to method {shown}");
+        let text = format!("Need to fetch the answer from {host} for method {shown}");
         run.effects.report.say(run.effects.doing(), text);
         return Ok(None);
     }

@@ -34,7 +34,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         Ok(None) => {
             run.effects
                 .report
-                .verbose(format_args!("{} is not for this machine", job.object));
+                .verbose(format_args!("{} does not apply to this machine", job.object));
             return run.effects.left(job);
         }
         Err(why) => Err(why),

@@ -242,7 +242,7 @@ fn look_through(run: &mut Run<'_>, path: &Path, care: &FileChecks) -> Result<Out
             if delete && !dir.look(name).is_ok_and(|meta| meta.is_some_and(same)) {
                 run.effects
                     .report
-                    .inform(format_args!("{shown}/{name} was replaced concurrently; skipped"));
+                    .inform(format_args!("{shown}/{name} was replaced during the check; skipped"));
             } else if delete {
                 tell(run, "delete", "Deleting", format_args!("{shown}/{name}, which {what}"));
                 outcome = Outcome::Repaired;

@@ -75,7 +75,7 @@ pub(crate) fn want(query: &Query<'_>, job: &Job) -> Result<Option<WantedMount>, 
         .iter()
         .any(|byte| byte.is_ascii_whitespace() || byte.is_ascii_control())
     {
-        return Err(format!("the options {options} of {source} contain whitespace"));
+        return Err(format!("the options '{options}' for {source} contain whitespace"));
     }
     let entry = FstabEntry {
         source: source.clone(),

@@ -141,7 +141,7 @@ fn set(
     }
     let shown = |cast: Option<Ipv4Addr>| cast.map_or("no broadcast address".into(), |cast| format!("broadcast {cast}"));
     let what = format!(
-        "interface {name}, {}, from netmask {} and {} to netmask {mask} and {}",
+        "interface {name} ({}) from netmask {} and {} to netmask {mask} and {}",
         old.ip,
         old.mask,
         shown(old.broadcast),
@@ -166,7 +166,7 @@ fn default_route(run: &mut Run<'_>, gateway: &BString, routes: &[Ipv4Addr]) -> R
     }
     let what = match routes.first() {
         Some(old) => format!("the default route from {old} to {wanted}"),
-        None => format!("the default route to {wanted}; there was none"),
+        None => format!("the default route to {wanted} (previously unset)"),
     };
     if run.effects.dry {
         run.effects

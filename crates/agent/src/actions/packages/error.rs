@@ -34,9 +34,9 @@ pub(super) enum PackageError {
     Locked(Output),
     #[error("not found in the package lists")]
     Unknown,
-    #[error("the package lists have no version {0}")]
+    #[error("version {0} not found in the package lists")]
     NoVersion(String),
-    #[error("installing it would remove {0}; set allowremove=true to permit that")]
+    #[error("installing it would remove {0}; set allowremove=true to allow this")]
     WouldRemove(String),
     #[error("changing {0} would restart the running cluster; halt this node first (cmhaltnode)")]
     WouldRestartCluster(BString),

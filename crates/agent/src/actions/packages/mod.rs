@@ -215,7 +215,10 @@ impl Pending {
             }
             (outcome, None) => outcome,
             (Ok(Outcome::Repaired), Some(error)) => {
-                let text = format!("Package {} is as required, although {error}", self.rule.name);
+                let text = format!(
+                    "Package {} is in the required state, despite an error: {error}",
+                    self.rule.name
+                );
                 run.effects.report.inform(text);
                 Ok(Outcome::Repaired)
             }

@@ -226,7 +226,7 @@ fn send(run: &mut Run<'_>, job: &Job, signal: Signal, pid: i32, line: &BString) 
     if pid < FIRST_PID && !(pid == 1 && signal == Signal::SIGHUP) {
         run.effects
             .report
-            .verbose(format_args!("Process {pid} is never signalled"));
+            .verbose(format_args!("Process {pid} is protected and was not signaled"));
         return true;
     }
     let (object, change) = (format!("process {}", job.object), format!("signalled with {signal}"));

@@ -245,7 +245,7 @@ impl Sweep<'_, '_> {
 
     fn remove(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) {
         if meta.is_socket() && unix_sockets::is_in_use(path) {
-            let text = format_args!("{} is not deleted: the socket is in use", path.display());
+            let text = format_args!("{} was not deleted: the socket is in use", path.display());
             return self.run.effects.report.inform(text);
         }
         let Some(compress) = self.plan.compress.clone() else {

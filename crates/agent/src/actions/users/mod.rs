@@ -54,7 +54,7 @@ enum UserError {
         status: i32,
         output: BString,
     },
-    #[error("the account database does not show the change")]
+    #[error("the account database does not reflect the change")]
     NotApplied,
 }
 

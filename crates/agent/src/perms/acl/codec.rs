@@ -118,7 +118,7 @@ impl Acl {
             }
         }
         if tags & (USER_OBJ | GROUP_OBJ | OTHER) != USER_OBJ | GROUP_OBJ | OTHER {
-            return Err("the access list lacks an entry");
+            return Err("the access list is missing a required entry");
         }
         if acl.is_extended() && acl.mask.is_none() {
             return Err("the access list has no mask");
@@ -175,7 +175,7 @@ mod tests {
         for (bytes, why) in [
             (vec![], "truncated"),
             (1u32.to_le_bytes().to_vec(), "unsupported access list version"),
-            (list(&[user.clone(), other.clone()]), "lacks an entry"),
+            (list(&[user.clone(), other.clone()]), "is missing a required entry"),
             (list(&[group.clone(), user.clone(), other.clone()]), "out of order"),
             (
                 list(&[user.clone(), user.clone(), group.clone(), other.clone()]),

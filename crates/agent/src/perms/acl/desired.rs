@@ -69,7 +69,7 @@ impl DesiredAcl {
     }
 
     fn entry(&mut self, word: &BStr) -> Result<(), String> {
-        let form = || format!("{word}: an entry is TYPE:NAME:PERMISSIONS, such as user:mark:rw");
+        let form = || format!("{word}: an entry must have the form TYPE:NAME:PERMISSIONS, such as user:mark:rw");
         let lower = word.to_ascii_lowercase();
         const DEFAULT: [&[u8]; 2] = [b"default:", b"default_"];
         let prefix = DEFAULT.iter().find(|prefix| lower.starts_with(prefix));
@@ -91,12 +91,10 @@ impl DesiredAcl {
             _ => return Err(form()),
         };
         let change = change(perms).ok_or_else(|| {
-            format!("{word}: permissions must be letters from rwx with an optional +, - or =, noaccess, or default")
+            format!("{word}: permissions must be a combination of r, w and x (with an optional +, - or =), 'noaccess', or 'default'")
         })?;
         if change == PermChange::Gone && !matches!(tag, AclTag::User(_) | AclTag::Group(_)) {
-            return Err(format!(
-                "{word}: only the entry of a named user or group can be removed"
-            ));
+            return Err(format!("{word}: only entries for named users or groups can be removed"));
         }
         match prefix {
             Some(_) => self.default.push(AclEntry { tag, change }),

@@ -52,9 +52,9 @@ pub(super) fn ask(
 
 fn run(source: &CommandSource, query: Query<'_>, line: &str, config: &Path) -> Result<Vec<u8>, ListError> {
     let what = match query {
-        Query::Map(group) => format!("the command of source '{}' for the group '{group}'", source.name),
-        Query::All => format!("the command of source '{}' for all hosts", source.name),
-        Query::List => format!("the command of source '{}' for its groups", source.name),
+        Query::Map(group) => format!("the command of source '{}' that resolves group '{group}'", source.name),
+        Query::All => format!("the command of source '{}' that lists all hosts", source.name),
+        Query::List => format!("the command of source '{}' that lists its groups", source.name),
     };
     let mut line = line.to_string();
     if let Some(dir) = &source.variables_in {
@@ -280,7 +280,7 @@ mod tests {
     fn failed_slow_and_flooding_commands_are_errors() {
         let dir = tempfile::tempdir().unwrap();
         let cache = dir.path().join("cache");
-        let of = "the command of source 's' for the group 'g'";
+        let of = "the command of source 's' that resolves group 'g'";
         assert_eq!(
             map(&source("exit 3"), "g", &cache).unwrap_err(),
             format!("{of} exited with status 3")

@@ -94,7 +94,7 @@ pub(super) fn check_owner(path: &Path) -> Result<(), FileError> {
     }
     let me = nix::unistd::geteuid().as_raw();
     if meta.mode() & 0o002 != 0 || (meta.uid() != 0 && meta.uid() != me) {
-        let why = "its commands are not run: it belongs to another user, or is world-writable";
+        let why = "its commands will not be run: it is owned by another user or is world-writable";
         return Err(FileError::new(path, 0, why));
     }
     Ok(())
@@ -180,7 +180,7 @@ fn seconds(key: &str, value: &str) -> Result<Duration, String> {
     match value.parse::<u64>() {
         Ok(n) if n <= MAX_SECONDS && (n > 0 || key == "cache_time") => Ok(Duration::from_secs(n)),
         _ => Err(format!(
-            "'{key}' must be a number of seconds up to {MAX_SECONDS}, not '{value}'"
+            "'{key}' must be a number of seconds (at most {MAX_SECONDS}), not '{value}'"
         )),
     }
 }
@@ -251,7 +251,7 @@ mod tests {
         );
         assert_eq!(
             why("[s]\nmap: x\ntimeout: 0\n"),
-            "g:3: 'timeout' must be a number of seconds up to 604800, not '0'"
+            "g:3: 'timeout' must be a number of seconds (at most 604800), not '0'"
         );
     }
 }

@@ -238,7 +238,7 @@ impl Groups {
             Source::Files if self.files()?.contains_key("all") => self.group(group("all")).map(Some),
             Source::Files if self.files()?.is_empty() && !named => {
                 let members = (self.members)(&self.paths, "all")
-                    .map_err(|_| ListError::new("no hosts are known: no groups or cluster are configured"))?;
+                    .map_err(|_| ListError::new("no hosts are known: no group or cluster is configured"))?;
                 Ok(Some(GroupText {
                     text: members.join("\n").into_bytes(),
                     place: "the cluster".into(),

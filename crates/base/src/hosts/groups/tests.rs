@@ -202,7 +202,7 @@ fn commands_in_writable_conf_are_not_run() {
     let site = Site::new(&[("etc/dsau/groups.conf", "[s]\nmap: echo n1\n")]);
     let file = site.dir.path().join("etc/dsau/groups.conf");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o666)).unwrap();
-    assert!(site.list("@s:x").unwrap_err().contains("its commands are not run"));
+    assert!(site.list("@s:x").unwrap_err().contains("its commands will not be run"));
 }
 
 #[test]

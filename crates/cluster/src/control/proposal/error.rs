@@ -39,7 +39,7 @@ pub enum ProposalError {
         error: MemberError,
     },
     /// Another command has changed the same thing since the files were checked.
-    #[error("{0} was changed concurrently by another command; nothing was changed by this one")]
+    #[error("{0} was changed concurrently by another command; this command made no changes")]
     ChangedMeanwhile(String),
     /// A node has a version that cannot read the configuration.
     #[error("node {node} has an older version of dsau, which does not support {what}")]
@@ -103,5 +103,5 @@ impl From<MemberError> for ProposalError {
 
 /// Packages would run on these nodes, which have no fence device.
 #[derive(Debug, thiserror::Error)]
-#[error("{0} cannot be fenced: a node that resumes after a hang could write to a disk that another one uses")]
+#[error("{0} cannot be fenced: a node that resumes after a hang could write to a disk that another node is using")]
 pub struct Unfenced(pub(super) String);

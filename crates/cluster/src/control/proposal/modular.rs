@@ -162,7 +162,7 @@ pub(super) fn await_online(nodes: &ClusterNodes, change: &Change, say: Progress<
         let name = || config.name.to_string();
         if state.instances(&config.name).any(|resource| !resource.managed) {
             log::warn!(
-                "package {} is unmanaged; the change is applied when it is managed again",
+                "package {} is unmanaged; the change will be applied when it is managed again",
                 name()
             );
             continue;

@@ -62,7 +62,7 @@ fn seconds_instead_of_microseconds() {
     bad_cluster(
         "14000000",
         "14",
-        "c:18:16: MEMBER_TIMEOUT must be from 1000000 to 300000000 microseconds, not 14 (times are in microseconds: 14 s is 14000000)",
+        "c:18:16: MEMBER_TIMEOUT must be between 1000000 and 300000000 microseconds, not 14 (times are in microseconds: 14 s is 14000000)",
     );
     bad_cluster(
         "14000000",
@@ -76,7 +76,7 @@ fn duplicate_address() {
     bad_cluster(
         "10.0.0.2",
         "10.0.0.1",
-        "c:15:18: 10.0.0.1 is already the address of node 'a' in line 5",
+        "c:15:18: 10.0.0.1 is already the address of node 'a' on line 5",
     );
 }
 
@@ -108,7 +108,7 @@ fn node_without_heartbeat_in_a_common_network() {
     bad_cluster(
         "HEARTBEAT_IP 10.0.0.2",
         "STATIONARY_IP 10.0.0.2",
-        "c:11:11: the node 'b' has no HEARTBEAT_IP in the network of 10.0.0.1 (10.0.0.1 is the heartbeat address of node 'a')",
+        "c:11:11: the node 'b' has no HEARTBEAT_IP on the same network as 10.0.0.1 (10.0.0.1 is the heartbeat address of node 'a')",
     );
 }
 
@@ -122,7 +122,7 @@ fn impossible_address() {
     bad_cluster(
         "10.0.0.2",
         "10.0.0.2/24",
-        "c:15:18: HEARTBEAT_IP must be an IP address, not '10.0.0.2/24' (write '10.0.0.2', without the prefix)",
+        "c:15:18: HEARTBEAT_IP must be an IP address, not '10.0.0.2/24' (use '10.0.0.2', without the prefix length)",
     );
 }
 
@@ -172,7 +172,7 @@ fn timeout_below_two_heartbeats() {
     bad_cluster(
         "MEMBER_TIMEOUT 14000000",
         "HEARTBEAT_INTERVAL 7000001",
-        "c:18:20: HEARTBEAT_INTERVAL is more than half of MEMBER_TIMEOUT, which is 14000000 unless set",
+        "c:18:20: HEARTBEAT_INTERVAL is more than half of MEMBER_TIMEOUT, which defaults to 14000000",
     );
 }
 
@@ -300,7 +300,7 @@ fn parameter_of_a_modular_package() {
     bad_package(
         "SUBNET 10.0.0.0",
         "ip_address 10.0.0.9\nip_subnet 10.0.0.0",
-        "p:9:1: ip_address is a parameter of modular packages, which have no RUN_SCRIPT and HALT_SCRIPT (remove those two lines, or move this setting to the script)",
+        "p:9:1: ip_address is a parameter of modular packages, which have no RUN_SCRIPT or HALT_SCRIPT (remove those two lines, or move this setting to the script)",
     );
 }
 
@@ -366,11 +366,11 @@ fn networks_that_only_seem_to_be_the_same() {
     assert_eq!(check(24, 24), [""; 0]);
     assert_eq!(
         check(24, 25)[0],
-        "c:15:18: 10.0.0.2 is in 10.0.0.0/25, the heartbeat address of node 'a' in 10.0.0.0/24"
+        "c:15:18: 10.0.0.2 is in 10.0.0.0/25, but the heartbeat address of node 'a' is in 10.0.0.0/24"
     );
     assert_eq!(
         check(16, 16)[0],
-        "c:7:18: 10.0.1.1 is in 10.0.0.0/16, like another HEARTBEAT_IP of node 'a'"
+        "c:7:18: 10.0.1.1 is in 10.0.0.0/16, as is another HEARTBEAT_IP of node 'a'"
     );
     assert_eq!(check_networks(&alpha, &[&web], |_, _| None), []);
 }

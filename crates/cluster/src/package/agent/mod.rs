@@ -293,7 +293,7 @@ impl Agent {
         };
         // If an agent was killed, its script may still be running.
         if record.script.is_some_and(|script| !session::kill_group(script)) {
-            return refuse(Status::Generic, "cannot kill an earlier script of the package");
+            return refuse(Status::Generic, "cannot kill a previously started package script");
         }
         record = Record {
             phase: Phase::Halting,

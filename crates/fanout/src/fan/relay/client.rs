@@ -192,7 +192,7 @@ impl RelaySink<'_> {
                 1 => "1 host is".to_string(),
                 count => format!("{count} hosts are"),
             };
-            let text = format!("gateway {name}: {why}; {which} served from here");
+            let text = format!("gateway {name}: {why}; {which} contacted directly instead");
             self.sink.notice(&text);
         }
         self.released.extend(unbegun);

@@ -213,10 +213,10 @@ impl Trust<'_> {
             (Some(Cause::HostKeyChanged), _) => {
                 let pinned = seen.offending.clone().unwrap_or_else(|| "the known_hosts files".into());
                 format!(
-                    "its host key has changed: it presents {fresh}, but another one is pinned in {pinned}; investigate before removing it"
+                    "its host key has changed: it presents {fresh}, but a different one is pinned in {pinned}; investigate before removing it"
                 )
             }
-            (Some(Cause::Auth), _) => if seen.keys.is_empty() { format!("there is no local key to offer: {said}; 'csshsetup {host}' creates one") } else { format!("it refuses our key ({}): {said}", seen.keys.join(", ")) },
+            (Some(Cause::Auth), _) => if seen.keys.is_empty() { format!("there is no local key to offer: {said}; 'csshsetup {host}' creates one") } else { format!("it rejects our key ({}): {said}", seen.keys.join(", ")) },
             (Some(_), _) => said,
             (None, State::Exited(255)) => "ssh failed without an error message".into(),
             (None, State::Exited(code)) => {

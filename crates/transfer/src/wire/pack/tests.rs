@@ -160,7 +160,7 @@ fn partial_or_nested_packed_frames_are_refused() {
     assert_eq!(refused(frame(long.len(), &long, 0)), bad);
     assert_eq!(
         refused(frame(text.len(), &text, 1)),
-        WireError::Value("the number of a packed piece")
+        WireError::Value("the ID of a packed frame")
     );
     let (header, payload) = frame(text.len(), &text, 0);
     assert_eq!(

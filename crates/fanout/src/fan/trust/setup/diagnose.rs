@@ -81,15 +81,16 @@ impl Setup<'_> {
             match self.trust.inside(&offer, Path::new(&program))? {
                 Ok(why) if why.is_empty() => seen
                     .notes
-                    .push("nothing wrong was found on the host; see the log of its sshd".into()),
+                    .push("no problems were found on the host; see its sshd log".into()),
                 Ok(why) => seen
                     .why
                     .extend(why.into_iter().map(|why| format!("on the host, {why}"))),
                 Err(why) if password.is_some() => {
-                    seen.notes.push(format!("cannot diagnose on the host: {why}"));
+                    seen.notes.push(format!("cannot run diagnostics on the host: {why}"));
                 }
                 Err(_) if !ask && takes_password(seen) => {
-                    seen.notes.push("use --ask-password to diagnose on the host".into());
+                    seen.notes
+                        .push("use --ask-password to run diagnostics on the host".into());
                 }
                 Err(_) => {}
             }
@@ -110,7 +111,7 @@ impl Setup<'_> {
             if cost.cpu > small.cpu * 1.2 {
                 seen.notes.push(format!(
                     "known_hosts ({} KiB) is read on each connection, which takes {:.1} ms of CPU; with a separate \
-                     known_hosts file it would be {:.1} ms: 'csshsetup {host}' creates one",
+                     known_hosts file it would take {:.1} ms: 'csshsetup {host}' creates one",
                     size / 1024,
                     cost.cpu,
                     small.cpu

@@ -120,7 +120,7 @@ impl Setup<'_> {
             match &told[&group] {
                 Ok(told) if told.changed.contains(&self.hosts[index].name) => {
                     self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "another host key is pinned for it in ~/.ssh/known_hosts; nothing was changed. {}",
+                        "a different host key is pinned for it in ~/.ssh/known_hosts; nothing was changed. {}",
                         self.replace_hint(index)
                     )));
                 }
@@ -208,7 +208,7 @@ impl Setup<'_> {
                     back.push_str(&self.naming(index));
                     self.warn(
                         index,
-                        &format!("its host key stays in known_hosts: logging in with a separate file fails: {state}"),
+                        &format!("its host key stays in known_hosts: logging in with a separate known_hosts file fails: {state}"),
                     )?;
                 }
             }

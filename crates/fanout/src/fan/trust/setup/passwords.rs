@@ -71,8 +71,8 @@ impl Setup<'_> {
                 PasswordMethod::None => {
                     let user = login(&self.hosts[index], &self.effective[index], &self.trust.ssh);
                     self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "it rejects our key and does not accept passwords; add this line to .ssh/authorized_keys of {user} \
-                         there: {key}"
+                        "it rejects our key and does not accept passwords; add this line to {user}'s .ssh/authorized_keys on \
+                         that host: {key}"
                     )));
                 }
                 way => rows.push((index, way)),
@@ -239,7 +239,7 @@ impl Setup<'_> {
                     let user = who(&self.hosts[index], &self.effective[index], &self.trust.ssh);
                     refused.push((index, way));
                     self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "the key could not be installed: the password of {user} was refused: {why}"
+                        "the key could not be installed: the password for {user} was rejected: {why}"
                     )));
                 }
                 InstallResult::Closed(why) | InstallResult::Failed(why) => {
@@ -252,8 +252,8 @@ impl Setup<'_> {
             self.results[index] = Some(match (state.is_ok(), notes.is_empty()) {
                 (true, _) => SetupOutcome::Done,
                 (false, true) => SetupOutcome::Failed(format!(
-                    "the key is installed, but logging in with it fails: {state}; \
-                     'csshsetup --check --ask-password {}' diagnoses this",
+                    "the key is installed, but logging in with it fails: {state}; run 'csshsetup --check --ask-password {}' \
+                     to diagnose this",
                     self.hosts[index]
                 )),
                 (false, false) => SetupOutcome::Failed(format!("the key is installed, but {}", notes.join("; "))),

@@ -61,7 +61,7 @@ impl Setup<'_> {
                         self.warn(index, &told.notes.join("; "))?;
                     }
                     for name in told.changed {
-                        let why = format!("rejects the host key of {name}: another one is pinned there");
+                        let why = format!("rejects the host key of {name}: a different one is pinned there");
                         self.failure(index, &why)?;
                     }
                     reached.push(index);
