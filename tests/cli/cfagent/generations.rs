@@ -129,6 +129,8 @@ fn killed_while_the_policy_is_updated_all_of_its_files_are_of_one_version() {
     }
     assert!(seen.len() > 1, "every run was killed before it put anything in place");
     let leftover = |name: &std::ffi::OsStr| name.as_bytes().starts_with(b".dsau-new.");
+    // Only a run that writes to the directory removes them.
+    lab.file("master/part0.cf", "control:\n v = ( last )\n", 0o644);
     assert_eq!(lab.run(&["-KB"]).status, 0);
     assert!(
         !fs::read_dir(lab.inputs())
