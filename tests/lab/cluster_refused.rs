@@ -33,7 +33,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "C",
         "s/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 14/",
-        "MEMBER_TIMEOUT must be from 1000000 to 300000000 microseconds",
+        "MEMBER_TIMEOUT must be between 1000000 and 300000000 microseconds",
     ),
     (
         "C",

@@ -120,8 +120,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let site = Site::open(None)?;
     options.nodes.iter().try_for_each(|node| site.check_node(node))?;
     match (options.action.maintenance, options.nodes.len()) {
-        (Some(Maintenance::On), 2..) => return Err(Fail::usage("-m on accepts at most one node")),
-        (Some(Maintenance::Off), 1..) => return Err(Fail::usage("-m off does not accept a node")),
+        (Some(Maintenance::On), 2..) => return Err(Fail::usage("'-m on' accepts at most one node")),
+        (Some(Maintenance::Off), 1..) => return Err(Fail::usage("'-m off' does not accept a node")),
         _ => {}
     }
     let packages = site.packages(&options.packages)?;

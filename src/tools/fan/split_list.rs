@@ -18,7 +18,7 @@ pub fn warn(prog: &str, matches: &ArgMatches, hosts: &[Host], word: &OsStr, what
     let hint = match () {
         () if expanded => {
             stderr_line(&format!(
-                "{prog}: '{}' is treated as {what}; both it and '{}' are local file names",
+                "{prog}: '{}' is treated as {what}; like '{}', it is the name of a local file",
                 text.escape_debug(),
                 list.escape_debug()
             ));

@@ -102,7 +102,7 @@ pub static CHECKS: &[Check] = &[
         "group-is-host",
         "a group named after a host that is not one of its members",
     ),
-    ("split-url", "a URL in a variable that a rule splits at its colons"),
+    ("split-url", "a variable holding a URL that a rule will split on colons"),
     ("unfilled-token", "a template token without a value"),
     ("golden-directory", "a directory of golden files that no host receives"),
     ("golden-class", "a changed-file class that matches no golden file"),
