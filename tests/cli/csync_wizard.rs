@@ -523,7 +523,9 @@ fn invalid_answer_file_is_refused() {
         .arg(&file)
         .assert()
         .code(3)
-        .stderr(predicate::str::ends_with("answers:2: unknown setting CLEINT\n"));
+        .stderr(predicate::str::ends_with(
+            "answers:2: there is no setting named CLEINT\n",
+        ));
     assert_cmd::Command::new(env!("CARGO_BIN_EXE_csync_wizard"))
         .env("DSAU_ROOT", dir.path())
         .args(["-f", "/nowhere"])

@@ -218,7 +218,10 @@ fn master_survives_power_cut_and_new_member_takes_over() {
         refused.err
     );
 
-    lab.wait("n1", "grep 'csync_dispatcher.*is running on n3, not here' /var/log/syslog");
+    lab.wait(
+        "n1",
+        "grep 'csync_dispatcher.*is running on n3, not here' /var/log/syslog",
+    );
 
     // Nobody trusts a member that was deleted, in whatever network.
     let keys = "cd /var/opt/dsau/cfengine/ppkeys; ls root-10.7[89].1.4.pub";

@@ -10,7 +10,7 @@ const MAX_DEPTH: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClassExprError {
-    #[error("class predicate is nested more than {MAX_DEPTH} levels deep")]
+    #[error("class predicate nests more than {MAX_DEPTH} levels deep")]
     TooDeep,
     #[error("Bracket mismatch, in [class={0}]")]
     Brackets(BString),

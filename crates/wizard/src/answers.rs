@@ -146,7 +146,7 @@ impl Answers {
                         return Err(bad("more than 100000 clients".to_string()));
                     }
                 }
-                other => return Err(bad(format!("unknown setting {other}"))),
+                other => return Err(bad(format!("there is no setting named {other}"))),
             }
         }
         answers.action = action.unwrap_or_default();
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn invalid_answers_are_errors_with_their_line() {
         for (text, error) in [
-            ("# x\nCLIENTS=a\n", "a:2: unknown setting CLIENTS"),
+            ("# x\nCLIENTS=a\n", "a:2: there is no setting named CLIENTS"),
             ("CLIENT=-rf\n", "a:1: '-rf' is not a valid host name"),
             (
                 "ACTION=reboot\n",
