@@ -61,7 +61,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
     (
         "C",
         "s/^CLUSTER_NAME.*/&\\nQS_HOST qs.example.com/",
-        "the quorum server qs.example.com has no address",
+        "the quorum server qs.example.com cannot be resolved",
     ),
     (
         "C",
