@@ -70,7 +70,10 @@ fn a_state_function_that_is_wrong_is_told_with_its_place() {
             "SetState(a,5,Sometimes)",
             "SetState: 'Sometimes' is neither Preserve nor Reset",
         ),
-        ("SetState(a,-5,Reset)", "SetState: minutes must be between 0 and"),
+        (
+            "SetState(a,-5,Reset)",
+            "SetState: minutes must be between 0 and 5270400, not -5",
+        ),
         (
             "ShowState(incoming.nfs)",
             "ShowState: unknown measure incoming.nfs; available: users, rootprocs,",
