@@ -161,7 +161,7 @@ impl Rollout<'_> {
                     irreversible,
                 }));
             }
-            staging.assign(&self.revision, Some(&names))?;
+            staging.keep(&self.revision, Some(&names))?;
         }
         let names = self.names(&all);
         staging.assign(&self.revision, Some(names.as_slice()).filter(|_| !self.is_for_all))?;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `targets` | the revision and the identity of each host: [`Targets`] |
 //! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
+//! | `hosts` | the identities of the hosts, and the directories that belong to them |
 //! | `review` | what a push should warn about: [`Review`] |
 //! | `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
 //! | `frozen` | the entries of a revision in memory |
@@ -15,8 +16,9 @@
 
 mod catalog;
 mod frozen;
+mod hosts;
 mod local;
-mod review;
+pub mod review;
 mod targets;
 mod update;
 mod view;
@@ -27,7 +29,7 @@ use std::path::PathBuf;
 pub use catalog::{Assignment, Catalog, Client};
 pub use local::LocalRevision;
 pub use review::{Review, Warning};
-pub use targets::Targets;
+pub use targets::{RolloutState, Targets, UnfinishedRollout};
 pub use update::{Staging, amend, disable, enable, is_enabled, read, refresh_hosts};
 pub use view::{Listing, LookupError, Resolved, RevisionView};
 

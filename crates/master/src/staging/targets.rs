@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
-use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::StagingError;
+use super::hosts::Identity;
 use crate::Master;
 use crate::records::TARGETS;
 use dsau_base::sys::clock;
@@ -50,13 +50,22 @@ impl Target {
     }
 }
 
-/// How the master recognizes a host. Nothing that a client says about itself counts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Identity {
-    /// The addresses of its name.
-    pub addresses: Vec<IpAddr>,
-    /// The fingerprints of the keys that are trusted for them.
-    pub keys: BTreeSet<String>,
+/// What has become of a rollout that did not succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RolloutState {
+    Running,
+    /// Its `cfrun` ended before the last batch was good. Hosts of earlier batches keep the revision.
+    Interrupted,
+    /// A host failed, and the revision was withdrawn.
+    Stopped,
+}
+
+/// The last rollout, until it succeeds or another push or a rollback follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRollout {
+    pub revision: u64,
+    pub state: RolloutState,
 }
 
 /// The revisions of all hosts. Names are those of `cfrun.hosts`, in lower case.
@@ -73,6 +82,8 @@ pub struct Targets {
     /// Directories of `master_files` that belong or belonged to a host or group, as class names in lower case. A directory does not
     /// become public when its host or group is removed.
     pub(super) private: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rollout: Option<UnfinishedRollout>,
 }
 
 impl Targets {
@@ -92,7 +103,18 @@ impl Targets {
 
     pub(super) fn expire(&mut self) {
         self.candidate = None;
+        if let Some(rollout) = self
+            .rollout
+            .as_mut()
+            .filter(|rollout| rollout.state == RolloutState::Running)
+        {
+            rollout.state = RolloutState::Interrupted;
+        }
         self.hosts.values_mut().for_each(Target::expire);
+    }
+
+    pub fn unfinished_rollout(&self) -> Option<UnfinishedRollout> {
+        self.rollout
     }
 
     pub(super) fn target_of(&self, host: &str) -> &Target {

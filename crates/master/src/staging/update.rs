@@ -1,33 +1,25 @@
 //! Changes the targets. Each change replaces one file atomically, after the revision that it names is on the disk.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::time::Duration;
 
 use bstr::ByteSlice;
 
-use super::catalog::is_localhost;
-use super::frozen::directories;
-use super::targets::{ACTIVE_LOCK, Identity, Target, Targets, now};
-use super::view::{class_name, host_classes};
-use super::{CANDIDATE, GOLDEN, Review, StagingError};
-use crate::groups::addresses_of;
-use crate::pushes::{Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
+use super::targets::{ACTIVE_LOCK, RolloutState, Target, Targets, UnfinishedRollout, now};
+use super::{CANDIDATE, GOLDEN, StagingError};
+use crate::pushes::{MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
-use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::normalized_host_name;
-use dsau_policy::Outline;
-use dsau_policy::facts::HostFacts;
 use dsau_transfer::fsx::{Dir, Revision};
-use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{Store, key_of};
 
 /// The targets of a master, open for changes.
 pub struct Staging<'a> {
-    master: &'a Master,
+    pub(super) master: &'a Master,
     lock: &'a PushLock,
-    targets: Targets,
+    pub(super) targets: Targets,
     /// Locked while trials or a candidate are valid.
     active: Option<File>,
 }
@@ -64,36 +56,6 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Makes `managed` the known hosts. Addresses and keys are looked up for new ones and for those in `called`.
-    pub fn register(&mut self, managed: &[&str], called: &[&str]) {
-        let normalized = |names: &[&str]| -> BTreeSet<String> {
-            names
-                .iter()
-                .map(|name| normalized_host_name(name).into_owned())
-                .collect()
-        };
-        let (managed, called) = (normalized(managed), normalized(called));
-        let Targets { identities, hosts, .. } = &mut self.targets;
-        identities.retain(|name, _| managed.contains(name));
-        hosts.retain(|name, _| managed.contains(name));
-        let store = KeyStore::at(self.master.paths().ppkeys());
-        for name in managed {
-            if identities.contains_key(&name) && !called.contains(&name) {
-                continue;
-            }
-            let addresses = addresses_of(&name);
-            let keys = addresses
-                .iter()
-                .filter_map(|address| store.trusted("root", *address).ok().flatten());
-            let keys = keys.map(|key| key.fingerprint()).collect();
-            let known = identities.entry(name).or_default();
-            // A name server that is down does not make a host a stranger.
-            if !addresses.is_empty() {
-                *known = Identity { addresses, keys };
-            }
-        }
-    }
-
     /// Stores the working tree.
     pub fn freeze(&mut self) -> Result<TreeState, StagingError> {
         let frozen = self
@@ -114,40 +76,14 @@ impl<'a> Staging<'a> {
         Ok(frozen)
     }
 
-    fn outline(&self, tree: &TreeState) -> Outline {
-        tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")))
-    }
-
-    /// Notes which directories of a tree belong to a host or group.
-    fn protect(&mut self, tree: &TreeState) {
-        let groups = self.outline(tree).groups();
-        let hosts = self.targets.identities.keys().flat_map(|name| host_classes(name));
-        let owners: BTreeSet<String> = hosts
-            .chain(groups.iter().map(|group| class_name(group.as_bytes())))
-            .collect();
-        self.targets
-            .private
-            .extend(directories(tree).filter(|name| name != "all" && owners.contains(name)));
-    }
-
-    /// Compares a frozen tree with the default revision.
-    pub fn review(&self, frozen: &TreeState) -> Result<Review, StagingError> {
-        let old = self
-            .master
-            .push_log()?
-            .tree(self.targets.default.revision)
-            .ok()
-            .flatten();
-        Ok(Review::of(
-            &old.unwrap_or_default(),
-            frozen,
-            &self.outline(frozen),
-            &self.targets,
-        ))
-    }
-
     /// Sets the revision of some hosts; with `None`, of all, including those that are off or not known yet.
     pub fn assign(&mut self, revision: &Revision, hosts: Option<&[&str]>) -> Result<(), StagingError> {
+        self.targets.rollout = None;
+        self.keep(revision, hosts)
+    }
+
+    /// As [`Staging::assign`], for a batch of a rollout that goes on.
+    pub fn keep(&mut self, revision: &Revision, hosts: Option<&[&str]>) -> Result<(), StagingError> {
         let now = now();
         self.targets.ids.insert(revision.number, revision.id.clone());
         let move_on = |target: &mut Target| {
@@ -175,6 +111,10 @@ impl<'a> Staging<'a> {
     ) -> Result<(), StagingError> {
         self.activate()?;
         let now = now();
+        self.targets.rollout = Some(UnfinishedRollout {
+            revision: revision.number,
+            state: RolloutState::Running,
+        });
         self.targets.ids.insert(revision.number, revision.id.clone());
         for host in hosts {
             let target = self.target_mut(host);
@@ -194,6 +134,9 @@ impl<'a> Staging<'a> {
             let target = self.target_mut(host);
             target.move_to(revision.number, now);
             target.trial = None;
+        }
+        if let Some(rollout) = &mut self.targets.rollout {
+            rollout.state = RolloutState::Stopped;
         }
         // Even if the targets cannot be written, the trials end here.
         let saved = self.save();
@@ -226,37 +169,6 @@ impl<'a> Staging<'a> {
     fn target_mut(&mut self, host: &str) -> &mut Target {
         let entry = self.targets.hosts.entry(normalized_host_name(host).into_owned());
         entry.or_insert_with(|| self.targets.default.clone())
-    }
-
-    /// Registers the hosts of `cfrun.hosts` and the master itself, and protects their directories.
-    fn register_listed(&mut self) -> Result<(), StagingError> {
-        let file = self.master.tree().join("inputs/cfrun.hosts");
-        let list = if file.exists() {
-            CfrunHosts::read(&file)?.hosts
-        } else {
-            Vec::new()
-        };
-        let mut names: Vec<String> = list.into_iter().map(|host| host.name).collect();
-        let own = HostFacts::detect();
-        let is_own = |name: &&String| {
-            let is_own_address = own
-                .interfaces
-                .iter()
-                .any(|interface| name.parse() == Ok(interface.address));
-            is_own_address || is_localhost(name) || host_classes(name)[1] == class_name(own.short.as_bytes())
-        };
-        if !names.iter().any(|name| is_own(&name)) {
-            // Under the name that cfrun has given it.
-            names.push(self.targets.identities.keys().find(is_own).unwrap_or(&own.full).clone());
-        }
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        self.register(&names, &names);
-        for revision in self.targets.current() {
-            if let Some(tree) = self.master.push_log()?.tree(revision)? {
-                self.protect(&tree);
-            }
-        }
-        Ok(())
     }
 
     /// Adds a tree to the history, without a push.
