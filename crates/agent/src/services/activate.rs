@@ -169,6 +169,15 @@ fn verify(spec: &Spec, manager: &mut dyn Manager, step: Step) -> Result<(), Fail
         SETTLE_BEFORE_HEALTH
     };
     std::thread::sleep(spec.settle.unwrap_or(default));
+    await_health(spec, manager, step)
+}
+
+/// Checks that a service that has loaded its files is still running and healthy. Changes nothing.
+pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
+    await_health(spec, manager_of(spec, paths).as_mut(), Step::Reload)
+}
+
+fn await_health(spec: &Spec, manager: &mut dyn Manager, step: Step) -> Result<(), Failure> {
     let deadline = Instant::now() + spec.health_timeout;
     let timeout = spec.health_timeout.max(Duration::from_secs(1));
     loop {

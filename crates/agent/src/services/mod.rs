@@ -15,7 +15,7 @@ mod spec;
 mod systemd;
 mod watch;
 
-pub use activate::{Change, Failure, activate, manager_of, plan};
+pub use activate::{Change, Failure, activate, check_health, manager_of, plan};
 pub use manager::{Status, Step};
 pub use spec::{Spec, key_of_name};
 pub use watch::{Attempt, Watch, Watches, dismiss_rejections};
