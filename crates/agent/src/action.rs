@@ -20,6 +20,8 @@ pub struct Action {
     pub order: fn(&Rule) -> u8,
     /// Runs only in the first pass of a phase.
     pub once: bool,
+    /// Withdrawing a revision takes back all that it does. The promises of other actions are listed as not undone.
+    pub is_reversible: bool,
     pub work: Work,
 }
 
@@ -85,6 +87,7 @@ impl Action {
         expand: iterate,
         order: |_| 0,
         once: false,
+        is_reversible: false,
         work: Work::Each(|_, _| {}),
     };
 

@@ -17,7 +17,7 @@
 //! | `undo` | the undo log, and the journals that a revert depends on |
 //! | `services` | service managers; owed reloads and rejected content |
 //! | `triggers`, `owed_commands` | commands that a change triggered, and that have not succeeded |
-//! | `confirm` | a revision on trial, and the watchdog that reverts it |
+//! | `trial` | the revisions of this host: their journals, trials and withdrawal |
 //! | `policy_journal` | policy files come all or none |
 //! | `perms`, `mode`, `owner` | mode, owner and access list of one object |
 //! | `objects`, `path_text`, `filters` | which paths and processes a rule means |
@@ -34,7 +34,6 @@ mod actions;
 mod check;
 mod checksums;
 mod commands;
-pub mod confirm;
 pub mod diff;
 pub mod event;
 mod filters;
@@ -69,6 +68,7 @@ mod services;
 pub mod sources;
 mod splay;
 mod suspicious;
+pub mod trial;
 mod triggers;
 pub mod undo;
 
@@ -97,8 +97,14 @@ pub fn run(setup: Setup<'_>) -> Ending {
     phases::run(setup, &actions::TABLE).0
 }
 
+/// Tries whether this host can fetch its policy. For [`RunOptions::dry_run`] with [`RunOptions::update_only`].
+pub fn try_fetch(setup: Setup<'_>) -> trial::Fetch {
+    phases::run(setup, &actions::TABLE).2.into_fetch()
+}
+
 /// Reads the policies that a run would read, `update.conf` first, and changes nothing. For [`RunOptions::parse_only`] with
 /// [`RunOptions::keep_text`].
 pub fn look(setup: Setup<'_>) -> (Ending, Vec<Program>) {
-    phases::run(setup, &actions::TABLE)
+    let (ending, programs, _) = phases::run(setup, &actions::TABLE);
+    (ending, programs)
 }

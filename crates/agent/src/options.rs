@@ -35,6 +35,8 @@ pub struct RunOptions {
     pub negate: Vec<BString>,
     /// `--if-class`: do nothing but update the policy, unless one of these classes holds.
     pub if_class: Vec<BString>,
+    /// `--withdraw`: the generations to revert before anything is fetched.
+    pub withdraw: Vec<u64>,
     /// `-H`: no hard classes.
     pub no_hard_classes: bool,
     /// `-U`: the hard class begins with an underscore.
@@ -80,6 +82,11 @@ impl RunOptions {
     /// Whether the policy is one that was named, not the one of this machine.
     pub fn is_named(&self) -> bool {
         self.file.is_some() || self.method.is_some()
+    }
+
+    /// Whether the run applies the revision of this host. A method, or a policy that somebody runs by hand, does not.
+    pub fn applies_revision(&self) -> bool {
+        self.pushed && self.method.is_none() || !self.is_named()
     }
 
     /// Whether the locks of promises count in this run.

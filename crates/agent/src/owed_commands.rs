@@ -66,6 +66,9 @@ pub fn note_classes(run: &mut Run<'_>, before: &[BString]) {
     let unchanged: Vec<BString> = lists.flat_map(|list| dsau_policy::class_list(&list)).collect();
     let mut classes = run.query.classes();
     classes.retain(|class| !before.contains(class) && !unchanged.contains(class));
+    if run.query.phase == Phase::Main {
+        run.effects.state.trial.note_classes(classes.iter());
+    }
     run.effects.state.triggers.classes.extend(classes);
 }
 

@@ -4,6 +4,7 @@ mod load;
 mod lock;
 mod method;
 mod unread_policy;
+mod withdrawal;
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,8 @@ use super::run::{Run, RunParts, StopReason, settings};
 use super::run_state::RunState;
 use super::schedule::Schedule;
 use super::sources::Sources;
-use super::{checksums, confirm, history, owner, policy_journal, preconf, splay, undo};
+use super::trial::{self, RevisionOutcome, Trial};
+use super::{checksums, history, owner, policy_journal, preconf, splay, undo};
 use dsau_base::sys::Paths;
 use dsau_policy::facts::{self, HostFacts, Machine};
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program, Section};
@@ -52,7 +54,7 @@ pub struct Setup<'a> {
 }
 
 /// How a run ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ending {
     /// Exit status: 1 for errors in the policy or a fatal failure, 2 if cf.preconf ended the run, 3 if a new policy was
     /// broken and the last good one ran. With `--exit-status`, 1 also for a promise that could not be kept.
@@ -63,13 +65,15 @@ pub struct Ending {
     pub not_concerned: bool,
     /// The number of the revision that the run copied from; none without staging.
     pub revision: Option<u64>,
+    /// What the master should know about the revisions of this host.
+    pub outcome: Option<RevisionOutcome>,
 }
 
 /// Ends the run with this exit status.
 struct EarlyExit(u8);
 
 /// Runs the agent with these actions. Also gives the policies that were read, for [`RunOptions::keep_text`].
-pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, Vec<Program>) {
+pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, Vec<Program>, Trial) {
     let began = Instant::now();
     let report = Report::new(setup.sink, format!("cfengine:{}", setup.host.short), setup.levels);
     let mut whole = AgentRun {
@@ -96,6 +100,8 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         called: None,
         looked_at: Vec::new(),
         not_concerned: false,
+        is_whole: false,
+        must_withdraw: false,
     };
     let status = match whole.execute(setup.env) {
         Ok(()) if whole.outdated => 3,
@@ -109,16 +115,18 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
     if !setup.options.keep_text {
         whole.conclude(status, began);
     }
+    let trial = whole.parts.map(|parts| parts.state.trial);
+    let (mut trial, options) = (trial.unwrap_or_default(), setup.options);
     let ending = Ending {
         status,
         counts: whole.counts,
         not_concerned: whole.not_concerned,
-        revision: whole
-            .parts
-            .as_ref()
-            .and_then(|parts| Some(parts.state.trial.revision()?.number)),
+        revision: trial.revision().map(|revision| revision.number),
+        outcome: (!options.dry_run)
+            .then(|| trial.outcome(&setup.paths.state(), &options.withdraw, options.pushed))
+            .flatten(),
     };
-    (ending, whole.looked_at)
+    (ending, whole.looked_at, trial)
 }
 
 struct AgentRun<'a> {
@@ -143,6 +151,10 @@ struct AgentRun<'a> {
     /// For [`RunOptions::keep_text`].
     looked_at: Vec<Program>,
     not_concerned: bool,
+    /// The run has gone through the whole policy.
+    is_whole: bool,
+    /// A phase has ended with [`StopReason::Withdrawal`].
+    must_withdraw: bool,
 }
 
 impl<'a> AgentRun<'a> {
@@ -159,10 +171,13 @@ impl<'a> AgentRun<'a> {
             skipped,
         } = self.counts;
         let (busy, dry, version) = (self.busy, self.dry, self.version.take());
+        let is_whole = self.is_whole && !dry;
         let Ok(parts) = self.parts() else { return };
         let undo = parts.state.undo();
-        if let Err(error) = parts.state.trial.finish(&undo) {
-            parts.report.error(error);
+        if let Err(error) = parts.state.trial.finish(parts.paths, &undo, is_whole) {
+            parts.report.error(format_args!(
+                "Cannot record the changes of this revision, so it cannot be reverted exactly: {error}"
+            ));
         }
         undo.close();
         if let Some(why) = undo.take_failure() {
@@ -192,7 +207,7 @@ impl<'a> AgentRun<'a> {
         if let Some(digest) = &options.method {
             return self.method(digest, env);
         }
-        let mut context = self.context(env)?;
+        let context = self.context(env)?;
         let looks_only = options.looks_only();
         if !looks_only {
             self.open_state()?;
@@ -206,6 +221,22 @@ impl<'a> AgentRun<'a> {
         if !looks_only {
             parts.resources = Resources::load(parts.paths, &hard_class, &mut parts.report);
         }
+        let may_withdraw = !looks_only && !options.dry_run && options.applies_revision();
+        if may_withdraw && trial::is_due(&parts.paths.state(), &options.withdraw) {
+            self.withdraw(&context)?;
+        }
+        let result = self.phases(context.clone(), looks_only);
+        if !std::mem::take(&mut self.must_withdraw) {
+            return result;
+        }
+        // The policy that has run so far is that of the withdrawn revision.
+        (self.status, self.outdated) = (0, false);
+        self.withdraw(&context)?;
+        self.phases(context, looks_only)
+    }
+
+    fn phases(&mut self, mut context: Context, looks_only: bool) -> Result<(), EarlyExit> {
+        let options = self.parts()?.options;
         if options.file.is_none() && !options.print_schedule && privileged(self.parts()?.paths) {
             context = self.update(context, looks_only)?;
         }
@@ -275,8 +306,9 @@ impl<'a> AgentRun<'a> {
                 parts.state = RunState::open(store, known, &mut parts.report);
                 if !dry {
                     parts.state.note_changes(now);
-                    if let Err(error) = confirm::resume(&dir, &parts.options.program) {
-                        parts.report.error(error);
+                    if let Err(error) = trial::resume(&dir, &parts.options.program) {
+                        let text = format_args!("Cannot start the watchdog of the revision on trial: {error}");
+                        parts.report.error(text);
                     }
                 }
             }
@@ -413,7 +445,10 @@ impl<'a> AgentRun<'a> {
             }
             return Ok(());
         }
-        self.phase(program, Phase::Main).map(|_| ())
+        self.phase(program, Phase::Main)?;
+        self.is_whole =
+            options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();
+        Ok(())
     }
 
     /// Reports that the file of `-f` does not exist.
@@ -485,8 +520,9 @@ impl<'a> AgentRun<'a> {
         if broken && self.status == 0 {
             self.status = 1;
         }
+        self.must_withdraw = stop == Some(StopReason::Withdrawal);
         match stop {
-            Some(StopReason::Abort(_) | StopReason::Fatal) => Err(EarlyExit(1)),
+            Some(_) => Err(EarlyExit(1)),
             None => Ok(context),
         }
     }

@@ -5,11 +5,11 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::confirm::Trial;
 use super::job::Job;
 use super::report::Report;
 use super::run_record::RunRecord;
 use super::services::Watches;
+use super::trial::Trial;
 use super::triggers::Triggers;
 use super::undo::Undo;
 use dsau_policy::Phase;

@@ -39,8 +39,8 @@ pub struct Run<'a> {
     pub soft_classes: bool,
     /// Only hosts whose agent evaluates the policy of the master are asked.
     pub preview: bool,
-    /// With staging: the ID of the tree that dry runs read.
-    pub candidate: Option<String>,
+    /// With staging: dry runs read the revision that they are called with, not that of their host.
+    pub offers_revisions: bool,
     pub paths: Paths,
     pub list: &'a CfrunHosts,
     /// The address of the master, for the host that has no line in the file.
@@ -62,6 +62,8 @@ pub struct CallResult {
     pub ran: Option<RunCounts>,
     /// What the run did, from a cfservd that sends reports.
     pub report: Option<RunReport>,
+    /// Its dsau is too old to revert a revision exactly, and to prove one.
+    pub lacks_generations: bool,
 }
 
 impl CallResult {
@@ -162,23 +164,45 @@ impl Run<'_> {
             );
         }
         CallResult {
+            lacks_generations: connected.as_ref().is_ok_and(|remote| !remote.supports_generations()),
             failure: connected.err().map(|error| failure(&host.name, &error)),
             ..CallResult::default()
         }
     }
 
-    /// Runs the agent of a host.
-    pub fn call(&self, number: usize) -> CallResult {
+    /// Runs the agent of a host, which should get this revision.
+    pub fn call(&self, number: usize, revision: Option<&Revision>) -> CallResult {
+        self.call_with(number, revision, &self.options)
+    }
+
+    /// Makes a dry run of the host's own revision.
+    pub fn rehearse(&self, number: usize) -> CallResult {
+        self.call_with(number, None, &["--dry-run".into()])
+    }
+
+    fn call_with(&self, number: usize, revision: Option<&Revision>, options: &[BString]) -> CallResult {
         let host = self.hosts[number];
         let mut result = CallResult::default();
         let done = self.connect(number).and_then(|mut remote| {
-            if self.preview && !remote.reports() || self.candidate.is_some() && !remote.supports_revisions() {
+            if self.preview && !remote.reports() || self.offers_revisions && !remote.supports_revisions() {
                 return Ok(None);
             }
             if !remote.supports_revisions() {
                 (self.on_old_host)(host);
             }
-            self.exec(host, &mut remote, &mut result).map(Some)
+            result.lacks_generations = !remote.supports_generations();
+            let mut args = options.to_vec();
+            if let Some(revision) = revision.filter(|_| self.offers_revisions) {
+                args.extend(["--candidate", &revision.id].map(BString::from));
+            }
+            // A host that can no longer fetch would not learn this from the server.
+            if let Some(revision) =
+                revision.filter(|revision| !revision.withdrawn.is_empty() && !result.lacks_generations)
+            {
+                let generations: Vec<String> = revision.withdrawn.iter().map(u64::to_string).collect();
+                args.push(format!("--withdraw={}", generations.join(",")).into());
+            }
+            self.exec(host, &mut remote, args, &mut result).map(Some)
         });
         result.failure = match done {
             Ok(Some(0)) => None,
@@ -195,32 +219,61 @@ impl Run<'_> {
         result
     }
 
-    /// Confirms a revision on a new connection, so that the host keeps it. Returns the failure, if any. Of an older version of dsau
-    /// only the connection is tested.
+    /// Has a host prove a revision and keep it, on a new connection. Returns the failure, if any. An older version of dsau proves
+    /// only that it can be reached.
     pub fn confirm(&self, number: usize, revision: u64) -> Option<(FailureKind, String)> {
+        let (kind, why) = self.ask(number, "--confirm", revision, Remote::supports_revisions)?;
         let name = &self.hosts[number].name;
-        let mut last = BString::default();
-        let status = self.connect(number).and_then(|mut remote| {
-            if !remote.supports_revisions() {
-                return Ok(0);
-            }
-            let args = ["--confirm".into(), revision.to_string().into()];
-            remote.exec(&args, &[], &mut |line| line.clone_into(&mut last))
-        });
-        let (kind, why) = match status {
-            Ok(0) => return None,
-            Ok(_) => (FailureKind::Failed, dsau_base::log::clean(&last.to_string())),
-            Err(error) => failure(name, &error),
-        };
         Some((kind, format!("{name} did not confirm revision {revision}: {why}")))
     }
 
-    /// Runs the agent of a host; gives its exit status.
-    fn exec(&self, host: &CfrunHost, remote: &mut Remote, result: &mut CallResult) -> Result<i32, SourceError> {
-        let mut args = self.options.clone();
-        if let Some(candidate) = &self.candidate {
-            args.extend(["--candidate", candidate].map(BString::from));
+    /// Checks that a host is still well with a revision. Returns the failure, if any.
+    pub fn verify(&self, number: usize, revision: u64) -> Option<(FailureKind, String)> {
+        let (kind, why) = self.ask(number, "--verify", revision, Remote::supports_generations)?;
+        let name = &self.hosts[number].name;
+        Some((
+            kind,
+            format!("{name} has failed since it got revision {revision}: {why}"),
+        ))
+    }
+
+    /// Runs the agent with an option that takes a revision, if it has that option. A failure comes with its last line.
+    fn ask(
+        &self,
+        number: usize,
+        option: &str,
+        revision: u64,
+        has_option: fn(&Remote) -> bool,
+    ) -> Option<(FailureKind, String)> {
+        let mut last = BString::default();
+        let status = self.connect(number).and_then(|mut remote| {
+            if !has_option(&remote) {
+                return Ok(0);
+            }
+            let args = [option.into(), revision.to_string().into()];
+            remote.exec(&args, &[], &mut |line| line.clone_into(&mut last))
+        });
+        match status {
+            Ok(0) => None,
+            Ok(_) => {
+                let last = dsau_base::log::clean(&last.to_string());
+                Some((
+                    FailureKind::Failed,
+                    last.strip_prefix("cfagent: ").unwrap_or(&last).to_string(),
+                ))
+            }
+            Err(error) => Some(failure(&self.hosts[number].name, &error)),
         }
+    }
+
+    /// Runs the agent of a host; gives its exit status.
+    fn exec(
+        &self,
+        host: &CfrunHost,
+        remote: &mut Remote,
+        mut args: Vec<BString>,
+        result: &mut CallResult,
+    ) -> Result<i32, SourceError> {
         // Options of the hosts file follow those of the command line.
         args.extend(dsau_base::sys::process::split(&host.options));
         if self.list.output_level == OutputLevel::Error {

@@ -7,6 +7,7 @@ pub mod calls;
 pub mod fleet;
 pub mod groups;
 mod lock;
+pub mod push;
 pub mod pushes;
 mod records;
 pub mod rollout;

@@ -220,7 +220,7 @@ mod tests {
         site.write("master_files/motd", "two");
         site.record();
         let log = site.master.push_log().unwrap();
-        assert_eq!(log.before_last(true).unwrap(), Some(1));
-        assert_eq!(log.restore(1).unwrap(), ["master_files/motd"]);
+        assert_eq!(log.before_last().unwrap(), Some(1));
+        assert_eq!(crate::testing::restore(&log, 1).unwrap(), ["master_files/motd"]);
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::Master;
-use crate::pushes::{Push, Retention};
+use crate::pushes::{Push, PushLog, Retention};
 use dsau_base::sys::Paths;
 
 pub struct Site {
@@ -15,6 +15,13 @@ pub struct Site {
 pub fn write(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
+}
+
+/// Restores the tree of a push, as a rollback without staging does.
+pub fn restore(log: &PushLog, number: u64) -> std::io::Result<Vec<bstr::BString>> {
+    let mut tree = log.tree_at(number)?;
+    log.with_site(&mut tree, None)?;
+    log.restore(&tree)
 }
 
 impl Site {

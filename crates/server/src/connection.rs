@@ -24,6 +24,7 @@ use super::identity::identify;
 use super::privsep::{self, ClientChannel, ProxiedClient};
 use super::reject::log_failed_handshake;
 use super::rules::{Peer, grants};
+use super::session::is_agent_user;
 use super::session::{Refusal, Session, SessionAction};
 use super::timeouts::{LINGER, REJECT};
 use dsau_base::sys::Paths;
@@ -125,13 +126,6 @@ fn check_connection_access(
         return Err(ConnectionRefusal::Repeated);
     }
     Ok(())
-}
-
-/// Whether runs of this user are runs of its host: those of root. If the server runs as another user, as in tests, those of that
-/// user count too.
-fn is_agent_user(user: &str) -> bool {
-    let own = || User::from_uid(nix::unistd::geteuid()).ok().flatten();
-    user == "root" || own().is_some_and(|own| own.name == user)
 }
 
 /// Records for `cfshow --fleet` why the agent of a known client was refused.
@@ -350,7 +344,11 @@ impl Connection<'_> {
         self.reply(id, &welcome)?;
         self.assign_revision();
         if self.session.revisions() {
-            self.reply(id, &Reply::Revision(self.served.revision().cloned()))?;
+            let mut revision = self.served.revision().cloned();
+            if let Some(revision) = revision.as_mut().filter(|_| features & wire::GENERATIONS == 0) {
+                revision.generation = 0;
+            }
+            self.reply(id, &Reply::Revision(revision))?;
         }
         if features & wire::PACKED != 0 {
             self.channel.start_packing()?;

@@ -281,15 +281,29 @@ impl Session {
         if !classes.is_empty() && !classes.iter().any(|class| config.classes.contains(class)) {
             return SessionAction::Irrelevant;
         }
-        let args = exec::strip_forbidden(args);
-        let argv = exec::command_line(&config.command, &args);
+        let (withdrawals, args): (Vec<_>, Vec<_>) = exec::strip_forbidden(args)
+            .into_iter()
+            .partition(|arg| arg.starts_with(b"--withdraw"));
+        let mut argv = exec::command_line(&config.command, &args);
+        // The administrator has not typed `--withdraw`, so it is not announced.
         let announce = (!args.is_empty()).then(|| {
             let mut line = BString::from("cfservd Executing ");
             line.extend_from_slice(&bstr::join(" ", &argv));
             line
         });
+        // A user who may start the agent may not revert a revision.
+        if is_agent_user(&self.user) {
+            argv.extend(withdrawals);
+        }
         SessionAction::Exec { argv, announce }
     }
+}
+
+/// Whether runs of this user are runs of its host: those of root. If the server runs as another user, as in tests, those of that
+/// user count too.
+pub(super) fn is_agent_user(user: &str) -> bool {
+    let own = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
+    user == "root" || own().is_some_and(|own| own.name == user)
 }
 
 fn describe(request: &Request) -> &'static str {

@@ -4,6 +4,7 @@ mod pending;
 mod recorder;
 mod terminal;
 
+use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io::IsTerminal;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -172,6 +173,9 @@ struct Options {
     /// With -n: preview this unpushed tree of the master; cfrun --preview passes it
     #[arg(long, value_name = "ID", requires = "dry_run")]
     candidate: Option<String>,
+    /// First revert these generations, which the master has withdrawn; cfrun passes it
+    #[arg(long, value_name = "GENERATIONS", value_delimiter = ',', require_equals = true)]
+    withdraw: Vec<u64>,
     #[command(flatten)]
     pending: PendingOptions,
     #[command(flatten)]
@@ -241,14 +245,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.parse_only {
         machine = machine.with_inputs(paths.edited_inputs());
     }
-    let own = host.interfaces.iter().map(|interface| interface.address).collect();
-    let (master_paths, candidate) = (paths.clone(), given.candidate.clone());
-    let mut servers = Servers::new(&paths, own, options.force_net_copy)
-        .with_candidate(given.candidate.clone())
-        .with_own_revision(move || {
-            let revision = LocalRevision::open(&master_paths, candidate.as_deref(), Local::new(false))?;
-            Ok(revision.map(|revision| Box::new(revision) as _))
-        });
+    let mut servers = servers(&paths, &host, &options, given.candidate.clone());
     let reports = !(options.looks_only() || options.method.is_some());
     let recorder = reports.then(|| Arc::new(Mutex::new(Recorder::new(&paths, &host))));
     let terminal = Terminal::new(given.json, recorder.clone());
@@ -263,9 +260,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         sink: &mut terminal.clone(),
         levels,
         now: dsau_policy::facts::now(),
-        env: std::env::vars_os()
-            .map(|(name, value)| (name.into_vec().into(), value.into_vec().into()))
-            .collect(),
+        env: environment(),
     };
     if let Some(ask) = ask {
         let (ending, programs) = agent::look(setup);
@@ -280,6 +275,24 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         recorder.finish(&options, &ending, &mut servers);
     }
     Ok(Exit::Code(ending.status))
+}
+
+fn servers(paths: &Paths, host: &HostFacts, options: &RunOptions, candidate: Option<String>) -> Servers {
+    let own = host.interfaces.iter().map(|interface| interface.address).collect();
+    let master_paths = paths.clone();
+    Servers::new(paths, own, options.force_net_copy)
+        .with_candidate(candidate.clone())
+        .with_own_revision(move || {
+            let revision = LocalRevision::open(&master_paths, candidate.as_deref(), Local::new(false))?;
+            Ok(revision.map(|revision| Box::new(revision) as _))
+        })
+}
+
+fn environment() -> HashMap<BString, BString> {
+    let variables = std::env::vars_os();
+    variables
+        .map(|(name, value)| (name.into_vec().into(), value.into_vec().into()))
+        .collect()
 }
 
 /// Fails if there is no policy to check. A run without a policy is not an error, but a check of one that is missing is.
@@ -355,6 +368,7 @@ fn run_options(given: &Options) -> RunOptions {
         define: values(&given.define),
         negate: values(&given.negate),
         if_class: words(&given.if_class),
+        withdraw: given.withdraw.clone(),
         no_hard_classes: given.no_hard_classes,
         underscore_classes: given.underscore_classes,
         no_preconf: given.no_preconf,

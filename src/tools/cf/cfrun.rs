@@ -2,11 +2,13 @@
 
 mod call;
 mod history;
+mod interrupt;
+mod operator;
 mod outcome;
 mod output;
 mod own_host;
-mod push;
 mod results;
+mod revisions;
 pub mod role;
 mod select;
 
@@ -65,7 +67,7 @@ struct Options {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_PARALLEL)))]
     parallel: Option<u16>,
     /// Change nothing; show what the policy and files of the master would change on each host
-    #[arg(long, conflicts_with_all = ["history", "rollback"])]
+    #[arg(long, conflicts_with = "history")]
     preview: bool,
     /// Call only the hosts whose last call failed
     #[arg(long, conflicts_with = "hosts")]
@@ -88,12 +90,18 @@ struct Options {
     /// With --batch: a host that the master cannot reach for this long after its run reverts by itself
     #[arg(long, value_name = "SECONDS", requires = "batch", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     confirm_timeout: u64,
+    /// With --batch: wait this long after each batch, then check its hosts and the earlier ones again
+    #[arg(long, value_name = "SECONDS", requires = "batch", value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    batch_wait: Option<u64>,
     /// With staging: have the hosts run their current revisions, and leave the working tree unpushed
     #[arg(long, conflicts_with = "rollback")]
     no_freeze: bool,
     /// With staging: push even if most golden files are deleted
     #[arg(long)]
     allow_deletions: bool,
+    /// With staging: push the change of a stopped rollout without --batch
+    #[arg(long)]
+    allow_stopped: bool,
     /// Print the content of files that are not world-readable
     #[arg(long)]
     show_private: bool,
@@ -136,10 +144,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {
         return answered;
     }
-    let master = push::find_master(&paths)?;
+    let master = role::find_master(&paths)?;
     let is_dry = given.preview || options.iter().any(history::is_dry_run);
     let lock = match &master {
-        Some(master) => push::lock(master, if is_dry { "preview" } else { "push" })?,
+        Some(master) => role::lock(master, if is_dry { "preview" } else { "push" })?,
         None => None,
     };
     let call = call::Call {

@@ -228,7 +228,7 @@ impl Daemon {
         info!("listening on {address}");
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
         // The watchdog of a revision on trial does not survive a reboot.
-        if self.policy.paths.state().join(dsau_agent::confirm::STATE).exists()
+        if dsau_agent::trial::is_pending(&self.policy.paths.state())
             && let Err(error) = self.server.start_agent("--await-confirm")
         {
             warn!("cannot start the agent to await a pending confirmation: {error}");

@@ -13,6 +13,7 @@ pub static ACTION: Action = Action {
     expand: whole,
     once: true,
     work: Work::All(work),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

@@ -17,6 +17,7 @@ pub static ACTION: Action = Action {
     section: Section::Directories,
     operator: "directory",
     work: Work::Each(run),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

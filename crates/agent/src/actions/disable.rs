@@ -20,6 +20,7 @@ const fn named(name: &'static str) -> Action {
         section: Section::Disable,
         operator: "disable",
         work: Work::Each(work),
+        is_reversible: true,
         ..Action::DEFAULT
     }
 }
@@ -151,6 +152,8 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
                 run.effects
                     .with_undo_of_rewrite((&place.dir, place.name(), &place.path), || rotate(&place, &meta, count))
                     .map_err(sys)?;
+                let copies = || format!("{shown}: its rotated copies");
+                run.effects.state.trial.note_irreversible(copies);
             }
             Ok(Outcome::Repaired)
         }

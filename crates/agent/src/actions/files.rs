@@ -21,6 +21,7 @@ pub static ACTION: Action = Action {
     section: Section::Files,
     operator: "files",
     work: Work::Each(run),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

@@ -20,6 +20,7 @@ pub static ACTION: Action = Action {
     expand,
     order: |rule| u8::from(!matches!(rule.body, Body::Link { children: true, .. })),
     work: Work::Each(run),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 
@@ -434,7 +435,7 @@ fn clear_name(
         (false, _) if run.effects.state.undo().is_watched(&place.path) => {}
         (false, true) => run.effects.files.back_up(&place.path, &keep),
         // Only a second name: the link is renamed over the first one.
-        (false, false) => drop(fsx::save(&place.dir, place.name(), &keep)?),
+        (false, false) => run.effects.back_up(place, &keep)?,
     }
     Ok(true)
 }

@@ -20,6 +20,7 @@ const fn named(name: &'static str) -> Action {
         section: Section::Disks,
         operator: "required",
         work: Work::Each(work),
+        is_reversible: true,
         ..Action::DEFAULT
     }
 }

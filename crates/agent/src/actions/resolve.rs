@@ -16,6 +16,7 @@ pub static ACTION: Action = Action {
     operator: "resolve",
     once: true,
     work: Work::All(work),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

@@ -79,6 +79,15 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return;
         }
     } else if owed_commands::is_triggered(run, &job.rule) {
+        if run
+            .effects
+            .state
+            .trial
+            .has_repeated(&job.object, &run.effects.state.undo())
+        {
+            owed_commands::conclude(run, job, None);
+            return conclude(run, job, true);
+        }
         owed_commands::announce(run, std::slice::from_ref(job));
         if let Err(error) = run.effects.state.trial.note_command(&job.object, &command) {
             run.effects.report.error(error);

@@ -236,7 +236,7 @@ impl Effects<'_> {
         Ok(differs)
     }
 
-    fn attributes_changed(&mut self, path: &Path, old: &Meta, new: Permissions) {
+    pub(crate) fn attributes_changed(&mut self, path: &Path, old: &Meta, new: Permissions) {
         let Permissions(mode, uid, gid) = new;
         self.describe_attributes(path, old, (mode, uid, gid));
         if self.dry {

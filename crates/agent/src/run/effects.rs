@@ -19,7 +19,7 @@ use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, PendingChange, Undo};
 use dsau_base::text::counted;
-use dsau_transfer::fsx::{BackupsMade, Dir, Sync};
+use dsau_transfer::fsx::{self, Backup, BackupsMade, Dir, Place, Sync};
 
 /// Why a run ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub enum StopReason {
     Abort(BString),
     /// The action sequence has an unknown word.
     Fatal,
+    /// The master has withdrawn a revision. The run begins again when that is reverted.
+    Withdrawal,
 }
 
 /// Dry run, messages, undo log, backups, and the state that the next run finds.
@@ -69,6 +71,8 @@ pub(crate) struct OpenPromise {
     /// Its lock (`IfElapsed`) kept it from running.
     pub locked: bool,
     pub action: &'static str,
+    /// See [`crate::Action::is_reversible`].
+    pub is_reversible: bool,
     /// The lock to set at the end; none where locks do not count.
     pub key: Option<String>,
     pub since: Instant,
@@ -85,6 +89,7 @@ impl OpenPromise {
     pub fn new(action: &'static str) -> OpenPromise {
         OpenPromise {
             action,
+            is_reversible: true,
             key: None,
             since: Instant::now(),
             objects: Tally::default(),
@@ -181,6 +186,14 @@ impl Effects<'_> {
         result.inspect(|()| self.describe_move(path, to))
     }
 
+    /// Gives an object that is about to be replaced a second name.
+    pub fn back_up(&mut self, place: &Place, backup: &Backup) -> io::Result<()> {
+        let undo = self.undo();
+        undo.record_backup(&place.dir, backup);
+        undo.flush();
+        fsx::save(&place.dir, place.name(), backup).map(drop)
+    }
+
     /// Removes temporary files of killed runs from a directory. To be called before the first write to it; does it once a
     /// run.
     pub fn sweep(&mut self, dir: &Dir) {
@@ -190,7 +203,7 @@ impl Effects<'_> {
         if let Ok(meta) = dir.self_meta()
             && self.swept.insert(meta.inode())
         {
-            match dsau_transfer::fsx::sweep(dir) {
+            match fsx::sweep(dir) {
                 Ok(0) | Err(_) => {}
                 Ok(count) => self.report.verbose(format_args!(
                     "Removed {} left by an interrupted run",

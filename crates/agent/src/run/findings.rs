@@ -36,6 +36,14 @@ impl Effects<'_> {
         (diff, private): (Vec<BString>, bool),
     ) {
         let may_follow = self.is_tentative;
+        match (kind, self.report.action()) {
+            (ChangeKind::Reverted, _) => self.state.trial.note_revert(&object),
+            // Access lists and compression are not in the journal.
+            (ChangeKind::Changed, Some("copy" | "directories" | "files" | "tidy")) => {
+                self.state.trial.note_irreversible(|| format!("{object}: {detail}"));
+            }
+            _ => {}
+        }
         self.found(object, || {
             What::Change(Change {
                 kind,

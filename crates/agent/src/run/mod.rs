@@ -9,6 +9,7 @@ mod planned;
 mod query;
 pub mod settings;
 mod tentative;
+mod withdrawal;
 
 use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};

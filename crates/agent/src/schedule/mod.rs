@@ -57,6 +57,9 @@ impl Schedule {
         }
         no_effect::report(run);
         acl::note_foreign(run);
+        if run.query.phase == Phase::Main {
+            run.follow_withdrawal();
+        }
         (self.actions.watch)(run);
         if self.passes(run, passes) {
             self.services(run);

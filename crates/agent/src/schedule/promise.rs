@@ -7,14 +7,14 @@ use bstr::{BString, ByteSlice};
 
 use super::Schedule;
 use crate::action::{Action, Promises};
-use crate::confirm;
-use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, seconds};
+use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
 use crate::history;
 use crate::job::Job;
 use crate::method_call::is_return;
 use crate::outcome::{PromiseOutcome, Tally};
 use crate::run::{OpenPromise, Run};
 use crate::run_state::RunState;
+use crate::{owed_commands, trial};
 use dsau_policy::{Phase, Section};
 
 /// The promises of one action, for [`crate::action::Work::All`].
@@ -70,7 +70,8 @@ impl Schedule {
             let now = run.query.now.timestamp().as_second();
             if let Some(elapsed) = run.effects.state.elapsed(&key, now)
                 && elapsed < minutes
-                && !(run.query.options.pushed && self.is_due_when_pushed(run, action, job))
+                && !((run.query.options.pushed || run.effects.state.trial.is_due())
+                    && self.is_due_when_pushed(run, action, job))
                 && !copies_revision(run, job)
             {
                 let object = RunState::shown(action.operator, job);
@@ -97,13 +98,16 @@ impl Schedule {
         }
         run.enter(job);
         let effects = &mut run.effects;
-        effects
-            .state
-            .undo()
-            .set_cause(|| RunState::key(run.query.phase, action.name, job));
+        let key = || RunState::key(run.query.phase, action.name, job);
+        effects.state.undo().set_cause(key);
+        effects.state.trial.begin_promise(key);
         effects.report.forget_heard();
         effects.report.doing(&RunState::shown(action.operator, job));
-        effects.begun.insert(job.id, OpenPromise::new(action.name));
+        let begun = OpenPromise {
+            is_reversible: action.is_reversible,
+            ..OpenPromise::new(action.name)
+        };
+        effects.begun.insert(job.id, begun);
         true
     }
 
@@ -117,6 +121,7 @@ impl Schedule {
             let now = run.query.now.timestamp().as_second();
             run.effects.state.record(key, now);
         }
+        tell_trial(run, job, &begun);
         record_outcome(run, job, begun, took);
     }
 
@@ -161,7 +166,7 @@ impl Schedule {
 fn copies_revision(run: &Run<'_>, job: &Job) -> bool {
     job.rule.section == Section::Copy
         && job.rule.attrs.get("server").is_some()
-        && confirm::has_revision(&run.query.paths.state())
+        && trial::has_revision(&run.query.paths.state())
 }
 
 /// Tells the services that this run does not show what the promise would change.
@@ -170,6 +175,25 @@ fn note_unchecked(run: &mut Run<'_>, action: &str, job: &Job) {
     if !services.by_key.is_empty() {
         services.unchecked.insert(RunState::key(run.query.phase, action, job));
     }
+}
+
+fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise) {
+    if run.effects.state.trial.revision().is_none() && begun.objects.failed == 0 {
+        return;
+    }
+    let is_command = job.rule.section == Section::ShellCommands;
+    let object = job.object.to_str_lossy();
+    let end = trial::PromiseEnd {
+        key: &RunState::key(run.query.phase, begun.action, job),
+        action: begun.action,
+        name: if is_command { program_of(&object) } else { &object },
+        object: job.object.as_bstr(),
+        outcome: begun.outcome(),
+        // A command that has failed has run, too.
+        is_irreversible: !begun.is_reversible && (begun.objects.repaired > 0 || is_command && begun.objects.failed > 0),
+        is_triggered: owed_commands::is_triggered(run, &job.rule),
+    };
+    run.effects.state.trial.end_promise(&end);
 }
 
 /// Counts a promise and sends its event.

@@ -1,6 +1,7 @@
 //! The interface of systemd and of start scripts.
 
 use crate::check::Failed;
+use crate::event::ChangeKind;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
@@ -33,6 +34,18 @@ impl Step {
             Step::Restart => "restart",
             Step::Enable => "enable",
             Step::Disable => "disable",
+        }
+    }
+
+    /// The step as a change in a report.
+    pub fn change_kind(self) -> ChangeKind {
+        match self {
+            Step::Start => ChangeKind::Started,
+            Step::Stop => ChangeKind::Stopped,
+            Step::Reload => ChangeKind::Reloaded,
+            Step::Restart => ChangeKind::Restarted,
+            Step::Enable => ChangeKind::Enabled,
+            Step::Disable => ChangeKind::Disabled,
         }
     }
 

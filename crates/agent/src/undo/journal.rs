@@ -23,7 +23,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 /// The paths whose changes a journal records.
 #[derive(Clone, Debug)]
 pub enum Scope {
-    /// All paths, except the files that `tidy:` removes.
+    /// All paths: the journal of a revision. It keeps the files that `tidy:` removes only within the limits of an undo log.
     Everything,
     /// These paths or wildcard patterns, and everything below them.
     Below(Vec<PathBuf>),
@@ -86,6 +86,12 @@ struct State {
     /// The lock keys of the promises that changed them.
     causes: BTreeSet<String>,
     is_reverting: bool,
+    /// See [`Journal::set_optional`].
+    is_optional: bool,
+    /// See [`Journal::set_only_known`].
+    only_known: bool,
+    /// The paths of earlier runs; read when first needed.
+    known: Option<BTreeSet<PathBuf>>,
 }
 
 /// The result of [`Journal::revert`].
@@ -112,6 +118,46 @@ impl Journal {
 
     pub fn set_scope(&self, scope: Scope) {
         self.0.scope.replace(Rc::new(scope));
+    }
+
+    /// Lets changes go ahead that it cannot record. [`Journal::finish`] tells whether there were any.
+    pub fn set_optional(&self) {
+        self.0.state.borrow_mut().is_optional = true;
+    }
+
+    /// Makes the journal of a revision record only further changes of the paths that it has.
+    pub fn set_only_known(&self, only_known: bool) {
+        self.0.state.borrow_mut().only_known = only_known;
+    }
+
+    pub(super) fn admits(&self, path: &Path) -> bool {
+        if !self.0.state.borrow().only_known {
+            return true;
+        }
+        if self.0.state.borrow().known.is_none() {
+            let known = self.earlier_paths().unwrap_or_default();
+            self.0.state.borrow_mut().known = Some(known);
+        }
+        let state = self.0.state.borrow();
+        state.touched.contains(path) || state.known.as_ref().is_some_and(|known| known.contains(path))
+    }
+
+    /// The log of this run, if it has made a change.
+    pub(super) fn own_log(&self) -> Option<Undo> {
+        self.0.state.borrow().log.clone()
+    }
+
+    /// The number of runs that it has, and the bytes that they have saved.
+    pub fn size(&self) -> io::Result<(usize, u64)> {
+        match UndoStore::open(self.dir())? {
+            Some(store) => Ok((store.runs()?.len(), store.bytes()?)),
+            None => Ok((0, 0)),
+        }
+    }
+
+    /// Whether this run has changed a path for which `test` holds.
+    pub fn has_touched(&self, test: impl Fn(&Path) -> bool) -> bool {
+        self.0.state.borrow().touched.iter().any(|path| test(path))
     }
 
     pub(super) fn is_same(&self, other: &Journal) -> bool {
@@ -153,7 +199,10 @@ impl Journal {
         let locked = self.lock();
         let mut state = self.0.state.borrow_mut();
         state.causes.insert(cause.to_string());
-        let log = state.log.get_or_insert_with(|| Undo::durable(self.dir()));
+        let (is_for_revision, is_optional) = (matches!(*self.scope(), Scope::Everything), state.is_optional);
+        let log = state
+            .log
+            .get_or_insert_with(|| Undo::durable(self.dir(), is_for_revision, is_optional));
         if let Err(error) = locked {
             log.failed(&error);
         }
@@ -190,7 +239,7 @@ impl Journal {
     }
 
     /// The logs, oldest first.
-    fn logs(&self, undo: &Undo) -> io::Result<Vec<Restore>> {
+    pub(super) fn logs(&self, undo: &Undo) -> io::Result<Vec<Restore>> {
         self.flush();
         let runs = UndoStore::open(self.dir())?.map_or(Ok(Vec::new()), |store| store.runs())?;
         let logs = runs

@@ -91,13 +91,13 @@ impl OpenLog {
         n
     }
 
+    /// With `is_limited` a journal, too, keeps only what an undo log would.
     pub fn keep(
         &mut self,
-        dir: &Dir,
-        name: &BStr,
-        meta: &Meta,
+        (dir, name, meta): (&Dir, &BStr, &Meta),
         state: &ObjectState,
         way: KeepMethod<'_>,
+        is_limited: bool,
     ) -> io::Result<OldContent> {
         if let (KeepMethod::Moved(to), true) = (way, meta.is_dir()) {
             return Ok(OldContent::Moved(key_of(to.as_os_str().as_encoded_bytes())));
@@ -108,16 +108,22 @@ impl OpenLog {
                 _ => OldContent::Whole,
             });
         };
-        let any_size = self.is_durable;
+        if is_limited && self.is_full(plain.size) {
+            return Ok(OldContent::Lost("the size limit of the journal was reached".into()));
+        }
+        let any_size = self.is_durable && !is_limited;
         self.kept(plain.size, |number, run| {
             content::keep((dir, name, meta), (run, number), way, any_size)
         })
     }
 
+    fn is_full(&self, size: u64) -> bool {
+        self.contents >= MAX_CONTENTS || size > self.most_bytes.saturating_sub(self.bytes)
+    }
+
     /// Saves content of that size, as far as the limits of the run allow.
     pub fn kept(&mut self, size: u64, keep: impl FnOnce(u32, &Dir) -> io::Result<bool>) -> io::Result<OldContent> {
-        let room = self.most_bytes.saturating_sub(self.bytes);
-        if !self.is_durable && (self.contents >= MAX_CONTENTS || size > room) {
+        if !self.is_durable && self.is_full(size) {
             return Ok(OldContent::Lost("the size limit of the undo log was reached".into()));
         }
         let number = self.next;
@@ -136,6 +142,11 @@ impl OpenLog {
             Err(error) if self.is_durable || error.kind() == io::ErrorKind::StorageFull => Err(error),
             Err(error) => Ok(OldContent::Lost(error.to_string())),
         }
+    }
+
+    /// Writes the lines, so that they outlast this process. The next [`OpenLog::flush`] with a line syncs them.
+    pub fn write_out(&mut self) -> io::Result<()> {
+        self.log.write_all(&std::mem::take(&mut self.waiting))
     }
 
     pub fn flush(&mut self) -> io::Result<()> {

@@ -8,6 +8,7 @@
 //! | `store` | the logs of all runs, and their limits: [`UndoStore`] |
 //! | `log` | writing the log of one run |
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
+//! | `net_change` | the net effect of a journal on each object, and reverting it: [`NetChange`] |
 //! | `content` | saving and restoring content |
 //! | `compare` | whether an object is as a run left it |
 //! | `describe` | the changes of a run as text and JSON |
@@ -19,6 +20,7 @@ mod content;
 pub mod describe;
 mod journal;
 mod log;
+mod net_change;
 mod record;
 mod restore;
 mod store;
@@ -31,13 +33,14 @@ use std::rc::Rc;
 use bstr::{BStr, BString};
 
 use content::KeepMethod;
-use dsau_transfer::fsx::{Dir, Meta, Place, Wanted};
+use dsau_transfer::fsx::{Backup, Dir, Meta, Place, Wanted};
 use dsau_transfer::state::key_of;
 use log::OpenLog;
 use record::LogLine;
 
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
 pub use journal::{Journal, Reverted, Scope};
+pub use net_change::NetChange;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use restore::{Restore, Restored, Verdict};
 pub use store::{Limits, UndoStore};
@@ -57,6 +60,12 @@ struct Inner {
     trouble: Option<String>,
     /// This is the log of a [`Journal`].
     is_durable: bool,
+    /// It is the journal of a revision.
+    is_for_revision: bool,
+    /// A change is made even if this log cannot record it.
+    is_optional: bool,
+    /// The number of changes so far.
+    changes: u64,
     /// They also get the changes of the paths in their scope.
     journals: Vec<Journal>,
     /// The lock key of the current promise, for the journals.
@@ -72,6 +81,8 @@ pub struct PendingChange {
     was: Option<Meta>,
     /// The logs of the journals that have it, with its number in each.
     journaled: Vec<(Undo, Option<u32>)>,
+    /// It removes a file to make room, which a full journal of a revision must not prevent.
+    makes_room: bool,
 }
 
 impl PendingChange {
@@ -80,6 +91,7 @@ impl PendingChange {
             n,
             was: None,
             journaled: Vec::new(),
+            makes_room: false,
         }
     }
 
@@ -87,7 +99,8 @@ impl PendingChange {
     pub fn check(&self) -> io::Result<()> {
         for (log, n) in &self.journaled {
             let inner = log.0.borrow();
-            if n.is_none() || inner.trouble.is_some() {
+            let is_needed = !(inner.is_optional || inner.is_for_revision && self.makes_room);
+            if is_needed && (n.is_none() || inner.trouble.is_some()) {
                 let why = inner.trouble.as_deref().unwrap_or("cannot stat it");
                 return Err(io::Error::other(format!(
                     "cannot save the old version for rollback: {why}"
@@ -115,9 +128,12 @@ impl Undo {
         undo
     }
 
-    fn durable(state: &Path) -> Undo {
+    fn durable(state: &Path, is_for_revision: bool, is_optional: bool) -> Undo {
         let undo = Undo::below(state, jiff::Timestamp::now().as_second());
-        undo.0.borrow_mut().is_durable = true;
+        {
+            let inner = &mut *undo.0.borrow_mut();
+            (inner.is_durable, inner.is_for_revision, inner.is_optional) = (true, is_for_revision, is_optional);
+        }
         undo
     }
 
@@ -160,9 +176,10 @@ impl Undo {
         way: KeepMethod<'_>,
         record: impl Fn(&Undo) -> Option<u32>,
     ) -> Vec<(Undo, Option<u32>)> {
+        self.0.borrow_mut().changes += 1;
         let inner = self.0.borrow();
         let concerns = |journal: &&Journal| match (&*journal.scope(), way) {
-            (Scope::Everything, KeepMethod::Small) => false,
+            (Scope::Everything, _) => journal.admits(path),
             (scope, KeepMethod::Moved(_)) => scope.contains(path) || scope.is_inside(path),
             (scope, _) => scope.contains(path),
         };
@@ -172,6 +189,27 @@ impl Undo {
             .filter(concerns)
             .filter_map(|journal| journal.log_for(path, &inner.cause));
         logs.map(|log| (log.clone(), record(&log))).collect()
+    }
+
+    /// The number of changes that this run has made to files.
+    pub fn changes(&self) -> u64 {
+        self.0.borrow().changes
+    }
+
+    /// Before a file gets a backup beside it. Only the journal of a revision takes backups away again. The entry is written with
+    /// that of the file.
+    pub fn record_backup(&self, dir: &Dir, backup: &Backup) {
+        let Some(path) = backup.path_beside() else { return };
+        let Some(name) = path.file_name().map(|name| BStr::new(name.as_encoded_bytes())) else {
+            return;
+        };
+        let inner = self.0.borrow();
+        let concerns = |journal: &&Journal| matches!(*journal.scope(), Scope::Everything) && journal.admits(&path);
+        for journal in inner.journals.iter().filter(concerns) {
+            if let Some(log) = journal.log_for(&path, &inner.cause) {
+                let _ = log.begin(dir, name, &path, KeepMethod::Link, None, false);
+            }
+        }
     }
 
     /// Sets the policy that runs from now on.
@@ -218,7 +256,9 @@ impl Undo {
 
     /// As [`Undo::record_replacement`], saving only small files.
     pub fn record_small_replacement(&self, dir: &Dir, name: &BStr, path: &Path) -> PendingChange {
-        self.begin(dir, name, path, KeepMethod::Small, None, true)
+        let mut begun = self.begin(dir, name, path, KeepMethod::Small, None, true);
+        begun.makes_room = true;
+        begun
     }
 
     /// Before an object is removed for good.
@@ -278,9 +318,8 @@ impl Undo {
         let n = self.write(true, |open| Ok(open.was(path, true, was, OldContent::Whole, None)));
         let journaled = self.journal(path, KeepMethod::Copy, |log| log.record_perms(meta, path).n);
         PendingChange {
-            n,
-            was: None,
             journaled,
+            ..PendingChange::numbered(n)
         }
     }
 
@@ -382,9 +421,8 @@ impl Undo {
             log.begin(dir, name, path, way, will.clone(), at_once).n
         });
         let nothing = PendingChange {
-            n: None,
-            was: None,
             journaled,
+            ..PendingChange::numbered(None)
         };
         if !self.0.borrow().is_on() {
             return nothing;
@@ -394,12 +432,18 @@ impl Undo {
         let Ok(state) = ObjectState::of(dir, name, was.as_ref()) else {
             return nothing;
         };
-        let n = self.write(at_once, |open| {
+        // A sync for each temporary file would make `tidy:` many times slower.
+        let is_unsynced = way == KeepMethod::Small && self.0.borrow().is_for_revision;
+        let n = self.write(at_once && !is_unsynced, |open| {
             let keep = match &was {
-                Some(meta) => open.keep(dir, name, meta, &state, way)?,
+                Some(meta) => open.keep((dir, name, meta), &state, way, is_unsynced)?,
                 None => OldContent::Whole,
             };
-            Ok(open.was(path, false, state, keep, will))
+            let n = open.was(path, false, state, keep, will);
+            if is_unsynced {
+                open.write_out()?;
+            }
+            Ok(n)
         });
         PendingChange { n, was, ..nothing }
     }

@@ -272,6 +272,14 @@ impl RunRecord {
 }
 
 impl ObjectChange {
+    /// Adds a change of a later run.
+    pub(super) fn followed_by(&mut self, later: ObjectChange) {
+        self.again(later.rights, later.was, later.keep, later.after.clone());
+        if let After::Is(is) = later.after {
+            self.became(is);
+        }
+    }
+
     fn again(&mut self, rights: bool, was: ObjectState, keep: OldContent, after: After) {
         if self.rights && !rights {
             // The content has not changed so far; mode and owner are those from before the run.

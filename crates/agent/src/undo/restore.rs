@@ -78,6 +78,14 @@ impl Restore {
         self.record.changes.iter().rev()
     }
 
+    /// The old content of a file, where it was saved.
+    pub(super) fn old_content(&self, change: &ObjectChange) -> Option<std::fs::File> {
+        let OldContent::Content(number) = change.keep else {
+            return None;
+        };
+        self.dir.read(number.to_string().as_str().into()).ok()
+    }
+
     /// Compares only, changes nothing.
     pub fn look(&self, change: &ObjectChange) -> io::Result<Verdict> {
         match place_of(change)? {
@@ -326,10 +334,7 @@ impl Restore {
     }
 
     fn has_kept_content(&self, change: &ObjectChange, place: &Place) -> io::Result<bool> {
-        let OldContent::Content(number) = change.keep else {
-            return Ok(false);
-        };
-        let Ok(kept) = self.dir.read(number.to_string().as_str().into()) else {
+        let Some(kept) = self.old_content(change) else {
             return Ok(false);
         };
         Ok(digest_of(kept)? == digest_of(place.dir.read(place.name())?)?)

@@ -135,6 +135,12 @@ impl UndoStore {
         Ok(interrupted)
     }
 
+    /// The bytes that all runs have saved.
+    pub(super) fn bytes(&self) -> io::Result<u64> {
+        let runs = self.runs()?.into_iter().filter_map(|run| self.run(run).transpose());
+        runs.map(|dir| kept_bytes(&dir?)).sum()
+    }
+
     /// Makes the directory of a new run.
     pub(super) fn begin(&self) -> io::Result<(u32, Dir)> {
         let mut next = self.runs()?.last().map_or(1, |last| last.saturating_add(1));

@@ -4,6 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `report`, `note` | the report of one run, [`RunReport`], its changes and failures, and its limits |
+//! | `generations` | what a report says about trials and withdrawals: [`GenerationsReport`] |
 //! | `source` | the digest of what a client copies: [`SourceDigest`] |
 //! | `archive`, `history` | the reports that a master keeps, [`Archive`], and the recent runs of a host |
 //! | `master_tree` | what clients should have without staging: [`MasterTree`] |
@@ -14,6 +15,7 @@
 
 mod alerts;
 mod archive;
+mod generations;
 mod history;
 mod master_tree;
 mod metrics;
@@ -27,6 +29,7 @@ mod state;
 
 pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
+pub use generations::{GenerationsReport, Withdrawn};
 pub use history::{PastRun, RunOutcome};
 pub use master_tree::MasterTree;
 pub use metrics::openmetrics;

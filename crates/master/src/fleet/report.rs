@@ -65,6 +65,9 @@ pub struct RunReport {
     /// The classes that select directories for `classdirs=true`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub classes: Vec<String>,
+    /// None from versions that cannot revert a revision exactly.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generations: Option<super::GenerationsReport>,
 }
 
 /// A revision as a report names it.
@@ -160,6 +163,10 @@ impl RunReport {
         [&mut report.host, &mut report.version, &mut report.policy]
             .into_iter()
             .for_each(shorten);
+        report
+            .generations
+            .iter_mut()
+            .for_each(super::GenerationsReport::shorten);
         Some(report)
     }
 }

@@ -95,6 +95,11 @@ impl Contents {
         files.filter_map(|file| Some(file.metadata().ok()?.len())).sum()
     }
 
+    pub fn names(&self) -> HashSet<String> {
+        let files = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        files.filter_map(|file| file.file_name().into_string().ok()).collect()
+    }
+
     /// Removes contents that nothing refers to.
     pub fn keep_only(&self, digests: &HashSet<String>) {
         for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {

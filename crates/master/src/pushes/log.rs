@@ -11,12 +11,15 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use super::diff::diff;
 use super::restore::{keep_site, restore};
-use super::tree::{Change, TreeState};
+use super::tree::{CLIENTS, Change, TreeState};
+use crate::groups::outline_in;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
 
-/// The list of clients in the tree.
-const CLIENTS: &[u8] = b"inputs/cfrun.hosts";
+/// The outcome of an entry that only saves the edits which a rollback overwrites.
+pub(crate) const DRAFT: &str = "edited and not pushed";
+/// The beginning of the outcome of an entry in which the wizard has changed its settings.
+pub(crate) const AMENDED: &str = "csync_wizard: ";
 
 /// Pushes in the list.
 const MAX_PUSHES: usize = 500;
@@ -26,6 +29,8 @@ const MAX_BYTES: u64 = 1 << 30;
 const MAX_PATHS: usize = 50;
 /// Pushes beyond [`MAX_PUSHES`] that are dropped together.
 const PRUNE_STEP: usize = 20;
+/// The newest pushes, which stay even if they changed nothing.
+const KEPT_IDLE: usize = 50;
 
 pub(super) const LOG: &str = "log";
 const TREE: &str = "tree.";
@@ -56,9 +61,9 @@ pub struct Push {
     pub left_out: usize,
     /// Its result: `12 hosts: 12 done`. Empty if it was interrupted.
     pub outcome: String,
-    /// It is a rollout that did not succeed. A rollback skips it.
+    /// It is a rollout that did not succeed.
     pub stopped: bool,
-    /// With staging: only some hosts got it. A rollback of all hosts skips it.
+    /// With staging: only some hosts got it.
     pub partial: bool,
 }
 
@@ -144,7 +149,14 @@ impl PushLog {
         push.tree = if before.is_some() && changes.is_empty() {
             last
         } else {
-            number
+            let restored = pushes.iter().find(|other| other.number == push.restores);
+            let restored = restored.map_or(push.restores, |restored| restored.tree);
+            let tree = self.tree(restored).ok().flatten();
+            if tree.is_some_and(|tree| tree.changes(frozen).is_empty()) {
+                restored
+            } else {
+                number
+            }
         };
         push.left_out = changes.len().saturating_sub(MAX_PATHS);
         let named = changes.into_iter().take(MAX_PATHS);
@@ -163,7 +175,7 @@ impl PushLog {
         Ok(Revision {
             number: push.ok_or(io::ErrorKind::NotFound)?.tree,
             id: frozen.id(),
-            confirm_timeout: None,
+            ..Revision::default()
         })
     }
 
@@ -194,9 +206,14 @@ impl PushLog {
         let surplus = pushes.len().saturating_sub(MAX_PUSHES);
         // Several at once, because all trees are read to find unused contents.
         if surplus >= PRUNE_STEP {
+            // Pushes without a change go first, so that a frequent job does not push the changes out.
+            let older = pushes.iter().take(pushes.len() - KEPT_IDLE);
+            let idle = older.filter(|push| push.changes.is_empty() && push.restores == 0);
+            let idle: HashSet<u64> = idle.take(surplus).map(|push| push.number).collect();
+            pushes.retain(|push| !idle.contains(&push.number));
+            pushes.drain(..surplus - idle.len());
             self.store
-                .update(LOG, |log: &mut Pushes| drop(log.pushes.drain(..surplus)))?;
-            pushes.drain(..surplus);
+                .update(LOG, |log: &mut Pushes| log.pushes.clone_from(&pushes))?;
         } else if self.size() <= MAX_BYTES {
             return Ok(());
         }
@@ -233,27 +250,22 @@ impl PushLog {
         trees.map(|meta| meta.len()).sum::<u64>() + self.contents.size()
     }
 
-    /// The push whose tree a rollback restores: the newest one with an older tree than the last push. After a rollback the
-    /// search starts from the restored tree, so that another rollback goes further back.
-    pub fn before_last(&self, for_all: bool) -> io::Result<Option<u64>> {
-        let pushes = self.pushes()?;
-        let find = |number: u64| pushes.iter().find(|push| push.number == number);
-        let mut now = pushes.last();
-        while let Some(push) = now
-            && push.restores > 0
-        {
-            now = find(push.restores);
+    /// Without staging, the push whose tree a rollback restores. The pushes that changed something are a stack, from which each
+    /// rollback has taken one; a saved draft was never on it.
+    pub fn before_last(&self) -> io::Result<Option<u64>> {
+        let (pushes, mut stack) = (self.pushes()?, Vec::<&Push>::new());
+        for push in pushes.iter().filter(|push| push.outcome != DRAFT && !push.stopped) {
+            let restored = pushes.iter().find(|other| other.number == push.restores);
+            if let Some(restored) = restored {
+                stack.retain(|earlier| earlier.number < restored.number);
+            }
+            stack.pop_if(|top| top.tree == push.tree);
+            stack.push(restored.unwrap_or(push));
         }
-        let Some(now) = now else { return Ok(None) };
-        let current = self.without_clients(now.number)?;
-        let earlier = pushes.iter().position(|push| push.tree == now.tree).unwrap_or_default();
-        for push in pushes
-            .iter()
-            .take(earlier)
-            .rev()
-            .filter(|push| !(push.stopped || for_all && push.partial))
-        {
-            if !self.without_clients(push.number)?.changes(&current).is_empty() {
+        let Some(now) = stack.pop() else { return Ok(None) };
+        let current = self.restorable(now.number)?;
+        for push in stack.into_iter().rev() {
+            if !self.restorable(push.number)?.changes(&current).is_empty() {
                 return Ok(Some(push.number));
             }
         }
@@ -261,26 +273,57 @@ impl PushLog {
     }
 
     /// The tree of a push without what a rollback leaves alone: the list of clients, and the settings of the site.
-    fn without_clients(&self, number: u64) -> io::Result<TreeState> {
-        let mut tree = self.tree_at(number)?;
-        tree.objects.remove(&key_of(CLIENTS));
-        // If they cannot be kept, `restore` reports it.
-        let _ = keep_site(&mut tree, &self.tree.join("inputs"), &self.contents);
+    fn restorable(&self, number: u64) -> io::Result<TreeState> {
+        let mut tree = self.tree_at(number)?.without_clients();
+        // If they cannot be kept, `with_site` reports it.
+        let _ = self.with_site(&mut tree, None);
         Ok(tree)
     }
 
-    /// Restores the tree of a push; returns the changed paths. The list of clients is not changed, because clients are added
-    /// together with their keys; nor is the name of the master, which clients could not reach under an earlier one.
-    pub fn restore(&self, number: u64) -> io::Result<Vec<BString>> {
-        let mut wanted = self.tree_at(number)?;
-        keep_site(&mut wanted, &self.tree.join("inputs"), &self.contents)?;
-        let now = TreeState::read(&self.tree, &self.newest()?)?;
-        let clients = key_of(CLIENTS);
-        match now.objects.get(&clients) {
-            Some(object) => drop(wanted.objects.insert(clients, object.clone())),
-            None => drop(wanted.objects.remove(&clients)),
-        }
+    /// Gives a tree the name of the master and the domains of its clients, as another tree or the working tree has them. Clients
+    /// could not reach the master under an earlier name.
+    pub fn with_site(&self, tree: &mut TreeState, from: Option<&TreeState>) -> io::Result<()> {
+        let current = |file: &str| match from {
+            Some(from) => from.outline(file, &self.contents),
+            None => outline_in(&self.tree.join("inputs"), file),
+        };
+        keep_site(tree, &current, &self.contents)
+    }
+
+    /// The working tree, and what a restore makes of it. The list of clients stays, because clients are added together with
+    /// their keys.
+    fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
+        let (now, mut wanted) = (
+            TreeState::read(&self.tree, &self.newest()?)?,
+            wanted.clone().without_clients(),
+        );
+        let clients = now.objects.get_key_value(CLIENTS);
+        wanted
+            .objects
+            .extend(clients.map(|(key, object)| (key.clone(), object.clone())));
+        Ok((now, wanted))
+    }
+
+    /// The paths that [`PushLog::restore`] would change.
+    pub fn would_restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
+        let (now, wanted) = self.restoration(wanted)?;
+        Ok(now.changes(&wanted).into_iter().map(|(path, _)| path).collect())
+    }
+
+    /// Makes the working tree an earlier one; returns the changed paths.
+    pub fn restore(&self, wanted: &TreeState) -> io::Result<Vec<BString>> {
+        let (now, wanted) = self.restoration(wanted)?;
         restore(&self.tree, &now, &wanted, &self.contents)
+    }
+
+    /// The contents that are stored now. [`PushLog::drop_contents_since`] returns to them.
+    pub fn contents(&self) -> HashSet<String> {
+        self.contents.names()
+    }
+
+    /// Removes the contents that a dry run has stored.
+    pub fn drop_contents_since(&self, before: &HashSet<String>) {
+        self.contents.keep_only(before);
     }
 
     /// The differences that a push made, as unified diffs. Private files are only named, unless `show_private` is set.

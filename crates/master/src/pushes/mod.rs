@@ -22,8 +22,8 @@ mod tests;
 mod tree;
 
 pub(crate) use content::Contents;
-pub(crate) use log::file_of;
-pub(crate) use tree::{MAX_POLICY, ObjectKind, path_of};
+pub(crate) use log::{AMENDED, DRAFT, file_of};
+pub(crate) use tree::{CLIENTS, MAX_POLICY, ObjectKind, TreeObject, path_of};
 
 pub use content::Retention;
 pub use git::{git_commit, git_repository};

@@ -7,16 +7,21 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::content::Contents;
 use super::tree::{Change, MAX_POLICY, ObjectKind, TreeObject, TreeState};
-use crate::groups::{addresses_of, outline_in};
+use crate::groups::addresses_of;
+use dsau_policy::Outline;
 use dsau_transfer::fsx::{Dir, StagedFile, Wanted, place_symlink, remove_tree};
 use dsau_transfer::state::key_of;
 
 /// Keeps what connects the master and its clients in a tree that is about to be restored: the name of the master, and the domains
-/// of clients that were added since. `inputs` is the policy of the working tree.
-pub(super) fn keep_site(wanted: &mut TreeState, inputs: &Path, contents: &Contents) -> io::Result<()> {
+/// of clients that were added since. `current` reads a policy file that has them.
+pub(super) fn keep_site(
+    wanted: &mut TreeState,
+    current: &dyn Fn(&str) -> Outline,
+    contents: &Contents,
+) -> io::Result<()> {
     let values = |wanted: &TreeState, file: &str, variable: &str| {
         let old = wanted.outline(file, contents).constant(variable)?;
-        let current = outline_in(inputs, file).constant(variable)?;
+        let current = current(file).constant(variable)?;
         (old != current && !old.is_empty()).then_some((old, current))
     };
     // A name that does not resolve is the mistake that is being taken back.

@@ -4,7 +4,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use bstr::ByteSlice;
 
 use super::*;
-use crate::testing::Site;
+use crate::testing::{Site, restore};
 use dsau_transfer::state::Store;
 
 fn diff_of(site: &Site, number: u64, show_private: bool) -> String {
@@ -19,7 +19,7 @@ fn earlier_tree_is_restored() {
     site.write("inputs/cf.main", "one\n");
     site.write("motd", "hello\n");
     symlink("motd", tree.join("link")).unwrap();
-    assert_eq!(log().before_last(true).unwrap(), None);
+    assert_eq!(log().before_last().unwrap(), None);
     site.record();
     site.write("inputs/cf.main", "two\n");
     fs::remove_file(tree.join("motd")).unwrap();
@@ -33,16 +33,16 @@ fn earlier_tree_is_restored() {
         diff.contains("-one\n+two") && diff.contains("--- a/motd\n+++ /dev/null"),
         "{diff}"
     );
-    assert_eq!(log().before_last(true).unwrap(), Some(1));
-    assert_eq!(log().restore(1).unwrap().len(), 4);
+    assert_eq!(log().before_last().unwrap(), Some(1));
+    assert_eq!(restore(&log(), 1).unwrap().len(), 4);
     assert_eq!([site.read("inputs/cf.main"), site.read("link")], ["one\n", "hello\n"]);
     assert!(!tree.join("new").exists());
     site.record_as(Push {
         restores: 1,
         ..Push::default()
     });
-    assert_eq!(log().before_last(true).unwrap(), None);
-    log().restore(3).unwrap();
+    assert_eq!(log().before_last().unwrap(), None);
+    restore(&log(), 3).unwrap();
     assert_eq!(site.read("new/file"), "new\n");
 }
 
@@ -55,7 +55,7 @@ fn file_that_is_too_large_to_be_kept_is_not_removed() {
     File::create(&image).unwrap().set_len(65 << 20).unwrap();
     site.write("a", "two");
     site.record();
-    let error = site.master.push_log().unwrap().restore(1).unwrap_err();
+    let error = restore(&site.master.push_log().unwrap(), 1).unwrap_err();
     assert!(error.to_string().starts_with("image would be lost"), "{error}");
     assert!(image.exists());
     assert_eq!(site.read("a"), "two");
@@ -71,7 +71,7 @@ fn nothing_is_touched_when_a_content_is_missing() {
     }
     let log = site.master.push_log().unwrap();
     fs::write(log.contents.path(&blake3::hash(b"bone").to_hex()), "damaged").unwrap();
-    let error = log.restore(1).unwrap_err().to_string();
+    let error = restore(&log, 1).unwrap_err().to_string();
     assert!(error.contains("the old content of b was not kept"), "{error}");
     assert_eq!(site.read("a"), "two");
 }
@@ -86,7 +86,7 @@ fn tree_may_be_a_link() {
         site.write("motd", text);
         site.record();
     }
-    assert_eq!(site.master.push_log().unwrap().restore(1).unwrap(), ["motd"]);
+    assert_eq!(restore(&site.master.push_log().unwrap(), 1).unwrap(), ["motd"]);
     assert_eq!(site.read("motd"), "good");
 }
 
@@ -138,12 +138,12 @@ fn rollback_keeps_the_name_of_the_master() {
         site.record();
     }
     let log = site.master.push_log().unwrap();
-    let error = log.restore(2).unwrap_err();
+    let error = restore(&log, 2).unwrap_err();
     assert_eq!(
         error.to_string(),
         "it would change the master from 127.0.0.2 to 127.0.0.3"
     );
-    log.restore(1).unwrap();
+    restore(&log, 1).unwrap();
     assert_eq!(site.read("inputs/update.conf"), policy("127.0.0.2"));
 }
 
@@ -155,7 +155,7 @@ fn conversion_is_not_a_step_of_a_rollback() {
         site.write("inputs/update.conf", &format!("control: policyhost = ( {master} )\n"));
         site.record();
     }
-    assert_eq!(site.master.push_log().unwrap().before_last(true).unwrap(), Some(1));
+    assert_eq!(site.master.push_log().unwrap().before_last().unwrap(), Some(1));
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn histories_of_members_are_merged() {
     let numbers: Vec<(u64, u64)> = pushes.iter().map(|push| (push.number, push.tree)).collect();
     assert_eq!(numbers, [(3, 3), (1, 0), (4, 0), (2, 0), (5, 5), (6, 6)]);
     assert!(pushes[2].changes.is_empty());
-    assert_eq!(log.before_last(true).unwrap(), Some(5));
-    log.restore(3).unwrap();
+    assert_eq!(log.before_last().unwrap(), Some(5));
+    restore(&log, 3).unwrap();
     assert_eq!(site.read("motd"), "single");
 }

@@ -18,6 +18,9 @@ use dsau_transfer::state::key_of;
 /// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
 pub const WORK_FILES: [&str; 9] = [".git", ".hg", ".svn", ".bzr", "CVS", "*~", ".*.sw[a-p]", "#*#", ".#*"];
 
+/// The list of clients in a tree.
+pub(crate) const CLIENTS: &str = "inputs/cfrun.hosts";
+
 /// The largest policy file, in bytes.
 pub(crate) const MAX_POLICY: u64 = 32 << 20;
 
@@ -262,6 +265,18 @@ impl TreeState {
             }
         }
         Ok(())
+    }
+
+    /// The tree without the list of clients, which only the master reads.
+    #[must_use]
+    pub(crate) fn without_clients(mut self) -> TreeState {
+        self.objects.remove(CLIENTS);
+        self
+    }
+
+    pub(crate) fn differs_only_in_clients(&self, other: &TreeState) -> bool {
+        let [own, other] = [self, other].map(|tree| tree.objects.iter().filter(|(key, _)| *key != CLIENTS));
+        own.clone().count() == other.clone().count() && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
     }
 
     /// The objects below a directory, as a tree of their own.

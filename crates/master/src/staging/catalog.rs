@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::frozen::FrozenTree;
-use super::targets::{Target, Targets, is_active};
-use super::{RevisionView, StagingError};
+use super::stack::Target;
+use super::targets::{Targets, is_active};
+use super::{PREVIEW, RevisionView, StagingError};
 use crate::Master;
 use crate::records::TARGETS;
 use dsau_base::sys::Paths;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::Store;
 
 /// Entries of all cached revisions, beyond the two that were used last.
 const MAX_ENTRIES: usize = 250_000;
@@ -35,6 +37,8 @@ pub enum Client<'a> {
 pub struct Catalog {
     paths: Paths,
     snapshot: Mutex<Option<Arc<Snapshot>>>,
+    /// The targets that a preview would set.
+    preview: Mutex<Option<Arc<Snapshot>>>,
     /// By number and ID; the one that was used last comes first.
     trees: Mutex<VecDeque<(u64, String, Arc<FrozenTree>)>>,
 }
@@ -104,6 +108,20 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    fn of(snapshot: Arc<Snapshot>, client: Client<'_>) -> Assignment {
+        let host = snapshot.identify(client).unwrap_or_default().to_string();
+        let mut target = snapshot.targets.target_of(&host).clone();
+        if target.trial.is_some() && !is_active(&snapshot.master) {
+            target.expire();
+        }
+        Assignment {
+            revision: snapshot.targets.revision(&target),
+            snapshot,
+            host,
+            target,
+        }
+    }
+
     pub fn revision(&self) -> &Revision {
         &self.revision
     }
@@ -114,7 +132,7 @@ impl Assignment {
             let target = Target {
                 revision: self.target.earlier[at].0,
                 earlier: self.target.earlier[at + 1..].to_vec(),
-                trial: None,
+                ..Target::default()
             };
             Assignment {
                 revision: self.snapshot.targets.revision(&target),
@@ -123,25 +141,6 @@ impl Assignment {
             }
         })
     }
-
-    /// Another revision that the client may ask for: the one before, with which its run began, or the candidate of a preview.
-    pub fn pin(&self, id: &str) -> Result<Assignment, StagingError> {
-        if self.revision.id == id {
-            return Ok(self.clone());
-        }
-        if self.snapshot.targets.candidate.as_deref() == Some(id) && is_active(&self.snapshot.master) {
-            let revision = Revision {
-                id: id.to_string(),
-                ..Revision::default()
-            };
-            return Ok(Assignment {
-                revision,
-                ..self.clone()
-            });
-        }
-        let previous = self.earlier().next().filter(|previous| previous.revision.id == id);
-        previous.ok_or(StagingError::Withdrawn)
-    }
 }
 
 impl Catalog {
@@ -149,33 +148,44 @@ impl Catalog {
         Catalog {
             paths: paths.clone(),
             snapshot: Mutex::default(),
+            preview: Mutex::default(),
             trees: Mutex::default(),
         }
     }
 
     /// The revision that a client gets now; `None` if this machine serves its working tree, or is not a master.
     pub fn assign(&self, client: Client<'_>) -> Result<Option<Assignment>, StagingError> {
-        let Some(snapshot) = self.snapshot()? else {
-            return Ok(None);
-        };
-        let host = snapshot.identify(client).unwrap_or_default().to_string();
-        let mut target = snapshot.targets.target_of(&host).clone();
-        if target.trial.is_some() && !is_active(&snapshot.master) {
-            target.expire();
-        }
-        Ok(Some(Assignment {
-            revision: snapshot.targets.revision(&target),
-            snapshot,
-            host,
-            target,
-        }))
+        Ok(self
+            .snapshot(TARGETS, &self.snapshot)?
+            .map(|snapshot| Assignment::of(snapshot, client)))
     }
 
-    fn snapshot(&self) -> Result<Option<Arc<Snapshot>>, StagingError> {
+    /// Another revision that the client may ask for: that of a preview, or the one before, with which its run began.
+    pub fn pin(&self, assignment: &Assignment, client: Client<'_>, id: &str) -> Result<Assignment, StagingError> {
+        if assignment.revision.id == id {
+            return Ok(assignment.clone());
+        }
+        let preview = if is_active(&assignment.snapshot.master) {
+            self.snapshot(PREVIEW, &self.preview)?
+        } else {
+            None
+        };
+        let preview = preview.map(|snapshot| Assignment::of(snapshot, client));
+        let mut offered = preview.into_iter().chain(assignment.earlier().next());
+        offered
+            .find(|offered| offered.revision.id == id)
+            .ok_or(StagingError::Withdrawn)
+    }
+
+    fn snapshot(
+        &self,
+        file: &str,
+        cache: &Mutex<Option<Arc<Snapshot>>>,
+    ) -> Result<Option<Arc<Snapshot>>, StagingError> {
         let Ok(master) = Master::find(&self.paths) else {
             return Ok(None);
         };
-        let path = master.records().join(TARGETS);
+        let path = master.records().join(file);
         let unreadable = |source| StagingError::Read {
             path: path.clone(),
             source,
@@ -188,14 +198,14 @@ impl Catalog {
             }
             Err(error) => return Err(unreadable(error)),
         };
-        let mut cached = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = cache.lock().unwrap_or_else(PoisonError::into_inner);
         if cached
             .as_ref()
             .is_some_and(|cached| cached.stamp == stamp && cached.master == master)
         {
             return Ok(cached.clone());
         }
-        let Some(targets) = Targets::read_stored(&master)? else {
+        let Some(targets) = Store::peek::<Targets>(&path).map_err(unreadable)? else {
             return Ok(None);
         };
         let (mut by_address, mut by_key) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());

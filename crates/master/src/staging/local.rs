@@ -27,10 +27,15 @@ impl LocalRevision {
             if catalog.assign(Client::Unknown)?.is_none() {
                 return Ok(None);
             }
-            let Some(assignment) = catalog.assign(Client::Local(&HostFacts::detect()))? else {
+            let host = HostFacts::detect();
+            let Some(assignment) = catalog.assign(Client::Local(&host))? else {
                 return Ok(None);
             };
-            let assignment = assignment.pin(candidate.unwrap_or(&assignment.revision().id))?;
+            let assignment = catalog.pin(
+                &assignment,
+                Client::Local(&host),
+                candidate.unwrap_or(&assignment.revision().id),
+            )?;
             catalog.view(&assignment, false).map(Some)
         };
         Ok(view().map_err(io::Error::other)?.map(|view| LocalRevision {

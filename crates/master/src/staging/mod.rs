@@ -6,6 +6,9 @@
 //! | file | owns |
 //! |---|---|
 //! | `targets` | the revision and the identity of each host: [`Targets`] |
+//! | `stack` | the revisions that one host has been given |
+//! | `plan`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
+//! | `stopped` | whether a tree has the change of a stopped rollout |
 //! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
 //! | `hosts` | the identities of the hosts, and the directories that belong to them |
 //! | `review` | what a push should warn about: [`Review`] |
@@ -18,7 +21,11 @@ mod catalog;
 mod frozen;
 mod hosts;
 mod local;
+mod plan;
 pub mod review;
+mod rollback;
+mod stack;
+mod stopped;
 mod targets;
 mod update;
 mod view;
@@ -28,7 +35,10 @@ use std::path::PathBuf;
 
 pub use catalog::{Assignment, Catalog, Client};
 pub use local::LocalRevision;
+pub use plan::Plan;
 pub use review::{Review, Warning};
+pub use rollback::{Rollback, RollbackError};
+pub use stopped::StoppedChange;
 pub use targets::{RolloutState, Targets, UnfinishedRollout};
 pub use update::{Staging, amend, disable, enable, is_enabled, read, refresh_hosts};
 pub use view::{Listing, LookupError, Resolved, RevisionView};
@@ -37,6 +47,8 @@ pub use view::{Listing, LookupError, Resolved, RevisionView};
 const GOLDEN: &str = "master_files";
 /// The file in the history that has the tree of a preview.
 const CANDIDATE: &str = "candidate";
+/// The file in the records that has the targets of a preview.
+const PREVIEW: &str = "preview";
 
 /// Why revisions cannot be read or changed.
 #[derive(Debug, thiserror::Error)]

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::StagingError;
 use super::hosts::Identity;
+use super::stack::Target;
+use super::stopped::Stopped;
 use crate::Master;
 use crate::records::TARGETS;
-use dsau_base::sys::clock;
 use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
@@ -18,37 +19,8 @@ use dsau_transfer::state::Store;
 /// The file that a rollout or preview keeps locked. Trials and candidates are valid only that long, so they end with a killed
 /// `cfrun` or a failover, whatever the clocks say.
 pub(super) const ACTIVE_LOCK: &str = "active.lock";
-/// Earlier revisions that are remembered for each host.
-const MAX_EARLIER: usize = 4;
-
-/// The revision of a host.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Target {
-    pub revision: u64,
-    /// The revisions before it, the latest first, each with its end in nanoseconds since the epoch.
-    pub earlier: Vec<(u64, i64)>,
-    /// The revision is not confirmed yet: the seconds after which the host reverts.
-    pub trial: Option<u64>,
-}
-
-impl Target {
-    pub fn move_to(&mut self, revision: u64, now: i64) {
-        if revision != self.revision {
-            self.earlier.insert(0, (self.revision, now));
-            self.earlier.truncate(MAX_EARLIER);
-            self.revision = revision;
-        }
-    }
-
-    /// Ends a trial that was not confirmed.
-    pub fn expire(&mut self) {
-        if self.trial.take().is_some()
-            && let Some((previous, _)) = self.earlier.first()
-        {
-            self.move_to(*previous, now());
-        }
-    }
-}
+/// The revisions at the top of each stack that no limit of the history drops: three rollbacks are always possible.
+const KEPT_REVISIONS: usize = 4;
 
 /// What has become of a rollout that did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,14 +48,21 @@ pub struct Targets {
     pub(super) hosts: BTreeMap<String, Target>,
     /// The IDs of all revisions that are named here.
     pub(super) ids: BTreeMap<u64, String>,
-    /// The ID of the tree that is being previewed.
-    pub(super) candidate: Option<String>,
     pub(super) identities: BTreeMap<String, Identity>,
     /// Directories of `master_files` that belong or belonged to a host or group, as class names in lower case. A directory does not
     /// become public when its host or group is removed.
     pub(super) private: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) rollout: Option<UnfinishedRollout>,
+    /// The revision that a rollback withdraws, until it has called its hosts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rollback: Option<u64>,
+    /// The changes of the last stopped rollouts, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) stopped: Vec<Stopped>,
+    /// The last revisions that were rolled back on some host. The working tree does not return to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) rolled_back: Vec<u64>,
 }
 
 impl Targets {
@@ -102,7 +81,6 @@ impl Targets {
     }
 
     pub(super) fn expire(&mut self) {
-        self.candidate = None;
         if let Some(rollout) = self
             .rollout
             .as_mut()
@@ -121,6 +99,23 @@ impl Targets {
         self.hosts.get(&*normalized_host_name(host)).unwrap_or(&self.default)
     }
 
+    /// The target of a host, which gets an entry of its own.
+    pub(super) fn target_mut(&mut self, host: &str) -> &mut Target {
+        let entry = self.hosts.entry(normalized_host_name(host).into_owned());
+        entry.or_insert_with(|| self.default.clone())
+    }
+
+    /// The targets of some hosts; with `None`, of all, including those that are off or not known yet.
+    pub(super) fn targets_mut(&mut self, hosts: Option<&[&str]>) -> Vec<&mut Target> {
+        let Some(hosts) = hosts else {
+            return self.hosts.values_mut().chain([&mut self.default]).collect();
+        };
+        hosts.iter().for_each(|host| _ = self.target_mut(host));
+        let named: BTreeSet<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
+        let targets = self.hosts.iter_mut().filter(|(name, _)| named.contains(name.as_str()));
+        targets.map(|(_, target)| target).collect()
+    }
+
     /// The revision that a host of `cfrun.hosts` should have.
     pub fn revision_of(&self, host: &str) -> Revision {
         self.revision(self.target_of(host))
@@ -131,6 +126,8 @@ impl Targets {
             number: target.revision,
             id: self.ids.get(&target.revision).cloned().unwrap_or_default(),
             confirm_timeout: target.trial.map(Duration::from_secs),
+            generation: target.stack.last().map_or(0, |top| top.generation),
+            withdrawn: target.withdrawn.clone(),
         }
     }
 
@@ -143,17 +140,27 @@ impl Targets {
         self.all().map(|target| target.revision).collect()
     }
 
-    /// The revisions that must be kept: the current ones and their predecessors.
+    /// The revisions that must be kept: the current ones, those that rollbacks return to, and those of stopped rollouts.
     pub fn in_use(&self) -> BTreeSet<u64> {
         let previous = self.all().filter_map(|target| Some(target.earlier.first()?.0));
-        previous.chain(self.current()).collect()
+        let stacked = self
+            .all()
+            .flat_map(|target| target.stack.iter().rev().take(KEPT_REVISIONS));
+        let stopped = self.stopped.iter().flat_map(|stopped| [stopped.revision, stopped.base]);
+        let stacked = stacked.map(|entry| entry.revision);
+        previous.chain(stacked).chain(stopped).chain(self.current()).collect()
     }
 
     /// Drops what nothing refers to.
     pub(super) fn tidy(&mut self) {
         self.hosts.retain(|_, target| *target != self.default);
         let earlier = self.all().flat_map(|target| &target.earlier);
-        let named: BTreeSet<u64> = earlier.map(|(revision, _)| *revision).chain(self.current()).collect();
+        let stacked = self.all().flat_map(|target| &target.stack).map(|entry| entry.revision);
+        let named: BTreeSet<u64> = earlier
+            .map(|(revision, _)| *revision)
+            .chain(stacked)
+            .chain(self.current())
+            .collect();
         self.ids.retain(|revision, _| named.contains(revision));
     }
 }
@@ -162,8 +169,4 @@ impl Targets {
 pub(super) fn is_active(master: &Master) -> bool {
     let file = File::open(master.records().join(ACTIVE_LOCK));
     file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
-}
-
-pub(super) fn now() -> i64 {
-    i64::try_from(clock::now()).unwrap_or(i64::MAX)
 }

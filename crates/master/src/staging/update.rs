@@ -1,17 +1,17 @@
 //! Changes the targets. Each change replaces one file atomically, after the revision that it names is on the disk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::time::Duration;
 
 use bstr::ByteSlice;
 
-use super::targets::{ACTIVE_LOCK, RolloutState, Target, Targets, UnfinishedRollout, now};
-use super::{CANDIDATE, GOLDEN, StagingError};
-use crate::pushes::{MAX_POLICY, ObjectKind, Retention, TreeState};
+use super::stack::{Entry, Target};
+use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
+use super::{CANDIDATE, GOLDEN, PREVIEW, Plan, StagingError};
+use crate::pushes::{AMENDED, MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
-use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
 
@@ -22,13 +22,36 @@ pub struct Staging<'a> {
     pub(super) targets: Targets,
     /// Locked while trials or a candidate are valid.
     active: Option<File>,
+    /// The files of a preview exist.
+    is_offering: bool,
+    /// The names of the hosts that have a revision already.
+    known: BTreeSet<String>,
+}
+
+impl Drop for Staging<'_> {
+    fn drop(&mut self) {
+        if self.is_offering {
+            let records = self.master.records();
+            for (dir, name) in [(records.to_path_buf(), PREVIEW), (records.join("pushes"), CANDIDATE)] {
+                // What stays is not served without the lock, and the next preview replaces it.
+                let _ = std::fs::remove_file(dir.join(name));
+                let _ = std::fs::remove_file(dir.join(format!("{name}.lock")));
+            }
+        }
+    }
 }
 
 impl<'a> Staging<'a> {
     /// `None` without staging. Trials that an interrupted rollout has left are ended.
     pub fn open(master: &'a Master, lock: &'a PushLock) -> Result<Option<Self>, StagingError> {
-        let targets = Targets::read_stored(master)?;
-        Ok(targets.map(|targets| Staging::with(master, lock, targets)))
+        let Some(targets) = Targets::read_stored(master)? else {
+            return Ok(None);
+        };
+        let mut staging = Staging::with(master, lock, targets);
+        if staging.targets.default.stack.is_empty() {
+            staging.targets.derive_stacks(&master.push_log()?.pushes()?);
+        }
+        Ok(Some(staging))
     }
 
     fn with(master: &'a Master, lock: &'a PushLock, mut targets: Targets) -> Self {
@@ -36,8 +59,10 @@ impl<'a> Staging<'a> {
         Staging {
             master,
             lock,
+            known: targets.identities.keys().cloned().collect(),
             targets,
             active: None,
+            is_offering: false,
         }
     }
 
@@ -76,67 +101,55 @@ impl<'a> Staging<'a> {
         Ok(frozen)
     }
 
-    /// Sets the revision of some hosts; with `None`, of all, including those that are off or not known yet.
-    pub fn assign(&mut self, revision: &Revision, hosts: Option<&[&str]>) -> Result<(), StagingError> {
-        self.targets.rollout = None;
-        self.keep(revision, hosts)
-    }
-
-    /// As [`Staging::assign`], for a batch of a rollout that goes on.
-    pub fn keep(&mut self, revision: &Revision, hosts: Option<&[&str]>) -> Result<(), StagingError> {
-        let now = now();
-        self.targets.ids.insert(revision.number, revision.id.clone());
-        let move_on = |target: &mut Target| {
-            target.move_to(revision.number, now);
-            target.trial = None;
-        };
-        match hosts {
-            Some(hosts) => hosts.iter().for_each(|host| move_on(self.target_mut(host))),
-            None => self
-                .targets
-                .hosts
-                .values_mut()
-                .chain([&mut self.targets.default])
-                .for_each(move_on),
+    /// Sets the targets of a plan.
+    pub fn commit(&mut self, plan: &Plan) -> Result<(), StagingError> {
+        let wanted = &plan.wanted;
+        let own = self.targets.hosts.keys().chain(wanted.hosts.keys());
+        for host in own.cloned().collect::<BTreeSet<String>>() {
+            self.targets.target_mut(&host).adopt(wanted.target_of(&host));
         }
+        let targets = &mut self.targets;
+        targets.default.adopt(&wanted.default);
+        targets.ids.extend(wanted.ids.clone());
+        (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback);
+        (targets.stopped, targets.rolled_back) = (wanted.stopped.clone(), wanted.rolled_back.clone());
         self.save()
     }
 
-    /// Sets the revision of hosts until they are assigned another or the same one, or until this value is dropped.
-    pub fn try_out(
-        &mut self,
-        revision: &Revision,
-        hosts: &[&str],
-        confirm_timeout: Duration,
-    ) -> Result<(), StagingError> {
+    /// Sets the targets of a plan for a batch of a rollout. A new revision is on trial: it holds until [`Staging::keep`] or
+    /// [`Staging::take_back`], or until this value is dropped.
+    pub fn try_out(&mut self, plan: &Plan, hosts: &[&str], confirm_timeout: Duration) -> Result<(), StagingError> {
         self.activate()?;
-        let now = now();
-        self.targets.rollout = Some(UnfinishedRollout {
-            revision: revision.number,
+        self.targets.ids.extend(plan.wanted.ids.clone());
+        self.targets.rollback = plan.wanted.rollback;
+        self.targets.rollout = plan.pushed.map(|revision| UnfinishedRollout {
+            revision,
             state: RolloutState::Running,
         });
-        self.targets.ids.insert(revision.number, revision.id.clone());
         for host in hosts {
-            let target = self.target_mut(host);
-            if target.revision != revision.number {
-                target.move_to(revision.number, now);
-                target.trial = Some(confirm_timeout.as_secs().max(1));
-            }
+            let (target, wanted) = (self.targets.target_mut(host), plan.wanted.target_of(host));
+            let is_new = wanted.stack.iter().rev().nth(1) == target.stack.last();
+            target.adopt(wanted);
+            target.trial = is_new.then_some(confirm_timeout.as_secs().max(1));
         }
         self.save()
     }
 
-    /// Returns hosts to revisions that they had.
-    pub fn take_back(&mut self, hosts: &[(&str, Revision)]) -> Result<(), StagingError> {
-        let now = now();
-        for (host, revision) in hosts {
-            self.targets.ids.insert(revision.number, revision.id.clone());
-            let target = self.target_mut(host);
-            target.move_to(revision.number, now);
-            target.trial = None;
+    /// Ends the trials of a good batch.
+    pub fn keep(&mut self, hosts: &[&str]) -> Result<(), StagingError> {
+        hosts.iter().for_each(|host| self.targets.target_mut(host).trial = None);
+        self.save()
+    }
+
+    /// Returns hosts to what they had before a plan, and marks its change as stopped.
+    pub fn take_back(&mut self, plan: &Plan, hosts: &[&str]) -> Result<(), StagingError> {
+        for host in hosts {
+            self.targets.target_mut(host).return_to(plan.before.target_of(host));
         }
         if let Some(rollout) = &mut self.targets.rollout {
             rollout.state = RolloutState::Stopped;
+            let revision = rollout.revision;
+            self.targets.mark_stopped(revision);
         }
         // Even if the targets cannot be written, the trials end here.
         let saved = self.save();
@@ -144,35 +157,72 @@ impl<'a> Staging<'a> {
         saved
     }
 
-    /// Lets dry runs read a frozen tree until this value is dropped; returns its ID.
-    pub fn offer(&mut self, frozen: &TreeState) -> Result<String, StagingError> {
-        let log = self.master.push_log()?;
-        log.store
-            .update(CANDIDATE, |stored: &mut TreeState| stored.clone_from(frozen))?;
-        self.activate()?;
-        let id = frozen.id();
-        self.targets.candidate = Some(id.clone());
-        self.save().map(|()| id)
+    /// After a rollback has called its hosts: the next one goes further back.
+    pub fn end_rollback(&mut self) -> Result<(), StagingError> {
+        match self.targets.rollback.take() {
+            Some(_) => self.save(),
+            None => Ok(()),
+        }
+    }
+
+    /// Lets dry runs read the revisions of a plan until this value is dropped. `candidate` is the tree of revision 0. The targets
+    /// do not change.
+    pub fn offer(&mut self, plan: &Plan, candidate: Option<&TreeState>) -> Result<(), StagingError> {
+        if let Some(tree) = candidate {
+            let log = self.master.push_log()?;
+            log.store
+                .update(CANDIDATE, |stored: &mut TreeState| stored.clone_from(tree))?;
+        }
+        let records = Store::open(self.master.records())?;
+        records.update(PREVIEW, |stored: &mut Targets| stored.clone_from(&plan.wanted))?;
+        self.is_offering = true;
+        self.activate()
     }
 
     fn activate(&mut self) -> Result<(), StagingError> {
-        if self.active.is_none() {
-            // Stale trials must be gone before the lock would make them valid again.
-            self.save()?;
-            let file = Dir::open(self.master.records())?.open_or_create(ACTIVE_LOCK.as_bytes().as_bstr(), 0o600)?;
-            file.lock()?;
-            self.active = Some(file);
+        if self.active.is_some() {
+            return Ok(());
         }
+        // What an interrupted rollout or preview has left must be gone before the lock would make it valid again.
+        if let Some(mut stored) = Targets::read_stored(self.master)? {
+            let stale = stored.clone();
+            stored.expire();
+            if stored != stale {
+                Store::open(self.master.records())?.update(TARGETS, |old: &mut Targets| *old = stored)?;
+            }
+        }
+        if !self.is_offering {
+            Store::open(self.master.records())?.remove(PREVIEW)?;
+        }
+        let file = Dir::open(self.master.records())?.open_or_create(ACTIVE_LOCK.as_bytes().as_bstr(), 0o600)?;
+        file.lock()?;
+        self.active = Some(file);
         Ok(())
     }
 
-    fn target_mut(&mut self, host: &str) -> &mut Target {
-        let entry = self.targets.hosts.entry(normalized_host_name(host).into_owned());
-        entry.or_insert_with(|| self.targets.default.clone())
+    /// Gives each host that was registered since the targets were read the newest revision that all others have had.
+    pub fn adopt_new_hosts(&mut self) {
+        let Targets {
+            identities,
+            hosts,
+            default,
+            ..
+        } = &mut self.targets;
+        let (old, new): (Vec<&String>, Vec<&String>) = identities.keys().partition(|name| self.known.contains(*name));
+        if new.is_empty() {
+            return;
+        }
+        let others: Vec<&Target> = old.iter().map(|name| hosts.get(*name).unwrap_or(default)).collect();
+        if let Some(common) = Target::common(&others).filter(|common| common.revision != default.revision) {
+            let mut target = default.clone();
+            target.adopt(&common);
+            hosts.extend(new.into_iter().map(|name| (name.clone(), target.clone())));
+        }
+        self.known = identities.keys().cloned().collect();
     }
 
     /// Adds a tree to the history, without a push.
-    fn record(&self, tree: &TreeState, outcome: &str, partial: bool) -> Result<Revision, StagingError> {
+    pub(super) fn record(&self, tree: &TreeState, outcome: &str, partial: bool) -> Result<Revision, StagingError> {
         let log = self.master.push_log()?;
         let mut entry = self.lock.entry();
         (entry.outcome, entry.partial) = (outcome.into(), partial);
@@ -206,7 +256,9 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     let frozen = staging.freeze()?;
     let revision = staging.record(&frozen, "staging enabled", false)?;
     staging.targets.default.revision = revision.number;
-    staging.assign(&revision, None)?;
+    staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
+    staging.targets.ids.insert(revision.number, revision.id);
+    staging.save()?;
     Ok(revision.number)
 }
 
@@ -220,7 +272,9 @@ pub fn disable(master: &Master) -> Result<(), StagingError> {
 /// Takes note of hosts that were added, removed or given new keys. Does nothing without staging.
 pub fn refresh_hosts(master: &Master) -> Result<(), StagingError> {
     with_staging(master, |staging| {
-        staging.register_listed().and_then(|()| staging.save())
+        staging.register_listed()?;
+        staging.adopt_new_hosts();
+        staging.save()
     })
 }
 
@@ -243,7 +297,7 @@ pub fn read(master: &Master, host: Option<&str>, path: &str) -> Result<Option<Ve
     Ok(content.transpose()?)
 }
 
-fn lost(what: &str, revision: u64) -> std::io::Error {
+pub(super) fn lost(what: &str, revision: u64) -> std::io::Error {
     std::io::Error::other(format!("{what} of revision {revision} is missing"))
 }
 
@@ -260,16 +314,18 @@ pub fn amend(master: &Master, what: &str, paths: &[&str], edit: &mut Edit<'_>) -
                 staging.protect(&tree);
                 let revision = staging.record(
                     &tree,
-                    &format!("csync_wizard: {what}"),
+                    &format!("{AMENDED}{what}"),
                     number != staging.targets.default.revision,
                 )?;
                 staging.targets.ids.insert(revision.number, revision.id);
                 amended.insert(number, revision.number);
             }
         }
-        let (now, Targets { hosts, default, .. }) = (now(), &mut staging.targets);
-        for target in hosts.values_mut().chain([default]) {
-            target.move_to(amended.get(&target.revision).copied().unwrap_or(target.revision), now);
+        for target in staging.targets.targets_mut(None) {
+            if let Some(revision) = amended.get(&target.revision) {
+                target.stack.iter_mut().for_each(|entry| entry.has_old_settings = true);
+                target.amend(*revision);
+            }
         }
         staging.save()
     })

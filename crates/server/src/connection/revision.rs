@@ -45,14 +45,17 @@ fn unavailable(error: &StagingError) -> Refusal {
 }
 
 impl Connection<'_> {
-    pub(super) fn assign_revision(&mut self) {
-        let key = self.key.fingerprint();
-        let client = if is_agent_user(self.session.user()) {
-            Client::Remote(self.key_address, &key)
+    fn client<'k>(&self, key: &'k str) -> Client<'k> {
+        if is_agent_user(self.session.user()) {
+            Client::Remote(self.key_address, key)
         } else {
             Client::Unknown
-        };
-        self.served = match self.context.catalog.assign(client) {
+        }
+    }
+
+    pub(super) fn assign_revision(&mut self) {
+        let key = self.key.fingerprint();
+        self.served = match self.context.catalog.assign(self.client(&key)) {
             Ok(Some(assignment)) => Served::Revision(Box::new(assignment), None),
             Ok(None) => Served::WorkingTree,
             Err(error) => Served::Nothing(unavailable(&error)),
@@ -61,7 +64,12 @@ impl Connection<'_> {
 
     pub(super) fn pin_revision(&mut self, id: &BStr) {
         let pinned = match &self.served {
-            Served::Revision(assignment, _) => assignment.pin(&id.to_str_lossy()),
+            Served::Revision(assignment, _) => {
+                let key = self.key.fingerprint();
+                self.context
+                    .catalog
+                    .pin(assignment, self.client(&key), &id.to_str_lossy())
+            }
             Served::WorkingTree => Err(StagingError::Withdrawn),
             Served::Nothing(_) => return,
         };

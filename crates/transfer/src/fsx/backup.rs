@@ -44,6 +44,13 @@ impl Backup {
         }
     }
 
+    /// The path of the backup, unless it goes to a repository.
+    pub fn path_beside(&self) -> Option<PathBuf> {
+        let name = self.name_of(self.path.file_name()?.as_bytes().as_bstr());
+        let path = self.path.with_file_name(std::ffi::OsStr::from_bytes(&name));
+        self.repository.is_none().then_some(path)
+    }
+
     /// The name of a backup: `F.cfsaved`, or `F_EPOCH_Sat_Nov_21_20_46_57_2026_.cfsaved`.
     pub fn name_of(&self, name: &BStr) -> BString {
         let mut saved = BString::from(name.as_bytes());

@@ -224,6 +224,10 @@ pub struct Revision {
     pub id: String,
     /// The revision is on trial: unless the master confirms it within this time after a run, the host undoes the run.
     pub confirm_timeout: Option<std::time::Duration>,
+    /// Identifies the push that gave this revision to the host; 0 if the master does not say.
+    pub generation: u64,
+    /// The generations that the master has withdrawn from the host, the latest last.
+    pub withdrawn: Vec<u64>,
 }
 
 /// Where trees come from: this machine or a server. One manifest and one stream of content; no round trip for each file.

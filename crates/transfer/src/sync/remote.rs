@@ -210,6 +210,11 @@ impl Remote {
         self.features & wire::REPORTS != 0
     }
 
+    /// Whether the agent of the server can withdraw a revision exactly, and verify one.
+    pub fn supports_generations(&self) -> bool {
+        self.features & wire::GENERATIONS != 0
+    }
+
     /// Whether the server knows revisions, and its agent can preview and confirm them.
     pub fn supports_revisions(&self) -> bool {
         self.features & wire::REVISIONS != 0

@@ -69,12 +69,16 @@ pub const PACKED: u32 = 4;
 pub const REPORTS: u32 = 8;
 /// Feature: REVISION, PIN and DELTA, and an agent that knows `--candidate` and `--confirm`.
 pub const REVISIONS: u32 = 32;
+/// Feature: generations in REVISION, and an agent that knows `--withdraw` and `--verify`.
+pub const GENERATIONS: u32 = 64;
+/// Withdrawn generations in one REVISION.
+pub const MAX_WITHDRAWN: usize = 32;
 /// Removed paths and changed entries of a whole delta.
 pub const MAX_DELTA: usize = 50_000;
 /// Paths in one DELTA.
 pub const MAX_REMOVED: usize = 16;
 /// All features of this program.
-pub const FEATURES: u32 = CHUNKS | FLEET | OWNERS | PACKED | REPORTS | REVISIONS;
+pub const FEATURES: u32 = CHUNKS | FLEET | GENERATIONS | OWNERS | PACKED | REPORTS | REVISIONS;
 /// The largest report of a run, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// WANT frames that a client sends before the first of them is answered.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bstr::BString;
 
+use super::MAX_WITHDRAWN;
 use super::codec::{PayloadReader, PayloadWriter};
 use super::entry::{MIN_ENTRY, put_entry, relative, take_entry};
 use super::frame::{DATA, ENTRIES, Header, put_frame};
@@ -195,7 +196,13 @@ impl Reply {
             Reply::Revision(Some(revision)) => {
                 put.u64(revision.number);
                 put.u64(revision.confirm_timeout.map_or(0, |timeout| timeout.as_secs()));
-                put.text("a revision", revision.id.as_bytes(), MAX_NAME)
+                put.text("a revision", revision.id.as_bytes(), MAX_NAME)?;
+                if revision.generation != 0 {
+                    put.u64(revision.generation);
+                    put.count("a list of generations", revision.withdrawn.len(), MAX_WITHDRAWN)?;
+                    revision.withdrawn.iter().for_each(|generation| put.u64(*generation));
+                }
+                Ok(())
             }
             Reply::Delta(removed) => put.texts("a path", removed, MAX_REMOVED, MAX_PATH),
             Reply::Entries(entries) => {
@@ -275,16 +282,7 @@ impl Reply {
                 program: take.text("a program name", MAX_NAME)?,
             },
             REVISION if payload.is_empty() => Reply::Revision(None),
-            REVISION => Reply::Revision(Some(Revision {
-                number: take.u64()?,
-                confirm_timeout: Some(take.u64()?)
-                    .filter(|seconds| *seconds > 0)
-                    .map(Duration::from_secs),
-                id: String::from_utf8(take.text("a revision", MAX_NAME)?.into())
-                    .ok()
-                    .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
-                    .ok_or(WireError::Value("a revision"))?,
-            })),
+            REVISION => Reply::Revision(Some(take_revision(&mut take)?)),
             DELTA => Reply::Delta(take.texts("a path", MAX_REMOVED, MAX_PATH)?),
             ENTRIES => {
                 let count = take.count("a list of entries", MAX_REPLY, MIN_ENTRY)?;
@@ -346,4 +344,26 @@ impl Reply {
         take.end()?;
         Ok(reply)
     }
+}
+
+fn take_revision(take: &mut PayloadReader<'_>) -> Result<Revision, WireError> {
+    let mut revision = Revision {
+        number: take.u64()?,
+        confirm_timeout: Some(take.u64()?)
+            .filter(|seconds| *seconds > 0)
+            .map(Duration::from_secs),
+        id: String::from_utf8(take.text("a revision", MAX_NAME)?.into())
+            .ok()
+            .filter(|id| id.bytes().all(|byte| byte.is_ascii_hexdigit()))
+            .ok_or(WireError::Value("a revision"))?,
+        ..Revision::default()
+    };
+    if !take.is_empty() {
+        revision.generation = Some(take.u64()?)
+            .filter(|generation| *generation != 0)
+            .ok_or(WireError::Value("a generation"))?;
+        let count = take.count("a list of generations", MAX_WITHDRAWN, size_of::<u64>())?;
+        revision.withdrawn = (0..count).map(|_| take.u64()).collect::<Result<_, _>>()?;
+    }
+    Ok(revision)
 }

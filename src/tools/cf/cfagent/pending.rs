@@ -1,18 +1,25 @@
-//! `cfagent --confirm`, `--await-confirm` and `--dismiss`: what earlier runs have left open.
+//! `cfagent --confirm`, `--verify`, `--await-confirm` and `--dismiss`: what earlier runs have left open.
 
 use nix::syslog::{Facility, Priority, Severity, syslog};
 
-use dsau_agent::confirm;
+use dsau_agent::trial::{self, Fetch, Withdrawal};
+use dsau_agent::{Ending, Levels, RunOptions, Setup, Sink};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_base::text::counted;
+use dsau_master::fleet::{GenerationsReport, Withdrawn};
+use dsau_policy::facts::{self, HostFacts, Machine};
 
 #[derive(clap::Args)]
 #[group(multiple = false, conflicts_with_all = ["dry_run", "parse_only", "file", "json"])]
 pub struct PendingOptions {
-    /// Keep this revision, which is on trial, and exit; cfrun --batch passes it
+    /// Keep this revision, which is on trial, if this host still works with it, and exit; cfrun --batch passes it
     #[arg(long, value_name = "REVISION")]
     confirm: Option<u64>,
-    /// Wait for that confirmation, and revert the last run if it does not come in time
+    /// Check the services that this revision has started or reloaded, and exit; cfrun --batch passes it
+    #[arg(long, value_name = "REVISION")]
+    verify: Option<u64>,
+    /// Wait for the confirmation, and revert the revision if it does not come in time
     #[arg(long)]
     await_confirm: bool,
     /// Stop reporting triggered commands that failed, let services retry reverted changes, and exit
@@ -24,8 +31,10 @@ pub struct PendingOptions {
 pub fn answer(options: &PendingOptions) -> Option<Result<Exit, Fail>> {
     let paths = Paths::from_env();
     if let Some(revision) = options.confirm {
-        let confirmed = confirm::confirm(&paths.state(), revision);
+        let confirmed = trial::confirm(&paths, revision, &mut || try_fetch(&paths));
         Some(confirmed.map(|()| Exit::Done).map_err(failure))
+    } else if let Some(revision) = options.verify {
+        Some(trial::verify(&paths, revision).map(|()| Exit::Done).map_err(failure))
     } else if options.await_confirm {
         Some(await_confirmation(&paths))
     } else {
@@ -39,9 +48,9 @@ fn failure(error: impl ToString) -> Fail {
 
 /// Usually runs without a terminal, so the result also goes to the system log.
 fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
-    let lines = match confirm::await_confirmation(paths) {
+    let lines = match trial::await_confirmation(paths) {
         Ok(None) => return Ok(Exit::Done),
-        Ok(Some(expired)) => [vec![expired.to_string()], expired.problems].concat(),
+        Ok(Some(withdrawal)) => describe(&withdrawal),
         Err(error) => vec![error.to_string()],
     };
     for line in lines {
@@ -49,6 +58,80 @@ fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
         let _ = syslog(Priority::new(Severity::LOG_ERR, Facility::LOG_DAEMON), line.as_str());
     }
     Ok(Exit::Code(1))
+}
+
+fn describe(withdrawal: &Withdrawal) -> Vec<String> {
+    let revision = withdrawal.revisions.first().copied().unwrap_or_default();
+    let changes = counted(withdrawal.changes.len(), "change");
+    let remains = withdrawal.remains.iter().map(|line| format!("not undone: {line}"));
+    let failures = withdrawal
+        .failures
+        .iter()
+        .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
+    let title = format!("revision {revision} was not confirmed in time: reverted it with {changes}");
+    [title].into_iter().chain(remains).chain(failures).collect()
+}
+
+/// Keeps the messages of a run, without the name of the host before each.
+#[derive(Default)]
+struct Messages(Vec<String>);
+
+impl Sink for Messages {
+    fn out(&mut self, line: &[u8]) {
+        let line = String::from_utf8_lossy(line);
+        let message = line.strip_prefix("cfengine:").and_then(|rest| rest.split_once(": "));
+        self.0.push(message.map_or(&*line, |(_, text)| text).to_string());
+    }
+
+    fn err(&mut self, line: &[u8]) {
+        self.out(line);
+    }
+
+    fn syslog(&mut self, _priority: &str, _line: &str) {}
+}
+
+/// A dry run of update.conf, on new connections.
+fn try_fetch(paths: &Paths) -> Fetch {
+    let options = RunOptions {
+        dry_run: true,
+        update_only: true,
+        no_locks: true,
+        no_preconf: true,
+        ..RunOptions::default()
+    };
+    let (host, mut messages) = (HostFacts::detect(), Messages::default());
+    let mut fetch = dsau_agent::try_fetch(Setup {
+        options: &options,
+        paths,
+        host: &host,
+        machine: &mut Machine::new(paths, host.clone()),
+        sources: &mut super::servers(paths, &host, &options, None),
+        sink: &mut messages,
+        levels: Levels::default(),
+        now: facts::now(),
+        env: super::environment(),
+    });
+    fetch.errors = messages.0;
+    fetch.errors.retain(|line| !line.starts_with("Need to "));
+    fetch
+}
+
+/// The part of a run's report about its generations.
+pub fn report_of(ending: &Ending) -> GenerationsReport {
+    let outcome = ending.outcome.clone().unwrap_or_default();
+    let withdrawn = outcome.leftovers.into_iter().map(|left| Withdrawn {
+        generation: left.generation,
+        revision: left.number,
+        remains: left.remains,
+        is_new: !left.is_reported,
+    });
+    let mut report = GenerationsReport {
+        has_effect: outcome.has_effect,
+        has_services: outcome.has_services,
+        withdrawn: withdrawn.collect(),
+    };
+    report.shorten();
+    report
 }
 
 fn dismiss(paths: &Paths) -> Result<Exit, Fail> {

@@ -88,6 +88,7 @@ impl Recorder {
         report.status = ending.status;
         report.dry = options.dry_run;
         report.not_concerned = ending.not_concerned;
+        report.generations = Some(super::pending::report_of(ending));
         report.partial = options.is_named()
             || options.update_only
             || ending.not_concerned

@@ -1,27 +1,30 @@
 //! One call from its options to its exit status: which hosts, which revision, all at once or in batches.
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use bstr::BString;
 
+use super::operator::{self, Terminal};
 use super::output::{Form, Printer};
 use super::results::Results;
-use super::select::{self, Selection, folded};
-use super::{Options, history, hosts_file, output_dir, own_host, permitted, push, refuse_on_client, trusted};
+use super::revisions::{self, Revisions};
+use super::select::{self, Selection};
+use super::{Options, hosts_file, interrupt, output_dir, own_host, permitted, refuse_on_client, role, trusted};
 use crate::tools::cf::policy_check;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{DEFAULT_PARALLEL, MAX_PARALLEL, Run};
 use dsau_master::fleet::Archive;
-use dsau_master::pushes::Push;
-use dsau_master::rollout::Rollout;
+use dsau_master::push::{Kind, Prepared, Request};
+use dsau_master::rollout::Batches;
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
-use dsau_transfer::fsx::Revision;
 
 /// One call of hosts: a push or a preview.
 pub struct Call<'a> {
@@ -33,17 +36,7 @@ pub struct Call<'a> {
     pub is_dry: bool,
 }
 
-/// What the master has prepared for a call.
-#[derive(Default)]
-struct Prepared {
-    /// The number in the history.
-    push: Option<u64>,
-    /// The revision that is pushed.
-    revision: Option<Revision>,
-    candidate: Option<String>,
-}
-
-impl Call<'_> {
+impl<'a> Call<'a> {
     pub fn run(&self, mut options: Vec<BString>, mut classes: Vec<BString>) -> Result<Exit, Fail> {
         let (given, paths) = (&self.given, &self.paths);
         let file = hosts_file(given.file.as_ref(), paths)?;
@@ -52,7 +45,10 @@ impl Call<'_> {
         let own_address = given.file.is_none().then(|| own_host::add(&mut list, paths)).flatten();
         let output_dir = output_dir(given.output_dir.as_ref(), &list)?;
         let staging = self.master.map(|(master, lock)| Staging::open(master, lock));
-        let mut staging = staging.transpose().map_err(push::failed)?.flatten();
+        let staging = staging
+            .transpose()
+            .map_err(|error| operator::failed(error.into()))?
+            .flatten();
         if given.batch.is_some() && (staging.is_none() || self.is_dry) {
             let fail = Fail::usage("--batch needs a master with staging, and cannot be a dry run");
             return Err(fail.hint("'csync_wizard --enable staging' on the master enables it"));
@@ -68,22 +64,28 @@ impl Call<'_> {
         } = selection;
         let soft_classes = !groups.is_empty() || select::policy_classes(&classes, paths);
         classes.splice(0..0, groups);
-        if let Some(staging) = &mut staging {
-            if !classes.is_empty() {
-                select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths)?;
-            }
-            self.register(staging, &list, &hosts)?;
+        if staging.is_some() && !classes.is_empty() {
+            select::keep_members(&mut hosts, &std::mem::take(&mut classes), paths)?;
         }
-        let clients = |hosts: &mut dyn Iterator<Item = &CfrunHost>| hosts.filter(|host| host.line > 0).count();
-        let has_all_clients = is_for_all
-            || given.file.is_none() && clients(&mut hosts.iter().copied()) == clients(&mut list.hosts.iter());
-        let prepared = self.prepare(staging.as_mut(), &hosts, is_for_all, has_all_clients)?;
+        let is_staged = staging.is_some();
+        let mut push = self.prepare(staging, &list, &hosts, is_for_all)?;
+        if self.is_dry && !is_staged && given.pushes.rollback.is_some() {
+            stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
+            return Ok(Exit::Done);
+        }
+        // Scripts and logs get the output of the agents as it is.
+        let is_readable =
+            is_staged && io::stdout().is_terminal() && options.is_empty() && !(given.verbose || given.debug);
         if given.preview {
             options.extend(["--dry-run", "--diff"].map(BString::from));
         }
         let json = given.json || options.iter().any(|option| option == "--json");
-        // The display of a preview is made of the agents' events.
-        let needs_events = json || given.preview && !given.silent && output_dir.is_none();
+        // The condensed display is made of the agents' events.
+        let is_condensed = (given.preview || is_readable) && !json && !given.silent && output_dir.is_none();
+        if is_condensed && !given.preview {
+            options.push("--diff".into());
+        }
+        let needs_events = json || is_condensed;
         if needs_events && !options.iter().any(|option| option == "--json") {
             options.push("--json".into());
         }
@@ -109,7 +111,7 @@ impl Call<'_> {
             soft_classes: soft_classes && !classes.is_empty(),
             classes,
             preview: given.preview,
-            candidate: prepared.candidate.clone(),
+            offers_revisions: self.is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
             list: &list,
             own_address,
             at_once: usize::from(at_once.unwrap_or(DEFAULT_PARALLEL).min(MAX_PARALLEL)),
@@ -121,19 +123,32 @@ impl Call<'_> {
             None if json => Form::Json,
             None if given.silent => Form::Bare,
             None if given.preview => Form::Preview,
+            None if is_condensed => Form::Changes,
             None => Form::Text,
         };
-        let records = Some(self.records.as_path()).filter(|_| !given.preview);
+        let records = Some(self.records.as_path()).filter(|_| !self.is_dry);
         let printer = Printer::new(form, &hosts).show_private(given.show_private);
-        let mut results = Results::new(&hosts, &missing, printer, records, prepared.push.unwrap_or_default());
-        results.archive = self.master.map(|(master, _)| Archive::below(master.records()));
-        self.call(&run, results, staging, prepared, is_for_all)
+        let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
+        let mut results = Results::new(&hosts, &missing, printer, records, number);
+        let master = self.master.map(|(master, _)| master).filter(|_| !self.is_dry);
+        results.archive = master.map(|master| Archive::below(master.records()));
+        if let Some((master, push)) = master.zip(push.as_ref()).filter(|_| is_staged) {
+            results.revisions = Some(Revisions::new(&hosts, push, given.pushes.rollback.is_some()));
+            results.has_closing_line = is_readable || given.batch.is_some();
+            if given.batch.is_none() && push.plan().is_some() {
+                revisions::warn_of_old_hosts(&hosts, &revisions::old_hosts(master, &hosts), false);
+            }
+            interrupt::watch(master, &hosts, results.finished());
+        }
+        self.call(&run, results, push.as_mut())
     }
 
     /// `None`: there is nothing to retry.
     fn select<'l>(&self, list: &'l CfrunHosts, file: &Path) -> Result<Option<Selection<'l>>, Fail> {
         let mut selection = select::select(&self.given.hosts, list, file, &self.paths)?;
-        let _ = attempts::import(&self.paths.state(), &self.records);
+        if !self.is_dry {
+            let _ = attempts::import(&self.paths.state(), &self.records);
+        }
         if self.given.retry {
             let last = attempts::read(&self.records)
                 .map_err(|error| Fail::new(Exit::Failed, "cannot read the results of the last calls").because(error))?;
@@ -153,144 +168,89 @@ impl Call<'_> {
         Ok(Some(selection))
     }
 
-    /// Tells the server how to recognize the hosts. Only those of the usual `cfrun.hosts` can have a revision of their own.
-    fn register(&self, staging: &mut Staging<'_>, list: &CfrunHosts, hosts: &[&CfrunHost]) -> Result<(), Fail> {
-        let usual = match self.given.file {
-            Some(_) => {
-                let mut usual = CfrunHosts::read(&self.paths.cfrun_hosts()).map_err(|e| Fail::new(Exit::Policy, e))?;
-                own_host::add(&mut usual, &self.paths);
-                Some(usual)
-            }
-            None => None,
-        };
-        let managed: Vec<&str> = usual
-            .as_ref()
-            .unwrap_or(list)
-            .hosts
-            .iter()
-            .map(|host| host.name.as_str())
-            .collect();
-        let called = host_names(hosts);
-        let is_unknown = |name: &&&str| !managed.iter().any(|known| dsau_base::text::same_host(known, name));
-        if let Some(name) = called
-            .iter()
-            .filter(|_| usual.is_some() && self.freezes())
-            .find(is_unknown)
-        {
-            let fail = Fail::usage(format!(
-                "{name} is not in cfrun.hosts, so it cannot be assigned its own revision"
-            ));
-            return Err(fail.hint("add it there, or call it with --no-freeze"));
+    fn kind(&self) -> Kind {
+        match self.given.pushes.rollback {
+            Some(to) => Kind::Rollback(to),
+            None if self.given.no_freeze || self.given.retry => Kind::Rerun,
+            None => Kind::Push,
         }
-        staging.register(&managed, &called);
-        Ok(())
     }
 
-    fn freezes(&self) -> bool {
-        !self.given.no_freeze && (!self.given.retry || self.given.pushes.is_rollback())
+    /// With `-f`: the usual `cfrun.hosts`. Only its hosts can have a revision of their own.
+    fn usual_hosts(&self, called: &[&str]) -> Result<CfrunHosts, Fail> {
+        let mut usual = CfrunHosts::read(&self.paths.cfrun_hosts()).map_err(|e| Fail::new(Exit::Policy, e))?;
+        own_host::add(&mut usual, &self.paths);
+        let is_unknown = |name: &&&str| !usual.hosts.iter().any(|known| same_host(&known.name, name));
+        match called.iter().filter(|_| self.kind() != Kind::Rerun).find(is_unknown) {
+            Some(name) => {
+                let text = format!("{name} is not in cfrun.hosts, so it cannot be assigned its own revision");
+                Err(Fail::usage(text).hint("add it there, or call it with --no-freeze"))
+            }
+            None => Ok(usual),
+        }
     }
 
-    /// Restores, checks and records the working tree; with staging, makes it the revision of the hosts.
+    /// `None` on a machine that is not a master, or cannot write its records.
     fn prepare(
         &self,
-        staging: Option<&mut Staging<'_>>,
+        staging: Option<Staging<'a>>,
+        list: &CfrunHosts,
         hosts: &[&CfrunHost],
         is_for_all: bool,
-        has_all_clients: bool,
-    ) -> Result<Prepared, Fail> {
-        let restores = history::roll_back(
-            &self.given.pushes,
-            &self.paths,
-            self.master.map(|(_, lock)| lock),
-            has_all_clients,
-        )?;
-        let mut prepared = Prepared::default();
-        let Some(((master, lock), staging)) = self.master.zip(staging) else {
-            push::check_policy(&self.paths, &self.given)?;
-            let master = self.master.filter(|_| !self.is_dry);
-            prepared.push = master.and_then(|(master, lock)| push::record_live(master, lock, restores));
-            return Ok(prepared);
-        };
-        if !self.freezes() || hosts.is_empty() {
-            // With a full disk, hosts can still run the revisions that they have.
-            if let Err(error) = staging.save() {
-                stderr_line(&format!("cfrun: {error}"));
+    ) -> Result<Option<Prepared<'a>>, Fail> {
+        let (given, names) = (&self.given, host_names(hosts));
+        let Some(master) = self.master else {
+            if given.pushes.rollback.is_some() {
+                role::master(&self.paths)?;
+                return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
-            return Ok(prepared);
-        }
-        let frozen = push::freeze(master, staging, &self.given, self.is_dry)?;
-        if self.is_dry {
-            prepared.candidate = Some(staging.offer(&frozen).map_err(push::failed)?);
-            return Ok(prepared);
-        }
-        let entry = Push {
-            restores,
-            // Until it has succeeded.
-            stopped: self.given.batch.is_some(),
-            partial: !has_all_clients,
-            ..lock.entry()
+            return operator::check_policy(&self.paths, given).map(|()| None);
         };
-        let (number, revision) = push::record(master, entry, &frozen).map_err(|error| push::failed(error.into()))?;
-        let names = host_names(hosts);
-        if self.given.batch.is_none() {
-            staging
-                .assign(&revision, Some(names.as_slice()).filter(|_| !is_for_all))
-                .map_err(push::failed)?;
-        }
-        let whom = if is_for_all {
-            "all hosts".to_string()
-        } else {
-            folded(&names)
+        let usual = (given.file.is_some() && staging.is_some()).then(|| self.usual_hosts(&names));
+        let usual = usual.transpose()?;
+        let managed: Vec<&CfrunHost> = usual.as_ref().unwrap_or(list).hosts.iter().collect();
+        let clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.line > 0).count();
+        let request = Request {
+            kind: self.kind(),
+            hosts: &names,
+            managed: &host_names(&managed),
+            is_for_all,
+            is_dry: self.is_dry,
+            is_rollout: given.batch.is_some(),
+            is_partial: !is_for_all && (given.file.is_some() || clients(hosts) != clients(&managed)),
         };
-        stderr_line(&format!("cfrun: pushing revision {} to {whom}", revision.number));
-        prepared.push = Some(number);
-        prepared.revision = Some(revision);
-        Ok(prepared)
+        let mut terminal = Terminal::new(&self.paths, given, &request);
+        let prepared = Prepared::new(master, staging, &request, &mut terminal);
+        prepared.map(Some).map_err(|error| terminal.failure(error))
     }
 
-    fn call(
-        &self,
-        run: &Run<'_>,
-        mut results: Results<'_>,
-        mut staging: Option<Staging<'_>>,
-        prepared: Prepared,
-        is_for_all: bool,
-    ) -> Result<Exit, Fail> {
-        let ended = match (&self.given.batch, prepared.revision.clone(), staging.as_mut()) {
-            (Some(sizes), Some(revision), Some(staging)) => {
-                let rollout = Rollout {
-                    run,
-                    revision,
-                    sizes,
-                    confirm_timeout: Duration::from_secs(self.given.confirm_timeout),
-                    master: own_host::position(run.hosts),
-                    is_for_all,
-                };
-                rollout.run(staging, &mut |event| results.rollout(event))
-            }
-            _ => {
+    fn call(&self, run: &Run<'_>, mut results: Results<'_>, mut push: Option<&mut Prepared<'_>>) -> Result<Exit, Fail> {
+        let given = &self.given;
+        let batches = given.batch.clone().map(|sizes| Batches {
+            sizes,
+            confirm_timeout: Duration::from_secs(given.confirm_timeout),
+            wait: Duration::from_secs(given.batch_wait.unwrap_or_default()),
+            master: own_host::position(run.hosts),
+        });
+        let ended = match &mut push {
+            Some(push) => push.call(run, batches.as_ref(), &mut |event| results.observe(event)),
+            None => {
                 let all: Vec<usize> = (0..run.hosts.len()).collect();
-                let work = |host| match &prepared.revision {
-                    Some(revision) => run.call(host).expecting(run.hosts[host], revision),
-                    None => run.call(host),
-                };
-                run.each(&all, &work, &mut |progress| results.call(progress));
+                run.each(&all, &|host| run.call(host, None), &mut |progress| {
+                    results.call(progress)
+                });
                 Ok(None)
             }
         };
         results.flush();
-        if let (Some((master, _)), Some(number)) = (self.master, prepared.push) {
-            let is_stopped = !matches!(ended, Ok(None));
-            let prefix = if is_stopped { "rollout stopped after " } else { "" };
-            push::conclude(
-                master,
-                staging.as_ref(),
-                number,
-                &format!("{prefix}{}", results.summary()),
-                is_stopped,
-            );
+        let is_stopped = !matches!(ended, Ok(None));
+        let prefix = if is_stopped { "rollout stopped after " } else { "" };
+        if let Some(Err(error)) = push.map(|push| push.conclude(&format!("{prefix}{}", results.summary()), is_stopped))
+        {
+            stderr_line(&format!("cfrun: {error}"));
         }
-        let exit = results.conclude(&self.given, ended.as_ref().ok().and_then(Option::as_ref));
+        results.has_closing_line &= ended.is_ok();
+        let exit = results.conclude(given, ended.as_ref().ok().and_then(Option::as_ref));
         ended
             .map(|_| exit)
             .map_err(|error| Fail::new(Exit::Failed, "rollout stopped").because(error))

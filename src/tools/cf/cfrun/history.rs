@@ -1,4 +1,4 @@
-//! `--history` and `--rollback`: the pushes of this master, and restoring an earlier one.
+//! `--history`, and the options that name a push.
 
 use std::io;
 
@@ -6,10 +6,9 @@ use bstr::{BString, ByteSlice};
 use serde_json::json;
 
 use super::role;
-use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
+use dsau_base::diag::{Exit, Fail, Out, harmless};
 use dsau_base::sys::Paths;
-use dsau_master::PushLock;
-use dsau_master::pushes::{Push, PushLog, Retention, git_repository};
+use dsau_master::pushes::{Push, PushLog};
 
 /// Paths of one push in the list.
 const MAX_PATHS: usize = 3;
@@ -19,15 +18,9 @@ pub struct HistoryOptions {
     /// On a master: list the pushes, or show what this one changed
     #[arg(long, value_name = "PUSH", value_parser = clap::value_parser!(u64).range(1..))]
     history: Option<Option<u64>>,
-    /// On a master: restore the files as they were before the last push, or at this one, and push them
+    /// On a master: withdraw the last push, or all after this one, and restore the working tree
     #[arg(long, value_name = "PUSH", value_parser = clap::value_parser!(u64).range(1..))]
-    rollback: Option<Option<u64>>,
-}
-
-impl HistoryOptions {
-    pub fn is_rollback(&self) -> bool {
-        self.rollback.is_some()
-    }
+    pub rollback: Option<Option<u64>>,
 }
 
 fn cannot(what: &str) -> impl Fn(io::Error) -> Fail {
@@ -112,53 +105,6 @@ fn as_text(push: &Push) -> String {
         &push.outcome
     };
     format!("{:>4}  {at}  {}  {what}; {outcome}", push.number, push.user)
-}
-
-/// Restores the tree for `--rollback`; gives the number of the push that it is taken from.
-pub fn roll_back(options: &HistoryOptions, paths: &Paths, lock: Option<&PushLock>, for_all: bool) -> Result<u64, Fail> {
-    let Some(number) = options.rollback else {
-        return Ok(0);
-    };
-    let log = open(paths)?;
-    let lock = lock.ok_or_else(|| Fail::new(Exit::Failed, "cannot lock the master's records"))?;
-    let target = match number {
-        Some(number) => number,
-        None => log
-            .before_last(for_all)
-            .map_err(cannot("cannot read the push history"))?
-            .ok_or_else(|| {
-                Fail::new(Exit::Failed, "there is no earlier push to roll back to").hint("cfrun --history lists them")
-            })?,
-    };
-    let failed = format!("cannot restore the files of push {target}");
-    // Saves edits that were not pushed, which would be lost otherwise.
-    if log
-        .unpushed()
-        .map_err(cannot(&failed))?
-        .is_some_and(|changes| !changes.is_empty())
-    {
-        let push = Push {
-            outcome: "edited and not pushed".into(),
-            ..lock.entry()
-        };
-        let number = log
-            .freeze(Retention::History)
-            .and_then(|tree| log.record(push, &tree))
-            .map_err(cannot(&failed))?;
-        stderr_line(&format!("cfrun: edits since the last push are saved as {number}"));
-    }
-    let changed = log.restore(target).map_err(cannot(&failed))?;
-    stderr_line(&format!(
-        "cfrun: restored the files of push {target}, {} changed",
-        changed.len()
-    ));
-    for path in changed.iter().take(20) {
-        stderr_line(&format!("  {}", harmless(path).as_bstr()));
-    }
-    if git_repository(&paths.master()).is_some() {
-        stderr_line("  hint: the tree is under git: commit the restored files");
-    }
-    Ok(target)
 }
 
 /// Whether an option of the agent makes a dry run.

@@ -79,6 +79,18 @@ impl Outcome {
         true
     }
 
+    /// Counts a host as failed that was counted before.
+    pub fn relapse(&mut self, number: usize, host: &CfrunHost, result: &CallResult) {
+        if self.failed.contains(&number) {
+            self.failed.retain(|failed| *failed != number);
+            self.kinds.entry(FailureKind::Failed).and_modify(|count| *count -= 1);
+        } else {
+            self.done = self.done.saturating_sub(1);
+            self.done_changed = self.done_changed.saturating_sub(1);
+        }
+        self.add(number, host, result);
+    }
+
     /// Sorts everything by host. To be called when all results are there.
     pub fn finish(&mut self) {
         self.failed.sort_unstable();

@@ -26,6 +26,8 @@ pub enum Form {
     Text,
     /// What would change, under the names of the hosts; nothing of hosts where nothing would.
     Preview,
+    /// The same for a real run, with what commands and alerts have printed.
+    Changes,
     /// Nothing but the output.
     Bare,
     /// One object a line.
@@ -74,12 +76,12 @@ pub struct Printer<'a> {
 impl<'a> Printer<'a> {
     pub fn new(form: Form, hosts: &'a [&'a CfrunHost]) -> Self {
         Printer {
+            preview: Preview::new(form == Form::Changes),
             form,
             hosts,
             out: Out::stdout(),
             held: Vec::new(),
             size: 0,
-            preview: Preview::default(),
             show_private: false,
         }
     }
@@ -106,6 +108,11 @@ impl<'a> Printer<'a> {
                 if result.report.as_ref().is_none_or(|report| report.has_changed()) {
                     self.preview.add(number, &result.lines, self.show_private);
                 }
+                Ok(())
+            }
+            Form::Changes => {
+                result.lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
+                self.preview.add(number, &result.lines, self.show_private);
                 Ok(())
             }
             Form::Text => {

@@ -2,14 +2,18 @@
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::calls::{CallResult, FailureKind, Progress};
 use super::outcome::{Outcome, names};
 use super::output::Printer;
+use super::revisions::{self, Revisions};
 use super::{Options, folded};
 use crate::tools::fan::output::progress::ProgressLine;
 use dsau_base::diag::{Exit, stderr_line};
 use dsau_base::hosts::CfrunHost;
+use dsau_base::text::counted;
 use dsau_master::attempts::{self, Attempt, Attempts};
 use dsau_master::fleet::Archive;
 use dsau_master::rollout::{Event, Stopped};
@@ -30,6 +34,11 @@ pub struct Results<'a> {
     push: u64,
     unsaved: Attempts,
     skipped: Vec<usize>,
+    /// With staging, except in a dry run.
+    pub revisions: Option<Revisions<'a>>,
+    pub has_closing_line: bool,
+    /// For each host: whether its last call has ended.
+    finished: Arc<[AtomicBool]>,
 }
 
 impl<'a> Results<'a> {
@@ -52,7 +61,14 @@ impl<'a> Results<'a> {
             push,
             unsaved: Attempts::new(),
             skipped: Vec::new(),
+            revisions: None,
+            has_closing_line: false,
+            finished: hosts.iter().map(|_| AtomicBool::new(false)).collect(),
         }
+    }
+
+    pub fn finished(&self) -> Arc<[AtomicBool]> {
+        Arc::clone(&self.finished)
     }
 
     pub fn call(&mut self, progress: Progress<CallResult>) {
@@ -82,10 +98,14 @@ impl<'a> Results<'a> {
         {
             ::log::info!("cannot store the report of {}: {error}", host.name);
         }
+        if let Some(revisions) = &mut self.revisions {
+            revisions.add(number, result);
+        }
+        self.finished[number].store(result.failure.is_none(), Ordering::Relaxed);
         self.unsaved.insert(attempts::key(host), Attempt::of(result, self.push));
     }
 
-    pub fn rollout(&mut self, event: Event<'_>) {
+    pub fn observe(&mut self, event: Event<'_>) {
         match event {
             Event::Call(progress) => self.call(progress),
             Event::Skipped(number, result) => {
@@ -94,21 +114,43 @@ impl<'a> Results<'a> {
                 self.outcome.add(number, self.hosts[number], &result);
                 self.gauge.done(number, false);
             }
+            Event::OldHosts(hosts) => revisions::warn_of_old_hosts(self.hosts, hosts, true),
             Event::Batch(number, count, hosts) => {
                 self.flush();
-                if number == 1 && !self.skipped.is_empty() {
-                    self.skipped.sort_unstable();
-                    stderr_line(&format!(
-                        "cfrun: skipping {}: no answer",
-                        names(self.hosts, &self.skipped)
-                    ));
+                let mut skipped = std::mem::take(&mut self.skipped);
+                if !skipped.is_empty() {
+                    skipped.sort_unstable();
+                    stderr_line(&format!("cfrun: skipping {}: no answer", names(self.hosts, &skipped)));
                 }
                 stderr_line(&format!(
                     "cfrun: batch {number} of {count}: {}",
                     names(self.hosts, hosts)
                 ));
             }
+            Event::Untested(hosts) => {
+                self.flush();
+                let hosts = names(self.hosts, hosts);
+                stderr_line(&format!(
+                    "cfrun: the revision changes nothing on {hosts}, so the first batch goes on"
+                ));
+            }
+            Event::Pausing(time) => {
+                self.flush();
+                let time = counted(time.as_secs(), "second");
+                stderr_line(&format!("cfrun: waiting {time} before checking the hosts again"));
+            }
+            Event::Relapsed(number, failure) => {
+                let result = CallResult {
+                    failure: Some(failure),
+                    ..CallResult::default()
+                };
+                self.record(number, &result);
+                self.outcome.relapse(number, self.hosts[number], &result);
+            }
             Event::Stopping(bad) => {
+                self.finished
+                    .iter()
+                    .for_each(|flag| flag.store(false, Ordering::Relaxed));
                 self.flush();
                 stderr_line(&format!(
                     "cfrun: {} failed; rolling back the revision",
@@ -153,7 +195,8 @@ impl<'a> Results<'a> {
     /// Prints the failures and the summary.
     pub fn conclude(&self, options: &Options, stopped: Option<&Stopped>) -> Exit {
         let total = self.hosts.len() + self.missing.len();
-        if !options.preview && (options.summary || (total > 1 && io::stderr().is_terminal())) {
+        if !options.preview && (options.summary || (total > 1 && io::stderr().is_terminal() && !self.has_closing_line))
+        {
             stderr_line(&format!("cfrun: {}", self.summary()));
             if let Some(policies) = self.outcome.policies(self.hosts) {
                 stderr_line(&format!("cfrun: {policies}"));
@@ -169,10 +212,12 @@ impl<'a> Results<'a> {
             .iter()
             .map(|number| self.hosts[*number].name.as_str());
         let failed: Vec<&str> = failed.chain(self.missing.iter().map(String::as_str)).collect();
-        if let Some(stopped) = stopped {
-            self.print_stop(stopped);
+        if let Some((revisions, stopped)) = self.revisions.as_ref().zip(stopped) {
+            revisions.print_stop(stopped);
             return Exit::Failed;
-        } else if options.preview {
+        }
+        self.revisions.iter().for_each(Revisions::print_remains);
+        if options.preview {
             stderr_line(&format!("cfrun: {}", self.outcome.preview(total)));
         } else if !failed.is_empty() {
             stderr_line(&format!(
@@ -181,30 +226,13 @@ impl<'a> Results<'a> {
                 folded(&failed)
             ));
         }
+        if let Some(revisions) = self.revisions.as_ref().filter(|_| self.has_closing_line) {
+            stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.summary()));
+        }
         if options.exit_status && !failed.is_empty() {
             Exit::Failed
         } else {
             Exit::Done
         }
-    }
-
-    fn print_stop(&self, stopped: &Stopped) {
-        let untouched = match stopped.untouched {
-            1 => "1 host was".to_string(),
-            count => format!("{count} hosts were"),
-        };
-        stderr_line(&format!("cfrun: rollout stopped; {untouched} not touched"));
-        for (hosts, state) in [
-            (&stopped.returned, "back on the previous revision"),
-            (&stopped.pending, "not reverted yet; 'cfrun --retry' calls them again"),
-        ] {
-            if !hosts.is_empty() {
-                stderr_line(&format!("  {}: {state}", names(self.hosts, hosts)));
-            }
-        }
-        for promise in &stopped.irreversible {
-            stderr_line(&format!("  not undone: {}", dsau_base::log::clean(promise)));
-        }
-        stderr_line("  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'");
     }
 }

@@ -1,11 +1,16 @@
-//! The error for a command of the master that is typed on another machine.
+//! Whether this machine may push now, and the error for a command of the master that is typed on another machine.
 
+use std::io;
+
+use super::operator;
 use crate::tools::cf::policy_check;
-use dsau_base::diag::{Exit, Fail};
+use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_base::sys::process::PUSHED;
 use dsau_cluster::control::running_on;
 use dsau_cluster::engine::{Engine, LocalRunner};
-use dsau_master::{Master, NotMaster};
+use dsau_master::staging::{self, StagingError};
+use dsau_master::{Master, NotMaster, PushLock};
 
 /// This machine as the master, or an error that says where to run the command.
 pub fn master(paths: &Paths) -> Result<Master, Fail> {
@@ -33,5 +38,38 @@ pub fn refusal(paths: &Paths, role: NotMaster) -> Fail {
             },
             Err(_) => fail.hint("the cluster is not running here; 'cmviewcl -p csync' on another node names the owner"),
         },
+    }
+}
+
+/// This machine, if the call is that of a master. Fails on a standby, whose call would be neither checked nor recorded.
+pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
+    let has_own_policy = std::env::var_os("CFINPUTS").is_some() || !paths.records().starts_with(paths.work());
+    match Master::find(paths) {
+        _ if has_own_policy => Ok(None),
+        Err(NotMaster::Standby) => Err(refusal(paths, NotMaster::Standby)),
+        found => Ok(found.ok()),
+    }
+}
+
+/// Waits for other pushes. `None`: the records cannot be written, which prevents a push only with staging.
+pub fn lock(master: &Master, purpose: &str) -> Result<Option<PushLock>, Fail> {
+    let mut wait = |holder: &str| {
+        // An agent that a push has started would wait for that push.
+        let waits = std::env::var_os(PUSHED).is_none();
+        if waits {
+            stderr_line(&format!("cfrun: waiting for another push: {holder}"));
+        }
+        waits
+    };
+    match PushLock::acquire(master, purpose, &mut wait) {
+        Ok(lock) => Ok(Some(lock)),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Err(Fail::new(Exit::Failed, "another push is running").because(error))
+        }
+        Err(error) if staging::is_enabled(master) => Err(operator::failed(StagingError::from(error).into())),
+        Err(error) => {
+            operator::unrecorded(&error);
+            Ok(None)
+        }
     }
 }

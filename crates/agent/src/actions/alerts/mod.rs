@@ -15,6 +15,7 @@ pub static ACTION: Action = Action {
     operator: "alert",
     expand: action::whole,
     work: Work::Each(run),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

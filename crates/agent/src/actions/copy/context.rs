@@ -289,7 +289,7 @@ impl<'c> CopyContext<'c> {
             if run.effects.state.undo().is_watched(&place.path) {
                 return Ok(());
             }
-            return fsx::save(dir, name, &backup).map(|_| ());
+            return run.effects.back_up(place, &backup);
         }
         run.effects.with_undo_of_move((dir, name, &place.path), &aside, || {
             dir.rename(name, dir, saved.as_bstr())

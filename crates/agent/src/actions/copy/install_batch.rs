@@ -165,6 +165,9 @@ impl InstallBatch {
             if let Some(expected) = file.report.expected.take() {
                 let place = &file.place;
                 file.logged = Some(undo.record_expected(&place.dir, place.name(), &place.path, expected));
+                if let Some(backup) = file.backup.as_ref().filter(|_| file.is_replacement()) {
+                    undo.record_backup(&place.dir, backup);
+                }
             }
         }
         undo.flush();
@@ -287,12 +290,17 @@ impl InstallBatch {
 }
 
 impl BatchFile {
+    /// Whether an object has its name. The one that the plan saw may be gone by now.
+    fn is_replacement(&self) -> bool {
+        let seen = self.logged.as_ref().and_then(PendingChange::seen);
+        !matches!(seen.map_or_else(|| self.place.look(), Ok), Ok(None))
+    }
+
     /// Keeps the file that is replaced, where the rule says so. After an error it must not be replaced.
     fn back_up(&mut self) -> io::Result<()> {
         self.logged.as_ref().map_or(Ok(()), PendingChange::check)?;
         if let Some(backup) = &self.backup
-            // It may be gone by now.
-            && self.logged.as_ref().and_then(PendingChange::seen).map_or_else(|| self.place.look(), Ok)?.is_some()
+            && self.is_replacement()
         {
             let saved = fsx::save_unsynced(&self.place.dir, self.place.name(), backup)?;
             let moved = saved.moved.clone();

@@ -44,10 +44,11 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::run::PlannedSource;
+use crate::run::{PlannedSource, StopReason};
+use crate::trial::Entered;
 use crate::{Action, BadAttr, BytesPath, Job, OpenOptions, Outcome, Query, Run, Work};
-use dsau_policy::{Rule, Section};
-use dsau_transfer::fsx::{Local, Source, SourceError};
+use dsau_policy::{Phase, Rule, Section};
+use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
 use options::CopyOptions;
 
 /// Waits before a server that ended an open connection is tried again. Another node of its cluster answers at once, cfservd
@@ -60,6 +61,7 @@ pub static ACTION: Action = Action {
     operator: "copy",
     expand,
     work: Work::Each(run),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 
@@ -200,20 +202,49 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
     })
 }
 
+/// Begins the generation of a revision, before anything is copied from it.
+fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
+    let (options, effects, number) = (run.query.options, &mut run.effects, revision.number);
+    if effects.dry || !options.applies_revision() {
+        effects.state.trial.see(revision);
+        return true;
+    }
+    if effects.stop == Some(StopReason::Withdrawal) {
+        return false;
+    }
+    let (undo, is_first) = (effects.state.undo(), effects.state.trial.revision().is_none());
+    match effects
+        .state
+        .trial
+        .enter(&run.query.paths.state(), revision, &undo, options)
+    {
+        Ok(Entered::Apply) => {
+            if is_first && run.query.phase == Phase::Main {
+                run.follow_withdrawal();
+            }
+            return true;
+        }
+        Ok(Entered::ApplyUnrecorded(error)) => {
+            effects.report.error(format_args!(
+                "Cannot record the changes of revision {number}, so it cannot be reverted exactly: {error}"
+            ));
+            return true;
+        }
+        Ok(Entered::WithdrawFirst) => effects.stop = Some(StopReason::Withdrawal),
+        Err(error) => {
+            effects
+                .report
+                .error(format_args!("Cannot copy from revision {number}: {error}"));
+            run.copy_failed(job);
+        }
+    }
+    false
+}
+
 /// Copies, and begins again when the server ends an open connection.
 fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut dyn Source, from: &Path, to: &Path) {
-    if let Some(revision) = source.revision() {
-        let (options, undo) = (run.query.options, run.effects.state.undo());
-        let trial = &mut run.effects.state.trial;
-        // A method, or a policy that somebody runs by hand, does not apply the revision.
-        if run.effects.dry || (options.is_named() && !options.pushed) {
-            trial.see(revision);
-        } else if let Err(error) = trial.enter(&run.query.paths.state(), revision, &undo, &options.program) {
-            run.effects
-                .report
-                .error(format_args!("Cannot copy from revision {}: {error}", revision.number));
-            return run.copy_failed(job);
-        }
+    if source.revision().is_some_and(|revision| !may_copy(run, job, revision)) {
+        return;
     }
     let mut delays = RETRIES.iter();
     let mut disconnected = false;

@@ -16,6 +16,7 @@ use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run};
+use dsau_policy::Phase;
 use dsau_transfer::fsx::{Dir, Kind, Select, Source, SourceError, any_matches};
 
 /// Links that lead to links are followed this far.
@@ -132,6 +133,13 @@ pub(super) fn copy(
     }
     if is_tree && matches!(copy.destination, Destination::Missing(_)) {
         copy.report_missing(run, top, &copy.target_path("".into()));
+    }
+    let (inputs, to) = (run.query.paths.inputs(), copy.destination.path());
+    if run.query.phase == Phase::Update && (to.starts_with(&inputs) || inputs.starts_with(to)) {
+        let paths = items.iter().map(|item| join(to, item.rel.as_bstr()));
+        for path in paths.filter(|path| path.starts_with(&inputs)) {
+            run.effects.state.trial.note_fetched(path);
+        }
     }
     let wanted = plan(run, &copy, &items);
     if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {

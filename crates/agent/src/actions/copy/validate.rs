@@ -11,7 +11,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::context::CopyContext;
 use crate::check::{self, Exit, Failed};
 use crate::{BytesPath, Run};
-use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted};
+use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted, digest_of};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -21,6 +21,8 @@ pub(super) fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, t
     let Err(failed) = check(copy, &file, &place.path) else {
         return true;
     };
+    let content = place.dir.read(temp).and_then(digest_of).unwrap_or_default();
+    run.effects.state.trial.note_refusal(&place.path, &content);
     let _ = place.dir.unlink(temp);
     report(run, copy, &place.path, &failed);
     false

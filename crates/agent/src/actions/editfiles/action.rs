@@ -23,6 +23,7 @@ pub static ACTION: Action = Action {
     operator: "editfile",
     expand: whole,
     work: Work::All(work),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

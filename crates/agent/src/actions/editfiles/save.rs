@@ -62,6 +62,7 @@ pub fn take_back(run: &mut Run<'_>, place: &Place) {
 /// Replaces the file, with entries in the undo log.
 fn write(run: &mut Run<'_>, place: &Place, content: &[u8], wanted: &Wanted, keep: Option<&Backup>) -> io::Result<()> {
     let (undo, old) = (run.effects.undo(), run.effects.object_at(&place.dir, place.name()));
+    keep.inspect(|keep| undo.record_backup(&place.dir, keep));
     let begun = undo.record_replacement(&place.dir, place.name(), &place.path);
     let saved = begun
         .check()
@@ -288,6 +289,8 @@ impl EditWorld for Machine<'_, '_, '_> {
             .effects
             .report
             .inform(format_args!("Running command: {command} {path} {class}"));
+        let program = || format!("editfiles script {}", program_of(&command.to_string()));
+        self.run.effects.state.trial.note_irreversible(program);
         let place = disk.place;
         let before = place.look()?;
         let outcome = script(self.run, options, command, path.as_bstr(), class.as_bstr())?;

@@ -21,6 +21,7 @@ pub static ADDMOUNTS: Action = Action {
     operator: "mount",
     expand,
     work: Work::Each(work),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

@@ -100,6 +100,9 @@ impl FstabFile {
             repository: run.query.repository(None),
             ..Backup::beside(&self.place.path)
         });
+        if let Some(keep) = &keep {
+            run.effects.undo().record_backup(&self.place.dir, keep);
+        }
         let (dir, name) = (&self.place.dir, self.place.name());
         run.effects
             .with_undo((dir, name, &self.place.path), || {

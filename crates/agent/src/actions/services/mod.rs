@@ -18,6 +18,7 @@ pub static ACTION: Action = Action {
     operator: "services",
     once: true,
     work: Work::All(work),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 
@@ -113,6 +114,9 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         let mut watch =
             watch.unwrap_or_else(|| Watch::open(&run.query.paths.state(), &key, spec.scope(run.query.paths)));
         let is_pending = !warns && watch.is_pending();
+        if !warns {
+            run.effects.state.trial.note_service(&spec);
+        }
         let mut result = None;
         for job in &jobs {
             // `IfElapsed` must not delay a reload, or hide a failure.

@@ -18,6 +18,7 @@ pub static ACTION: Action = Action {
     section: Section::Tidy,
     operator: "tidy",
     work: Work::Each(work),
+    is_reversible: true,
     ..Action::DEFAULT
 };
 

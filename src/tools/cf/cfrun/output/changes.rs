@@ -1,4 +1,4 @@
-//! Reads the changes of one host from the output of `cfagent --dry-run --diff --json`.
+//! Reads the changes of one host from the output of `cfagent --diff --json`.
 
 use std::collections::HashSet;
 
@@ -40,8 +40,11 @@ pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
 }
 
 /// `is_private` judges the paths in diffs of older agents, which do not mark private content. Their lines are hidden.
-pub(super) fn blocks(lines: &[BString], is_private: &dyn Fn(&str) -> bool) -> Vec<Block> {
-    let mut reader = Reader::default();
+pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str) -> bool) -> Vec<Block> {
+    let mut reader = Reader {
+        is_real,
+        ..Reader::default()
+    };
     for line in lines {
         match event_of(line) {
             Some(event) => reader.event(&event),
@@ -50,6 +53,22 @@ pub(super) fn blocks(lines: &[BString], is_private: &dyn Fn(&str) -> bool) -> Ve
     }
     reader.end_diff();
     let mut blocks = reader.blocks;
+    // A real run prints its diffs only as text, in which it hides private content.
+    for (path, lines) in reader.diffs.iter().filter(|_| is_real) {
+        let is_of_file = |block: &&mut Block| {
+            block
+                .title
+                .strip_prefix(path)
+                .is_some_and(|rest| rest.starts_with(": c"))
+        };
+        if let Some(block) = blocks
+            .iter_mut()
+            .filter(is_of_file)
+            .find(|block| block.lines.is_empty())
+        {
+            block.lines.clone_from(lines);
+        }
+    }
     let unclaimed = reader
         .diffs
         .into_iter()
@@ -74,6 +93,7 @@ pub(super) fn blocks(lines: &[BString], is_private: &dyn Fn(&str) -> bool) -> Ve
 struct Reader {
     blocks: Vec<Block>,
     has_events: bool,
+    is_real: bool,
     /// Actions that describe their changes in events, and their objects.
     described: HashSet<String>,
     objects: HashSet<String>,
@@ -115,7 +135,29 @@ impl Reader {
             if is_main && has_changed && !self.described.contains(text("action")) && !lines.is_empty() {
                 let title = String::new();
                 self.blocks.push(Block { title, lines });
+            } else if self.is_real && text("outcome") != "failed" {
+                self.add_output(text("action"), lines);
             }
+        }
+    }
+
+    /// Keeps what a command or an alert has printed. Failures are listed at the end of the push.
+    fn add_output(&mut self, action: &str, mut lines: Vec<BString>) {
+        let is_progress = |line: &BString| {
+            line.is_empty()
+                || ["Executing script ", "Finished script "]
+                    .iter()
+                    .any(|text| line.starts_with_str(text))
+        };
+        lines.retain(|line| !is_progress(line));
+        match (action, self.blocks.last_mut()) {
+            _ if lines.is_empty() => {}
+            ("shellcommands", Some(command)) => command.lines.extend(lines),
+            ("alerts", _) => self.blocks.push(Block {
+                title: String::new(),
+                lines,
+            }),
+            _ => {}
         }
     }
 

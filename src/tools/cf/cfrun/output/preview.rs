@@ -1,4 +1,4 @@
-//! The preview of a push: each distinct change once, under the names of its hosts.
+//! A push or its preview: each distinct change once, under the names of its hosts.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -31,6 +31,8 @@ struct Seen {
 pub(super) struct Preview {
     changes: HashMap<Block, Seen>,
     size: usize,
+    /// The changes were made.
+    is_real: bool,
     private_names: OnceCell<HashSet<BString>>,
 }
 
@@ -41,6 +43,13 @@ fn insert(changes: &mut HashMap<Block, Seen>, block: Block, numbers: &[usize], p
 }
 
 impl Preview {
+    pub fn new(is_real: bool) -> Preview {
+        Preview {
+            is_real,
+            ..Preview::default()
+        }
+    }
+
     /// Takes the output of a host's agent.
     pub fn add(&mut self, number: usize, lines: &[BString], show_private: bool) {
         let is_private = |path: &str| {
@@ -51,7 +60,10 @@ impl Preview {
                     .get_or_init(private_names)
                     .contains(name.as_bytes().as_bstr())
         };
-        for (position, mut block) in changes::blocks(lines, &is_private).into_iter().enumerate() {
+        for (position, mut block) in changes::blocks(lines, self.is_real, &is_private)
+            .into_iter()
+            .enumerate()
+        {
             if !self.changes.contains_key(&block) {
                 self.size += block.lines.iter().map(|line| line.len()).sum::<usize>();
                 if self.size > MAX_HELD {
@@ -72,9 +84,9 @@ impl Preview {
         }
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(numbers, _)| std::cmp::Reverse(numbers.len()));
-        let mut out = Vec::new();
+        let (mut out, verb) = (Vec::new(), if self.is_real { "changed" } else { "would change" });
         for (numbers, mut blocks) in groups {
-            out.extend(format!("{} would change:\n", names(hosts, &numbers)).bytes());
+            out.extend(format!("{} {verb}:\n", names(hosts, &numbers)).bytes());
             blocks.sort_by(|(one, a), (other, b)| (one, &a.title, &a.lines).cmp(&(other, &b.title, &b.lines)));
             for (_, block) in blocks {
                 let title = Some(("  ", block.title.as_bytes())).filter(|_| !block.title.is_empty());

@@ -1,0 +1,100 @@
+//! The main phase after withdrawn revisions were reverted. A dry run shows what the revert would do, and its rules see the files
+//! as that would leave them.
+
+use std::io::{self, Read};
+
+use bstr::{ByteSlice, ByteVec};
+
+use super::conflicts::Permissions;
+use super::{Effects, NewObject, Run};
+use crate::event::ChangeKind;
+use crate::report::Level;
+use crate::undo::{NetChange, ObjectState};
+use crate::{diff, trial};
+use dsau_transfer::fsx::digest_of;
+
+impl Run<'_> {
+    /// Lets the rules react to the files that a withdrawal has restored, as they do to those that they change. To be called before
+    /// the first rule of the main phase, or when that phase is the first to reach the master.
+    pub fn follow_withdrawal(&mut self) {
+        if self.query.options.dry_run {
+            return self.plan_withdrawal();
+        }
+        let undo = self.effects.state.undo();
+        for class in self.effects.state.trial.begin_main(&undo) {
+            self.define(class.as_bstr());
+            self.effects.state.triggers.classes.insert(class);
+        }
+    }
+
+    fn plan_withdrawal(&mut self) {
+        let effects = &mut self.effects;
+        let served = effects.state.trial.revision();
+        let (withdrawal, files) = trial::preview(self.query.paths, &self.query.options.withdraw, served);
+        for number in &withdrawal.revisions {
+            effects
+                .report
+                .say(Level::Silent, format_args!("Need to revert revision {number}"));
+        }
+        for change in &files {
+            let path = change.path();
+            effects
+                .report
+                .say(Level::Silent, format_args!("Need to revert {}", path.display()));
+            if let Err(error) = effects.plan_revert(change) {
+                effects.changed(path.display(), ChangeKind::Changed, format_args!("not undone: {error}"));
+            }
+        }
+        for (object, kind) in &withdrawal.changes {
+            effects.changed(object, *kind, "");
+        }
+        for line in &withdrawal.remains {
+            effects
+                .report
+                .say(Level::Silent, format_args!("Would not be undone: {line}"));
+            effects.changed("not undone", ChangeKind::Changed, line);
+        }
+    }
+}
+
+impl Effects<'_> {
+    fn plan_revert(&mut self, change: &NetChange) -> io::Result<()> {
+        let path = change.path();
+        let Some(was) = change.was().rights() else {
+            self.plan_removal(&path);
+            return Ok(());
+        };
+        let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
+        let now = self.files.node(&path)?;
+        match (change.was(), now) {
+            (kind, Some(now))
+                if change.is_of_permissions() || matches!(kind, ObjectState::Dir(_)) && now.meta.is_dir() =>
+            {
+                self.attributes_changed(&path, &now.meta, Permissions(was.mode, was.uid, was.gid));
+                Ok(())
+            }
+            (ObjectState::File(file), now) => {
+                let old = || change.old_content().ok_or(io::ErrorKind::NotFound);
+                let mut content = Vec::new();
+                old()?.take(diff::MAX_SIZE + 1).read_to_end(&mut content)?;
+                let modes = [was.mode, now.as_ref().map_or(was.mode, |now| now.meta.mode())];
+                let current = now.and_then(|now| now.open().ok().flatten());
+                let lines = if self.shows_diffs {
+                    diff::with_file(&path, current, &content)
+                } else {
+                    Vec::new()
+                };
+                let shown = self.show_diff(&path, lines, &modes);
+                let mut new = owned(NewObject::file(was.mode, content));
+                new.content.take_if(|content| content.len() as u64 != file.size);
+                (new.size, new.digest, new.mtime) = (file.size, Some(digest_of(old()?)?), Some(file.mtime()));
+                self.plan_showing(&path, new, shown)
+            }
+            (ObjectState::Link { target, .. }, _) => self.plan_object(
+                &path,
+                owned(NewObject::link(Vec::unescape_bytes(target).as_slice().into())),
+            ),
+            _ => self.plan_object(&path, owned(NewObject::directory(was.mode))),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The revisions that this host has applied, and the way back. A generation is one revision as one push gave it to the host. It
+//! has a journal of what it changed; a stopped rollout, an expired trial and a rollback all revert that journal. See
+//! share/doc/rollout.md.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `state` | the life of a generation, as a pure state machine |
+//! | `record` | what a generation has done besides changing files |
+//! | `stack` | the generations on the disk, their lock and their limits |
+//! | `import` | the trial of version 0.3 |
+//! | `session` | a run's part in its generation: [`Trial`] |
+//! | `withdraw` | reverting generations |
+//! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
+
+mod confirm;
+mod import;
+mod record;
+mod session;
+mod stack;
+mod state;
+mod withdraw;
+
+pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
+pub use session::RevisionOutcome;
+pub(crate) use session::{Entered, PromiseEnd, Trial, resume};
+pub(crate) use stack::has_revision;
+pub use stack::{Leftovers, is_pending};
+pub use withdraw::Withdrawal;
+pub(crate) use withdraw::{is_due, preview, withdraw};

@@ -1,0 +1,122 @@
+//! What a generation has done besides changing files, and what its runs have shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bstr::BString;
+use serde::{Deserialize, Serialize};
+
+use crate::services::Spec;
+use dsau_base::sys::process::{Argv, Command};
+
+/// The limit of a repeated command that has none of its own.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// By their keys.
+    pub services: BTreeMap<String, Service>,
+    /// Commands that changed files triggered. They load the old files after a revert.
+    pub commands: Vec<SavedCommand>,
+    /// The classes that its changes defined, escaped. The run after a revert has them too.
+    pub classes: BTreeSet<String>,
+    /// What a revert does not take back: `packages nginx`.
+    pub irreversible: BTreeSet<String>,
+    /// A run has gone through the whole policy.
+    pub is_applied: bool,
+    /// Its journal is full, and records no further runs.
+    pub is_closed: bool,
+    /// It has changed something on this host besides the policy, and so was tested here.
+    pub has_effect: bool,
+    /// Digests of the promises that have succeeded. What they change from now on is drift.
+    pub settled: BTreeSet<u64>,
+    /// The same for earlier generations.
+    pub inherited: BTreeSet<u64>,
+    /// Digests of the promises that failed when they last ran.
+    pub failing: BTreeSet<u64>,
+    /// The same at the end of the generation before; `None` if that is unknown.
+    pub failed_before: Option<BTreeSet<u64>>,
+    /// Why its last run does not allow a confirmation.
+    pub objection: Option<String>,
+    /// The policy files that the update phase of its first run covered.
+    pub fetched: BTreeSet<PathBuf>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Service {
+    pub spec: Spec,
+    /// The class of its rule has held.
+    pub applies: bool,
+    /// Whether it was running and enabled before the generation acted on it; `None` if it has not.
+    pub before: Option<(bool, Option<bool>)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct SavedCommand {
+    pub line: Vec<u8>,
+    shell: bool,
+    timeout: Option<Duration>,
+    umask: Option<u32>,
+    uid: Option<u32>,
+    gid: Option<u32>,
+    chdir: Option<PathBuf>,
+    chroot: Option<PathBuf>,
+    #[serde(default)]
+    background: bool,
+}
+
+impl SavedCommand {
+    pub fn of(line: &[u8], command: &Command) -> SavedCommand {
+        SavedCommand {
+            line: line.to_vec(),
+            shell: matches!(command.argv, Argv::Shell(_)),
+            timeout: command.timeout,
+            umask: command.umask,
+            uid: command.uid,
+            gid: command.gid,
+            chdir: command.chdir.clone(),
+            chroot: command.chroot.clone(),
+            background: command.background,
+        }
+    }
+
+    pub fn command(&self) -> Command {
+        let line = BString::from(self.line.clone());
+        Command {
+            timeout: self.timeout.or(Some(COMMAND_TIMEOUT)).filter(|_| !self.background),
+            umask: self.umask,
+            uid: self.uid,
+            gid: self.gid,
+            chdir: self.chdir.clone(),
+            chroot: self.chroot.clone(),
+            background: self.background,
+            search_path: true,
+            ..Command::new(Argv::from_line(line.as_ref(), self.shell))
+        }
+    }
+}
+
+impl Record {
+    /// The record with which the next generation begins.
+    pub fn successor(&self) -> Record {
+        /// Older digests are dropped beyond that.
+        const MAX_INHERITED: usize = 50_000;
+        let mut inherited = self.settled.clone();
+        let room = MAX_INHERITED.saturating_sub(inherited.len());
+        inherited.extend(self.inherited.iter().take(room));
+        Record {
+            inherited,
+            failed_before: self.is_applied.then(|| self.failing.clone()),
+            ..Record::default()
+        }
+    }
+}
+
+impl Service {
+    /// Whether the generation has started or reloaded it.
+    pub fn is_loaded(&self) -> bool {
+        self.before.is_some() && self.spec.running
+    }
+}

@@ -1,0 +1,51 @@
+//! What the report of a run says about trials and withdrawals.
+
+use serde::{Deserialize, Serialize};
+
+use super::note::shorten;
+
+const MAX_WITHDRAWN: usize = 4;
+/// Bytes of all lines about what was not undone.
+const MAX_REMAINS: usize = 6 * 1024;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GenerationsReport {
+    /// The revision has changed something on the host, in this run or an earlier one.
+    pub has_effect: bool,
+    /// It has started or reloaded services.
+    pub has_services: bool,
+    /// The oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<Withdrawn>,
+}
+
+/// A generation that the host has reverted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Withdrawn {
+    pub generation: u64,
+    pub revision: u64,
+    /// One line for each thing that was not undone.
+    pub remains: Vec<String>,
+    /// No earlier push was told of it.
+    pub is_new: bool,
+}
+
+impl GenerationsReport {
+    /// Cuts it to its limits, at the expense of the older generations.
+    pub fn shorten(&mut self) {
+        self.withdrawn
+            .drain(..self.withdrawn.len().saturating_sub(MAX_WITHDRAWN));
+        let mut room = MAX_REMAINS;
+        for Withdrawn { remains, .. } in self.withdrawn.iter_mut().rev() {
+            remains.iter_mut().for_each(shorten);
+            let fits = |line: &&String| room.checked_sub(line.len()).map(|left| room = left).is_some();
+            let kept = remains.iter().take_while(fits).count();
+            if kept < remains.len() {
+                remains.truncate(kept);
+                remains.push("and more".into());
+            }
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! A push without staging: the hosts read the working tree, and the history is only a record.
+
+use std::io;
+
+use super::{Kind, Notice, Operator, Prepared, PushError, Request};
+use crate::pushes::Retention;
+use crate::staging::Review;
+
+impl Prepared<'_> {
+    pub(super) fn prepare_live(&mut self, request: &Request<'_>, operator: &mut dyn Operator) -> Result<(), PushError> {
+        let restores = match request.kind {
+            Kind::Rollback(to) => self.restore_live(to, request, operator)?,
+            Kind::Push | Kind::Rerun => 0,
+        };
+        if !(operator.check_policy() || request.is_dry && restores > 0) {
+            return Err(PushError::Policy);
+        }
+        if !request.is_dry
+            && let Err(error) = self.record_live(restores, request, operator)
+        {
+            operator.tell(Notice::Unrecorded(&error));
+        }
+        Ok(())
+    }
+
+    fn record_live(&mut self, restores: u64, request: &Request<'_>, operator: &mut dyn Operator) -> io::Result<()> {
+        let log = self.master.push_log()?;
+        let (before, frozen) = (log.newest()?, log.freeze(Retention::History)?);
+        drop(log);
+        operator.tell(Notice::Review(&Review::of_modes(&before, &frozen)));
+        let left = before.left_on_clients(&frozen);
+        if !left.is_empty() {
+            operator.tell(Notice::LeftOnClients(&left));
+        }
+        self.record(restores, &frozen, request, operator).map(drop)
+    }
+}

@@ -1,0 +1,231 @@
+//! One push from the working tree to the history: check, freeze, plan, call, record. The caller holds the [`PushLock`].
+//!
+//! | file | owns |
+//! |---|---|
+//! | `staged` | preparing a push with staging |
+//! | `live` | the same without staging, where hosts read the working tree |
+//! | `rollback` | restoring the working tree, and preparing a rollback |
+
+mod live;
+mod rollback;
+mod staged;
+
+use std::collections::HashSet;
+use std::io;
+
+use bstr::BString;
+
+use crate::calls::Run;
+use crate::pushes::{Push, TreeState, git_commit};
+use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
+use crate::staging::{Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
+use crate::{Master, PushLock};
+use dsau_transfer::fsx::Revision;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The hosts get the working tree.
+    Push,
+    /// With staging: the hosts run the revisions that they have.
+    Rerun,
+    /// The last push is withdrawn, or all after this one.
+    Rollback(Option<u64>),
+}
+
+/// What the administrator asks for.
+pub struct Request<'a> {
+    pub kind: Kind,
+    pub hosts: &'a [&'a str],
+    /// All hosts of `cfrun.hosts`, and the master.
+    pub managed: &'a [&'a str],
+    /// Also the hosts that are not known yet.
+    pub is_for_all: bool,
+    /// Nothing may change, neither on the hosts nor here.
+    pub is_dry: bool,
+    pub is_rollout: bool,
+    /// Some client is not among the hosts.
+    pub is_partial: bool,
+}
+
+/// Something that a push does only if the administrator agrees.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Doubt {
+    #[error("this push deletes {deleted} of {total} golden files")]
+    MassDeletion { deleted: usize, total: usize },
+    #[error("this push contains the change of revision {}, whose rollout was stopped", .0.revision)]
+    Stopped(StoppedChange),
+}
+
+/// Hosts that go from one revision to another.
+pub struct Move<'a> {
+    pub hosts: Vec<&'a str>,
+    pub from: u64,
+    pub to: u64,
+}
+
+/// What the administrator should know.
+pub enum Notice<'a> {
+    Review(&'a Review),
+    /// A dry run, or a push with a part of a stopped change, goes on despite this.
+    Doubt(&'a Doubt),
+    /// Without staging: golden files that were removed, and stay on the clients.
+    LeftOnClients(&'a [BString]),
+    /// The push goes on without an entry in the history.
+    Unrecorded(&'a io::Error),
+    NoCommit(&'a io::Error),
+    Trouble(&'a dyn std::error::Error),
+    /// Before a rollback acts. Without moves it only restores the working tree.
+    RollingBack(&'a [Move<'a>]),
+    /// Edits that were not pushed are saved under this number.
+    DraftSaved(u64),
+    /// The working tree has the files of this push now, or would have after a real run.
+    Restored(u64, &'a [BString]),
+    Pushing(u64),
+}
+
+/// The administrator, as a push sees them.
+pub trait Operator {
+    /// Whether the policy in the working tree may be pushed.
+    fn check_policy(&mut self) -> bool;
+    fn agrees(&mut self, doubt: &Doubt) -> bool;
+    fn tell(&mut self, notice: Notice<'_>);
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PushError {
+    /// [`Operator::check_policy`] knows why.
+    #[error("the policy cannot be pushed")]
+    Policy,
+    #[error("the policy changed while it was being checked")]
+    PolicyChanged,
+    #[error(transparent)]
+    Refused(Doubt),
+    #[error("cannot read the push history: {0}")]
+    History(#[source] io::Error),
+    #[error(transparent)]
+    Rollback(#[from] RollbackError),
+    #[error(transparent)]
+    Staging(#[from] StagingError),
+}
+
+/// A push that is ready to call its hosts.
+pub struct Prepared<'a> {
+    master: &'a Master,
+    lock: &'a PushLock,
+    staging: Option<Staging<'a>>,
+    /// With staging, unless the hosts keep their revisions. That of a rollout or a dry run is not committed yet.
+    plan: Option<Plan>,
+    /// The number in the history.
+    number: Option<u64>,
+    /// In a dry run: the contents that were stored before.
+    contents: Option<HashSet<String>>,
+}
+
+impl Drop for Prepared<'_> {
+    fn drop(&mut self) {
+        if let (Some(before), Ok(log)) = (&self.contents, self.master.push_log()) {
+            log.drop_contents_since(before);
+        }
+    }
+}
+
+impl<'a> Prepared<'a> {
+    /// Does all that comes before the first call. After an error no host has another revision.
+    pub fn new(
+        (master, lock): (&'a Master, &'a PushLock),
+        staging: Option<Staging<'a>>,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<Self, PushError> {
+        let mut push = Prepared {
+            master,
+            lock,
+            staging: None,
+            plan: None,
+            number: None,
+            contents: None,
+        };
+        let Some(mut staging) = staging else {
+            push.prepare_live(request, operator)?;
+            return Ok(push);
+        };
+        if request.is_dry {
+            push.contents = Some(master.push_log().map_err(PushError::History)?.contents());
+        }
+        push.prepare_staged(&mut staging, request, operator)?;
+        push.staging = Some(staging);
+        Ok(push)
+    }
+
+    /// The number in the history; none for a dry run.
+    pub fn number(&self) -> Option<u64> {
+        self.number
+    }
+
+    pub fn plan(&self) -> Option<&Plan> {
+        self.plan.as_ref()
+    }
+
+    /// With staging: the revision that a host should have after this push.
+    pub fn revision_of(&self, host: &str) -> Option<Revision> {
+        match (&self.plan, &self.staging) {
+            (Some(plan), _) => Some(plan.revision_of(host)),
+            (None, staging) => Some(staging.as_ref()?.targets().revision_of(host)),
+        }
+    }
+
+    /// Calls the hosts, all at once or in batches. `Some`: a rollout was stopped.
+    pub fn call(
+        &mut self,
+        run: &Run<'_>,
+        batches: Option<&Batches>,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Result<Option<Stopped>, RolloutError> {
+        if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
+            return Rollout { run, plan, batches }.run(staging, observe);
+        }
+        let revisions: Vec<_> = run.hosts.iter().map(|host| self.revision_of(&host.name)).collect();
+        let is_pushed = self.number.is_some();
+        let work = |host: usize| match (run.call(host, revisions[host].as_ref()), &revisions[host]) {
+            (result, Some(revision)) if is_pushed => result.expecting(run.hosts[host], revision),
+            (result, _) => result,
+        };
+        let all: Vec<usize> = (0..run.hosts.len()).collect();
+        run.each(&all, &work, &mut |progress| observe(Event::Call(progress)));
+        Ok(None)
+    }
+
+    /// Records the outcome, and drops what the history no longer needs.
+    pub fn conclude(&mut self, outcome: &str, is_stopped: bool) -> Result<(), StagingError> {
+        let Some(number) = self.number else { return Ok(()) };
+        let ended = self.staging.as_mut().map_or(Ok(()), Staging::end_rollback);
+        let in_use = self.staging.as_ref().map(|staging| staging.targets().in_use());
+        let log = self.master.push_log()?;
+        log.conclude(number, outcome, is_stopped)?;
+        log.prune(&in_use.unwrap_or_default())?;
+        ended
+    }
+
+    /// Adds this push of a frozen tree to the history; returns its revision.
+    fn record(
+        &mut self,
+        restores: u64,
+        frozen: &TreeState,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> io::Result<Revision> {
+        let commit = git_commit(self.master.tree()).inspect_err(|error| operator.tell(Notice::NoCommit(error)));
+        let entry = Push {
+            restores,
+            commit: commit.ok().flatten().unwrap_or_default(),
+            // Until it has succeeded.
+            stopped: request.is_rollout,
+            partial: request.is_partial && crate::staging::is_enabled(self.master),
+            ..self.lock.entry()
+        };
+        let log = self.master.push_log()?;
+        let number = log.record(entry, frozen)?;
+        self.number = Some(number);
+        log.revision(number, frozen)
+    }
+}

@@ -1,0 +1,122 @@
+//! A push with staging: the working tree becomes the revision of its hosts.
+
+use super::{Doubt, Kind, Notice, Operator, Prepared, PushError, Request};
+use crate::pushes::TreeState;
+use crate::staging::{Plan, Staging, StagingError};
+use dsau_transfer::fsx::Revision;
+
+impl Request<'_> {
+    /// `None`: all hosts.
+    pub(super) fn named(&self) -> Option<&[&str]> {
+        Some(self.hosts).filter(|_| !self.is_for_all)
+    }
+
+    /// A dry run only reports a doubt.
+    fn settle(&self, doubt: Doubt, operator: &mut dyn Operator) -> Result<(), PushError> {
+        if self.is_dry {
+            operator.tell(Notice::Doubt(&doubt));
+        } else if !operator.agrees(&doubt) {
+            return Err(PushError::Refused(doubt));
+        }
+        Ok(())
+    }
+}
+
+impl Prepared<'_> {
+    pub(super) fn prepare_staged(
+        &mut self,
+        staging: &mut Staging<'_>,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        staging.register(request.managed, request.hosts);
+        staging.adopt_new_hosts();
+        if request.kind == Kind::Rerun || request.hosts.is_empty() {
+            // With a full disk, hosts can still run the revisions that they have.
+            if !request.is_dry
+                && let Err(error) = staging.save()
+            {
+                operator.tell(Notice::Trouble(&error));
+            }
+            return Ok(());
+        }
+        if let Kind::Rollback(to) = request.kind {
+            return self.prepare_rollback(staging, to, request, operator);
+        }
+        let frozen = self.freeze(staging, request, operator)?;
+        match staging
+            .stopped_change(&frozen, request.hosts)?
+            .filter(|_| !request.is_rollout)
+        {
+            Some(stopped) if stopped.is_whole => request.settle(Doubt::Stopped(stopped), operator)?,
+            Some(part) => operator.tell(Notice::Doubt(&Doubt::Stopped(part))),
+            None => {}
+        }
+        let revision = if request.is_dry {
+            self.candidate(&frozen).map_err(PushError::History)?
+        } else {
+            self.record(0, &frozen, request, operator).map_err(StagingError::from)?
+        };
+        let mut plan = staging.plan_push((&revision, &frozen), self.number.unwrap_or(u64::MAX), request.named())?;
+        if !request.is_partial {
+            staging.forgive(&mut plan, &frozen)?;
+        }
+        self.start(staging, plan, Some(&frozen).filter(|_| revision.number == 0), request)?;
+        if !request.is_dry {
+            operator.tell(Notice::Pushing(revision.number));
+        }
+        Ok(())
+    }
+
+    /// Checks the working tree, and stores it.
+    pub(super) fn freeze(
+        &self,
+        staging: &mut Staging<'_>,
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<TreeState, PushError> {
+        let checked = TreeState::read(&self.master.tree().join("inputs"), &TreeState::default());
+        if !operator.check_policy() {
+            return Err(PushError::Policy);
+        }
+        let frozen = staging.freeze()?;
+        if !checked.is_ok_and(|checked| checked.changes(&frozen.below("inputs")).is_empty()) {
+            return Err(PushError::PolicyChanged);
+        }
+        let review = staging.review(&frozen)?;
+        operator.tell(Notice::Review(&review));
+        if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
+            request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
+        }
+        Ok(frozen)
+    }
+
+    /// The revision that a preview reads: that of the last push if nothing has changed since, else one with the number 0.
+    fn candidate(&self, frozen: &TreeState) -> std::io::Result<Revision> {
+        let log = self.master.push_log()?;
+        match log.pushes()?.last() {
+            Some(last) if log.newest()?.changes(frozen).is_empty() => log.revision(last.number, frozen),
+            _ => Ok(Revision {
+                id: frozen.id(),
+                ..Revision::default()
+            }),
+        }
+    }
+
+    /// Makes a plan take effect: for dry runs only, or for all hosts at once. A rollout does that batch by batch.
+    pub(super) fn start(
+        &mut self,
+        staging: &mut Staging<'_>,
+        plan: Plan,
+        candidate: Option<&TreeState>,
+        request: &Request<'_>,
+    ) -> Result<(), StagingError> {
+        if request.is_dry {
+            staging.offer(&plan, candidate)?;
+        } else if !request.is_rollout {
+            staging.commit(&plan)?;
+        }
+        self.plan = Some(plan);
+        Ok(())
+    }
+}

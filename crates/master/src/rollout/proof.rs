@@ -1,0 +1,224 @@
+//! When a host is good. Its run has no failure that it did not have before. Then, on a new connection, its agent confirms that it has
+//! reverted nothing, can still fetch, and has healthy services. The master itself is confirmed only after clients have fetched from it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::{Event, Rollout};
+use crate::Master;
+use crate::calls::{CallResult, FailureKind, Progress};
+use crate::fleet::{Archive, RunReport, StoredReport};
+
+type Failure = (FailureKind, String);
+
+/// What the hosts of a rollout have shown so far.
+pub(super) struct Proofs<'a> {
+    rollout: &'a Rollout<'a>,
+    master: Master,
+    /// The last reports of the hosts that failed with another revision. A failure with the new one is never excused.
+    failing_before: HashMap<usize, RunReport>,
+    good: BTreeMap<usize, Good>,
+}
+
+struct Good {
+    /// The revision has changed something on it.
+    has_effect: bool,
+    has_services: bool,
+    /// The promises that fail on it in any case.
+    excused: BTreeSet<String>,
+}
+
+impl Good {
+    /// An older agent does not say what the revision did, only what its run did.
+    fn of(result: &CallResult) -> Good {
+        let report = result.report.as_ref();
+        let generations = report.and_then(|report| report.generations.as_ref());
+        let has_changed = || report.is_none_or(RunReport::has_changed);
+        let failures = report.into_iter().flat_map(|report| &report.failures);
+        Good {
+            has_effect: generations.map_or_else(has_changed, |generations| generations.has_effect),
+            has_services: generations.is_some_and(|generations| generations.has_services),
+            excused: failures.map(|note| note.promise.clone()).collect(),
+        }
+    }
+}
+
+impl<'a> Proofs<'a> {
+    pub fn new(rollout: &'a Rollout<'a>, master: &Master) -> Self {
+        let places = [rollout.run.paths.state(), master.records().into()];
+        let mut reports: Vec<StoredReport> = places
+            .iter()
+            .flat_map(|dir| Archive::below(dir).all().unwrap_or_default())
+            .collect();
+        reports.sort_by_key(StoredReport::arrival);
+        let names = reports
+            .iter()
+            .flat_map(|stored| [(&stored.name, stored), (&stored.address, stored)]);
+        let newest: HashMap<String, &StoredReport> = names
+            .map(|(name, stored)| (name.to_ascii_lowercase(), stored))
+            .collect();
+        let failing = rollout.run.hosts.iter().enumerate().filter_map(|(number, host)| {
+            let report = &newest.get(&host.name.to_ascii_lowercase())?.report;
+            let wanted = rollout.plan.revision_of(&host.name);
+            let has_revision =
+                !rollout.moves(number) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
+            (report.has_failed() && !has_revision).then(|| (number, report.clone()))
+        });
+        Proofs {
+            rollout,
+            master: master.clone(),
+            failing_before: failing.collect(),
+            good: BTreeMap::new(),
+        }
+    }
+
+    pub fn has_tested(&self, host: usize) -> bool {
+        self.good.get(&host).is_some_and(|good| good.has_effect)
+    }
+
+    /// Runs a batch; returns its bad hosts.
+    pub fn run_batch(&mut self, batch: &[usize], observe: &mut dyn FnMut(Event<'_>)) -> Vec<usize> {
+        let (mut good, mut bad) = (Vec::new(), Vec::new());
+        self.rollout
+            .run
+            .each(batch, &|host| self.prove(host), &mut |progress| match progress {
+                Progress::Began(host) => observe(Event::Call(Progress::Began(host))),
+                Progress::Ended(host, (is_good, result)) => {
+                    if is_good {
+                        good.push((host, Good::of(&result)))
+                    } else {
+                        bad.push(host)
+                    }
+                    observe(Event::Call(Progress::Ended(host, result)));
+                }
+            });
+        self.good.extend(good);
+        bad.sort_unstable();
+        bad
+    }
+
+    fn prove(&self, host: usize) -> (bool, CallResult) {
+        let (run, revision) = (self.rollout.run, self.rollout.plan.revision_of(self.rollout.name(host)));
+        let mut result = run.call(host, Some(&revision)).expecting(run.hosts[host], &revision);
+        if result.failure.is_some() || has_new_failure(&result, self.failing_before.get(&host)) {
+            return (false, result);
+        }
+        if Some(host) == self.rollout.batches.master {
+            result.failure = self.unserved_client(host);
+        }
+        result.failure = result.failure.or_else(|| run.confirm(host, revision.number));
+        (result.failure.is_none(), result)
+    }
+
+    /// Has clients fetch all they need in a dry run, now that the master has the revision: one, or all if its access rules differ.
+    fn unserved_client(&self, master: usize) -> Option<Failure> {
+        let (rollout, name) = (self.rollout, self.rollout.name(master));
+        let rules = |number: u64| {
+            let tree = self.master.push_log().ok()?.tree(number).ok()??;
+            Some(tree.get(b"inputs/cfservd.conf")?.digest.clone())
+        };
+        let [old, new] =
+            [rollout.plan.revision_before(name), rollout.plan.revision_of(name)].map(|revision| rules(revision.number));
+        let clients: Vec<usize> = self
+            .good
+            .keys()
+            .copied()
+            .take(if old == new { 1 } else { usize::MAX })
+            .collect();
+        let mut failures = BTreeMap::new();
+        rollout
+            .run
+            .each(&clients, &|client| rollout.run.rehearse(client), &mut |progress| {
+                let Progress::Ended(client, result) = progress else {
+                    return;
+                };
+                let is_excused = |promise: &String| {
+                    self.good
+                        .get(&client)
+                        .is_some_and(|good| good.excused.contains(promise))
+                };
+                let mut notes = result.report.iter().flat_map(|report| &report.failures);
+                let copy = notes.find(|note| note.promise.starts_with("copy ") && !is_excused(&note.promise));
+                let why = copy
+                    .map(|note| dsau_base::log::clean(&note.text))
+                    .or(result.failure.map(|(_, why)| why));
+                failures.extend(why.map(|why| (client, why)));
+            });
+        let (client, why) = failures.pop_first()?;
+        let text = format!(
+            "with this revision, {name} no longer serves {}: {why}",
+            rollout.name(client)
+        );
+        Some((FailureKind::Failed, text))
+    }
+
+    /// Checks the services of hosts that were good; returns those that no longer are.
+    pub fn check_again(&self, hosts: &[usize], observe: &mut dyn FnMut(Event<'_>)) -> Vec<usize> {
+        let (rollout, mut bad) = (self.rollout, Vec::new());
+        // After a wait a host may also have become unreachable.
+        let is_due = |good: &Good| good.has_services || good.has_effect && !rollout.batches.wait.is_zero();
+        let hosts: Vec<usize> = hosts
+            .iter()
+            .copied()
+            .filter(|host| self.good.get(host).is_some_and(is_due))
+            .collect();
+        let verify = |host| {
+            rollout
+                .run
+                .verify(host, rollout.plan.revision_of(rollout.name(host)).number)
+        };
+        rollout.run.each(&hosts, &verify, &mut |progress| {
+            if let Progress::Ended(host, Some(failure)) = progress {
+                bad.push(host);
+                observe(Event::Relapsed(host, failure));
+            }
+        });
+        bad.sort_unstable();
+        bad
+    }
+}
+
+/// Whether a run has a failure that the host did not have before. Rules are not compared: their line numbers change.
+fn has_new_failure(result: &CallResult, before: Option<&RunReport>) -> bool {
+    let Some(report) = &result.report else {
+        return result.ran.as_ref().is_some_and(|ran| ran.failed > 0);
+    };
+    let Some(before) = before else {
+        return report.has_failed();
+    };
+    let known: BTreeSet<_> = before.failures.iter().map(|note| (&note.promise, &note.text)).collect();
+    report.failed > before.failed
+        || report.has_failed() && !before.has_failed()
+        || report
+            .failures
+            .iter()
+            .any(|note| !known.contains(&(&note.promise, &note.text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fleet::PromiseNote;
+
+    #[test]
+    fn only_new_failures_count() {
+        let report = |notes: &[(&str, &str)]| RunReport {
+            failed: notes.len() as u64,
+            failures: notes
+                .iter()
+                .map(|(rule, text)| PromiseNote::new(*rule, "copy /a", *text))
+                .collect(),
+            ..RunReport::default()
+        };
+        let is_new = |now: &[(&str, &str)], before: Option<&[(&str, &str)]>| {
+            let result = CallResult {
+                report: Some(report(now)),
+                ..CallResult::default()
+            };
+            has_new_failure(&result, before.map(report).as_ref())
+        };
+        assert!(!is_new(&[], None));
+        assert!(is_new(&[("cf.main:1", "gone")], None));
+        assert!(!is_new(&[("cf.main:9", "gone")], Some(&[("cf.main:1", "gone")])));
+        assert!(is_new(&[("cf.main:1", "denied")], Some(&[("cf.main:1", "gone")])));
+    }
+}

@@ -1,0 +1,112 @@
+//! The way back from a rollout that has failed.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::{Event, Rollout};
+use crate::calls::{CallResult, Progress};
+use crate::staging::{Staging, StagingError};
+use dsau_transfer::fsx::Revision;
+
+/// Time beyond the confirmation timeout that a host gets to revert and reload.
+const REVERT_TIME: Duration = Duration::from_secs(30);
+/// Time between calls of a host that does not answer after a stop.
+const RECALL: Duration = Duration::from_secs(1);
+
+/// A rollout that was taken back.
+#[derive(Debug, Default)]
+pub struct Stopped {
+    /// Hosts that have reported their previous revision since.
+    pub returned: Vec<usize>,
+    /// Hosts that have not. They go back with their next run.
+    pub pending: Vec<usize>,
+    /// Hosts that had the revision before the rollout, and keep it.
+    pub kept: Vec<usize>,
+    pub untouched: usize,
+}
+
+/// Whether a host has run the revision `previous`, or has at least reverted the generation `tried`.
+fn is_back(result: &CallResult, previous: &Revision, tried: u64) -> bool {
+    let Some(report) = &result.report else {
+        return result.failure.is_none();
+    };
+    let mut withdrawn = report.generations.iter().flat_map(|generations| &generations.withdrawn);
+    withdrawn.any(|withdrawn| withdrawn.generation == tried)
+        || result.failure.is_none()
+            && report
+                .revision
+                .as_ref()
+                .is_none_or(|has| has.id == previous.id && !report.partial)
+            && (report.revision.is_some() || !report.has_failed())
+}
+
+impl Rollout<'_> {
+    pub(super) fn take_back(
+        &self,
+        staging: &mut Staging<'_>,
+        touched: &[usize],
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Result<Stopped, StagingError> {
+        let all = 0..self.run.hosts.len();
+        let mut stopped = Stopped {
+            kept: all.clone().filter(|host| !self.moves(*host)).collect(),
+            untouched: all.len() - touched.len(),
+            ..Stopped::default()
+        };
+        staging.take_back(self.plan, &self.names(touched))?;
+        // The master goes first: with the revision it may not serve the others.
+        let moved = touched.iter().filter(|host| self.moves(**host));
+        let (master, clients): (Vec<usize>, _) = moved.partition(|host| Some(**host) == self.batches.master);
+        for hosts in [master, clients] {
+            self.call_back(staging, hosts, &mut stopped, observe);
+        }
+        stopped.returned.sort_unstable();
+        stopped.pending.sort_unstable();
+        Ok(stopped)
+    }
+
+    /// Calls hosts until each has answered, or has had the time to revert by itself.
+    fn call_back(
+        &self,
+        staging: &Staging<'_>,
+        mut waiting: Vec<usize>,
+        stopped: &mut Stopped,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) {
+        let patience = self.batches.confirm_timeout + REVERT_TIME;
+        let (began, mut is_first, targets) = (Instant::now(), true, staging.targets());
+        let previous = |host: usize| targets.revision_of(self.name(host));
+        while !waiting.is_empty() {
+            let is_last = began.elapsed() > patience;
+            let mut silent = Vec::new();
+            let call = |host| self.run.call(host, Some(&previous(host)));
+            self.run.each(&waiting, &call, &mut |progress| {
+                let Progress::Ended(host, result) = progress else {
+                    return;
+                };
+                // A host that has cut itself off may still count the broken connection, and refuse a second one.
+                if result.failure.is_some() && result.report.is_none() && !is_last {
+                    return silent.push(host);
+                }
+                if is_back(
+                    &result,
+                    &previous(host),
+                    self.plan.revision_of(self.name(host)).generation,
+                ) {
+                    stopped.returned.push(host);
+                } else {
+                    stopped.pending.push(host);
+                }
+                observe(Event::Returned(host, result));
+            });
+            waiting = silent;
+            waiting.sort_unstable();
+            if !waiting.is_empty() {
+                if std::mem::take(&mut is_first) {
+                    observe(Event::Waiting(&waiting, patience.saturating_sub(began.elapsed())));
+                }
+                thread::sleep(RECALL);
+            }
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The targets and the working tree after a rollback. Both follow from the stacks of the hosts, not from the order of the history.
+
+use std::collections::BTreeMap;
+
+use super::stack::{Entry, Target};
+use super::update::lost;
+use super::{Plan, Staging, StagingError};
+use crate::pushes::{AMENDED, TreeState};
+
+/// Rolled-back revisions that are remembered.
+const MAX_ROLLED_BACK: usize = 32;
+
+pub struct Rollback {
+    pub plan: Plan,
+    /// The revision that the working tree returns to, and its files.
+    pub restores: u64,
+    pub tree: TreeState,
+    /// Some host gets the tree as a new revision, because it has never had it.
+    pub is_new: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RollbackError {
+    #[error("there is no earlier push to roll back to")]
+    NoEarlier,
+    #[error("cannot restore the files of push {0}: {1}")]
+    Lost(u64, #[source] std::io::Error),
+    #[error(transparent)]
+    Staging(#[from] StagingError),
+}
+
+impl Staging<'_> {
+    fn tree_of(&self, revision: u64) -> Result<TreeState, RollbackError> {
+        let tree = self.master.push_log().and_then(|log| log.tree(revision));
+        let tree = tree.and_then(|tree| tree.ok_or_else(|| lost("the tree", revision)));
+        tree.map_err(|error| RollbackError::Lost(revision, error))
+    }
+
+    /// A tree with the wizard's settings of the revision `current`, and whether that has changed it.
+    fn with_settings(&self, revision: u64, current: u64) -> Result<(TreeState, bool), RollbackError> {
+        let (old, current) = (self.tree_of(revision)?, self.tree_of(current)?);
+        let mut tree = old.clone();
+        let kept = self
+            .master
+            .push_log()
+            .and_then(|log| log.with_site(&mut tree, Some(&current)));
+        kept.map_err(|error| RollbackError::Lost(revision, error))?;
+        let has_changed = tree != old;
+        Ok((tree, has_changed))
+    }
+
+    /// Withdraws the most recently pushed revision that one of the hosts has, from those that have it. After a rollout or rollback
+    /// that did not finish, it is the revision of that. A dry run does not record revisions for the wizard's settings.
+    pub fn plan_rollback(&self, hosts: Option<&[&str]>, is_dry: bool) -> Result<Rollback, RollbackError> {
+        let mut plan = self.plan();
+        let mut targets = plan.wanted.targets_mut(hosts);
+        targets.retain(|target| target.stack.len() > 1);
+        let tops = targets.iter().filter_map(|target| target.stack.last());
+        let newest = tops.max_by_key(|top| top.push).map(|top| top.revision);
+        let unfinished = self
+            .targets
+            .rollout
+            .map(|rollout| rollout.revision)
+            .or(self.targets.rollback);
+        let withdrawn = unfinished.or(newest).ok_or(RollbackError::NoEarlier)?;
+        for target in targets.into_iter().filter(|target| target.revision == withdrawn) {
+            target.truncate(target.stack.len() - 1);
+        }
+        plan.wanted.rollback = Some(withdrawn);
+        plan.note_rolled_back([withdrawn]);
+        self.update_settings(&mut plan, is_dry)?;
+        let wanted = &plan.wanted;
+        let entry = wanted.newest(|entry| !wanted.rolled_back.contains(&entry.revision));
+        let entry = entry
+            .or_else(|| wanted.newest(|_| true))
+            .ok_or(RollbackError::NoEarlier)?;
+        let tree = match entry.has_old_settings {
+            true => self.with_settings(entry.revision, self.targets.default.revision)?.0,
+            false => self.tree_of(entry.revision)?,
+        };
+        Ok(Rollback {
+            plan,
+            restores: entry.revision,
+            tree,
+            is_new: false,
+        })
+    }
+
+    /// Withdraws what was pushed after the push `to`. A host that has never had its tree then gets it as a new revision.
+    pub fn plan_return(&self, hosts: Option<&[&str]>, to: u64, is_dry: bool) -> Result<Rollback, RollbackError> {
+        let cannot = |error| RollbackError::Lost(to, error);
+        let (id, pushes) = {
+            let log = self.master.push_log().map_err(cannot)?;
+            (log.tree_at(to).map_err(cannot)?.id(), log.pushes().map_err(cannot)?)
+        };
+        let revision = pushes
+            .iter()
+            .find(|push| push.number == to)
+            .map_or(to, |push| push.tree);
+        let next = pushes.iter().map(|push| push.number + 1).max().unwrap_or(to);
+        let entry = Entry {
+            has_old_settings: true,
+            ..Entry::new(next, revision)
+        };
+        let (mut plan, mut withdrawn, mut is_new) = (self.plan(), Vec::new(), false);
+        let is_wanted = |old: &Entry| old.push == to || self.targets.ids.get(&old.revision) == Some(&id);
+        for target in plan.wanted.targets_mut(hosts) {
+            let found = target.stack.iter().rposition(is_wanted);
+            let older = target.stack.iter().take_while(|old| old.push < to).count();
+            withdrawn.extend(target.truncate(found.map_or(older, |at| at + 1)));
+            if found.is_none() {
+                target.push(entry);
+                is_new = true;
+            }
+        }
+        plan.wanted.ids.insert(revision, id.clone());
+        plan.note_rolled_back(withdrawn);
+        plan.wanted.rolled_back.retain(|number| *number != revision);
+        self.update_settings(&mut plan, is_dry)?;
+        let current = self.targets.newest(|entry| !entry.has_old_settings);
+        let is_exact = plan
+            .wanted
+            .newest(|old| is_wanted(old) && old.revision == revision && !old.has_old_settings);
+        let tree = match (is_exact, current) {
+            (None, Some(current)) => self.with_settings(revision, current.revision)?.0,
+            _ => self.tree_of(revision)?,
+        };
+        Ok(Rollback {
+            plan,
+            restores: to,
+            tree,
+            is_new,
+        })
+    }
+
+    /// Checks that the revisions which hosts return to are still kept, and gives them the current settings of the wizard.
+    fn update_settings(&self, plan: &mut Plan, is_dry: bool) -> Result<(), RollbackError> {
+        let (before, mut amended) = (&plan.before, BTreeMap::new());
+        let (wanted, mut ids) = (&mut plan.wanted, BTreeMap::new());
+        let own = wanted
+            .hosts
+            .iter_mut()
+            .map(|(name, target)| (before.target_of(name), target));
+        for (was, target) in own.chain([(&before.default, &mut wanted.default)]) {
+            let Target { revision, stack, .. } = &*target;
+            let key = (*revision, stack.last().is_some_and(|top| top.has_old_settings));
+            if key.0 == was.revision {
+                continue;
+            }
+            let number = match amended.get(&key) {
+                Some(number) => *number,
+                None if !key.1 => self.tree_of(key.0).map(|_| key.0)?,
+                None => match self.with_settings(key.0, was.revision)? {
+                    (tree, true) if !is_dry => {
+                        let new = self.record(&tree, &format!("{AMENDED}settings kept"), true)?;
+                        ids.insert(new.number, new.id);
+                        new.number
+                    }
+                    _ => key.0,
+                },
+            };
+            amended.insert(key, number);
+            target.amend(number);
+        }
+        wanted.ids.extend(ids);
+        Ok(())
+    }
+}
+
+impl Plan {
+    fn note_rolled_back(&mut self, revisions: impl IntoIterator<Item = u64>) {
+        let list = &mut self.wanted.rolled_back;
+        for revision in revisions {
+            list.retain(|known| *known != revision);
+            list.push(revision);
+        }
+        list.drain(..list.len().saturating_sub(MAX_ROLLED_BACK));
+    }
+}

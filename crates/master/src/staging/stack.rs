@@ -1,0 +1,243 @@
+//! The revisions that one host has been given, as a stack: a push adds to it, and a rollback takes off it.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+
+use serde::{Deserialize, Serialize};
+
+use super::targets::{RolloutState, Targets, UnfinishedRollout};
+use crate::pushes::{AMENDED, Push};
+use dsau_base::sys::clock;
+
+/// Earlier targets that are remembered for each host.
+const MAX_EARLIER: usize = 4;
+/// Entries of a stack.
+const MAX_STACK: usize = 16;
+/// Withdrawn generations that a host is told about.
+const MAX_WITHDRAWN: usize = 16;
+
+/// A revision as one push gave it to a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    /// The name under which the host keeps the journal. It is random, because a revision can be pushed more than once, and numbers
+    /// begin anew when the records are lost.
+    pub generation: u64,
+    /// The number of the push, which orders the entries of all hosts.
+    pub push: u64,
+    pub revision: u64,
+    /// The wizard has changed its settings since. The host must not return to the old ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_settings: bool,
+}
+
+impl Entry {
+    pub fn new(push: u64, revision: u64) -> Entry {
+        Entry {
+            // Above all revision numbers, and exact as a number of JSON.
+            generation: RandomState::new().hash_one(clock::now()) >> 12 | 1 << 52,
+            push,
+            revision,
+            has_old_settings: false,
+        }
+    }
+}
+
+/// The revision of a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Target {
+    pub revision: u64,
+    /// The revisions that it had before, withdrawn or not, the latest first, each with its end in nanoseconds since the epoch.
+    pub earlier: Vec<(u64, i64)>,
+    /// The revision is not confirmed yet: the seconds after which the host reverts.
+    pub trial: Option<u64>,
+    /// The oldest first; the last has `revision`. Empty as version 0.3 wrote it.
+    #[serde(default)]
+    pub stack: Vec<Entry>,
+    /// The generations that were taken off the stack, the latest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<u64>,
+}
+
+impl Target {
+    fn move_to(&mut self, revision: u64) {
+        if revision != self.revision {
+            let now = i64::try_from(clock::now()).unwrap_or(i64::MAX);
+            self.earlier.insert(0, (self.revision, now));
+            self.earlier.truncate(MAX_EARLIER);
+            self.revision = revision;
+        }
+    }
+
+    pub fn push(&mut self, entry: Entry) {
+        self.stack.push(entry);
+        self.stack.drain(..self.stack.len().saturating_sub(MAX_STACK));
+        self.move_to(entry.revision);
+    }
+
+    /// Withdraws the entries above the first `depth`, but never the last one. Returns their revisions.
+    pub fn truncate(&mut self, depth: usize) -> Vec<u64> {
+        let above = self.stack.split_off(depth.max(1).min(self.stack.len()));
+        self.withdrawn.extend(above.iter().rev().map(|entry| entry.generation));
+        self.withdrawn
+            .drain(..self.withdrawn.len().saturating_sub(MAX_WITHDRAWN));
+        self.move_to(self.stack.last().map_or(self.revision, |top| top.revision));
+        above.iter().map(|entry| entry.revision).collect()
+    }
+
+    /// Gives the top entry a revision that differs only in the master's own settings.
+    pub fn amend(&mut self, revision: u64) {
+        if let Some(top) = self.stack.last_mut() {
+            (top.revision, top.has_old_settings) = (revision, false);
+        }
+        self.move_to(revision);
+    }
+
+    /// Takes the stack of a planned target.
+    pub fn adopt(&mut self, planned: &Target) {
+        (self.stack, self.withdrawn) = (planned.stack.clone(), planned.withdrawn.clone());
+        self.trial = None;
+        self.move_to(planned.revision);
+    }
+
+    /// Returns to an earlier stack. What was withdrawn since comes back as new generations.
+    pub fn return_to(&mut self, before: &Target) {
+        let was_there = |entry: &Entry| before.stack.iter().any(|old| old.generation == entry.generation);
+        self.truncate(self.stack.iter().take_while(|entry| was_there(entry)).count());
+        let withdrawn = self.withdrawn.clone();
+        self.stack = before.stack.clone();
+        for entry in self
+            .stack
+            .iter_mut()
+            .filter(|entry| withdrawn.contains(&entry.generation))
+        {
+            entry.generation = Entry::new(0, 0).generation;
+        }
+        self.trial = None;
+        self.move_to(before.revision);
+    }
+
+    /// Ends a trial that was not confirmed.
+    pub fn expire(&mut self) {
+        match (self.trial.take(), self.earlier.first()) {
+            (Some(_), Some((previous, _))) if self.stack.is_empty() => self.move_to(*previous),
+            (Some(_), _) => drop(self.truncate(self.stack.len().saturating_sub(1))),
+            (None, _) => {}
+        }
+    }
+
+    /// A target with the revisions that all of these have had; `None` if there is none.
+    pub fn common(targets: &[&Target]) -> Option<Target> {
+        let is_common = |entry: &&Entry| {
+            let has = |target: &&Target| target.stack.iter().any(|other| other.revision == entry.revision);
+            targets.iter().all(has)
+        };
+        let stack: Vec<Entry> = targets.first()?.stack.iter().filter(is_common).copied().collect();
+        Some(Target {
+            revision: stack.last()?.revision,
+            stack,
+            ..Target::default()
+        })
+    }
+
+    /// The stack that the moves of version 0.3 amount to. Its generations have the numbers of their revisions, as on the hosts.
+    fn derive_stack(&mut self, ids: &BTreeMap<u64, String>, pushes: &[Push]) {
+        let push_of = |number: u64| pushes.iter().find(|push| push.number == number);
+        let moves = self.earlier.iter().rev().map(|(revision, _)| *revision);
+        for revision in moves.chain([self.revision]) {
+            let push = push_of(revision);
+            let restored = push
+                .and_then(|push| push_of(push.restores))
+                .map(|restored| restored.tree);
+            let is_same =
+                |entry: &Entry| ids.get(&entry.revision) == ids.get(&revision) || Some(entry.push) == restored;
+            let is_amended = push.is_some_and(|push| push.outcome.starts_with(AMENDED));
+            let replaced = self.stack.iter().rposition(is_same);
+            let replaced = replaced.or(self.stack.len().checked_sub(1).filter(|_| is_amended));
+            let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
+            self.stack.retain(|entry| entry.push < push);
+            self.stack
+                .iter_mut()
+                .for_each(|entry| entry.has_old_settings |= is_amended);
+            self.stack.push(Entry {
+                generation: revision,
+                push,
+                revision,
+                has_old_settings: false,
+            });
+        }
+    }
+}
+
+impl Targets {
+    /// Completes targets that version 0.3 has written.
+    pub(super) fn derive_stacks(&mut self, pushes: &[Push]) {
+        for target in self.hosts.values_mut().chain([&mut self.default]) {
+            target.derive_stack(&self.ids, pushes);
+        }
+        if let Some(last) = pushes.last().filter(|last| last.stopped) {
+            let state = if last.outcome.is_empty() {
+                RolloutState::Interrupted
+            } else {
+                RolloutState::Stopped
+            };
+            self.rollout = Some(UnfinishedRollout {
+                revision: last.tree,
+                state,
+            });
+            if state == RolloutState::Stopped {
+                self.mark_stopped(last.tree);
+            }
+        }
+    }
+
+    /// The most recently pushed entry in any stack, among those that `is_wanted` accepts.
+    pub(super) fn newest(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Entry> {
+        let entries = self.all().flat_map(|target| &target.stack);
+        entries
+            .filter(|entry| is_wanted(entry))
+            .max_by_key(|entry| entry.push)
+            .copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn derived(moves: &[u64], ids: &str, pushes: &[Push]) -> Vec<u64> {
+        let (last, earlier) = moves.split_last().unwrap();
+        let mut target = Target {
+            revision: *last,
+            earlier: earlier.iter().rev().map(|revision| (*revision, 0)).collect(),
+            ..Target::default()
+        };
+        target.derive_stack(&(1..).zip(ids.chars().map(String::from)).collect(), pushes);
+        target.stack.iter().map(|entry| entry.revision).collect()
+    }
+
+    #[test]
+    fn old_moves_become_a_stack() {
+        let push = |number, restores, outcome: &str| Push {
+            number,
+            tree: number,
+            restores,
+            outcome: outcome.into(),
+            ..Push::default()
+        };
+        assert_eq!(derived(&[1, 2, 3], "abc", &[]), [1, 2, 3]);
+        assert_eq!(derived(&[1, 2, 3, 2], "abc", &[]), [1, 2], "a stopped rollout");
+        let rollback = [push(2, 0, ""), push(4, 2, "")];
+        assert_eq!(derived(&[1, 2, 3, 4], "abcd", &rollback), [1, 4]);
+        let amended = [push(3, 0, "csync_wizard: settings changed")];
+        assert_eq!(derived(&[1, 2, 3], "abc", &amended), [1, 3]);
+    }
+
+    #[test]
+    fn expired_trial_is_withdrawn() {
+        let (mut target, entries) = (Target::default(), [Entry::new(1, 1), Entry::new(2, 2)]);
+        entries.into_iter().for_each(|entry| target.push(entry));
+        target.trial = Some(60);
+        target.expire();
+        assert_eq!((target.revision, target.withdrawn), (1, vec![entries[1].generation]));
+    }
+}

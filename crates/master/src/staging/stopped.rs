@@ -1,0 +1,134 @@
+//! The change of a stopped rollout stays in the working tree, where the next push would take it along. This finds it there, also
+//! in a file that has been edited further.
+
+use std::collections::BTreeSet;
+
+use bstr::{BString, ByteSlice};
+use serde::{Deserialize, Serialize};
+
+use super::targets::Targets;
+use super::{Plan, Staging, StagingError};
+use crate::pushes::{CLIENTS, Contents, ObjectKind, PushLog, TreeObject, TreeState};
+
+/// Stopped rollouts that are remembered.
+const MAX_STOPPED: usize = 4;
+/// The largest file that is compared line by line.
+const MAX_TEXT: u64 = 4 << 20;
+
+/// The change from `base` to `revision` has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stopped {
+    pub revision: u64,
+    pub base: u64,
+}
+
+/// What a tree has of the change of a stopped rollout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoppedChange {
+    pub revision: u64,
+    /// The files that still have their change.
+    pub paths: Vec<BString>,
+    /// They are all that the revision changed.
+    pub is_whole: bool,
+}
+
+impl Targets {
+    pub(super) fn mark_stopped(&mut self, revision: u64) {
+        let is_before = |number: u64| number != revision && !self.rolled_back.contains(&number);
+        let Some(base) = self.newest(|entry| is_before(entry.revision)) else {
+            return;
+        };
+        self.stopped.retain(|stopped| stopped.revision != revision);
+        self.stopped.push(Stopped {
+            revision,
+            base: base.revision,
+        });
+        self.stopped.drain(..self.stopped.len().saturating_sub(MAX_STOPPED));
+    }
+}
+
+/// Whether `now` has the change from `old` to `new`: its permissions, all lines that it added, and none that it removed.
+fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) -> bool {
+    let (new, now) = match (new, now) {
+        (Some(new), Some(now)) if !new.equals(now) => (new, now),
+        _ => return new.is_some() == now.is_some(),
+    };
+    let permissions = |object: &TreeObject| (object.kind, object.mode, object.uid, object.gid);
+    if permissions(new) != permissions(now) || new.kind != ObjectKind::File {
+        return false;
+    }
+    let lines = |object: &TreeObject| -> Option<BTreeSet<BString>> {
+        let text = contents.text(&object.digest, MAX_TEXT)?;
+        let lines = text.lines().map(|line| line.trim()).filter(|line| !line.is_empty());
+        Some(lines.map(BString::from).collect())
+    };
+    let (Some(before), Some(after), Some(current)) = (old.map_or(Some(BTreeSet::new()), lines), lines(new), lines(now))
+    else {
+        return false;
+    };
+    let is_line_change = before != after || old.is_some_and(|old| old.digest == new.digest);
+    is_line_change
+        && after.difference(&before).all(|line| current.contains(line))
+        && !before.difference(&after).any(|line| current.contains(line))
+}
+
+impl Stopped {
+    /// `None` if the tree has nothing of it, or the revisions are no longer kept.
+    fn found_in(self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
+        let (base, stopped) = (log.tree(self.base).ok()??, log.tree(self.revision).ok()??);
+        let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
+        paths.retain(|path| path != CLIENTS);
+        let changed = paths.len();
+        paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
+        let is_whole = paths.len() == changed;
+        // A directory that was made for a file is no change of its own.
+        paths.retain(|path| is_whole || tree.get(path).is_none_or(|object| object.kind != ObjectKind::Dir));
+        (!paths.is_empty()).then_some(StoppedChange {
+            revision: self.revision,
+            paths,
+            is_whole,
+        })
+    }
+}
+
+impl Staging<'_> {
+    /// What a tree would bring to these hosts of stopped rollouts: a whole change if there is one, else the rest of the rollout
+    /// that was stopped last, until the next push.
+    pub fn stopped_change(&self, tree: &TreeState, hosts: &[&str]) -> Result<Option<StoppedChange>, StagingError> {
+        if self.targets.stopped.is_empty() {
+            return Ok(None);
+        }
+        let log = self.master.push_log()?;
+        let current: BTreeSet<u64> = hosts.iter().map(|host| self.targets.target_of(host).revision).collect();
+        let is_news = |stopped: Stopped| {
+            let has_it = |number: &u64| {
+                let found = log
+                    .tree(*number)
+                    .ok()
+                    .flatten()
+                    .and_then(|tree| stopped.found_in(&tree, &log));
+                found.is_some_and(|found| found.is_whole)
+            };
+            !current.iter().all(has_it)
+        };
+        let is_last = |found: &StoppedChange| self.targets.rollout.is_some_and(|last| last.revision == found.revision);
+        let found = self.targets.stopped.iter().filter_map(|stopped| {
+            let found = stopped
+                .found_in(tree, &log)
+                .filter(|found| found.is_whole || is_last(found))?;
+            is_news(*stopped).then_some(found)
+        });
+        Ok(found.max_by_key(|found| found.is_whole))
+    }
+
+    /// For a push to all hosts or a rollout, which an administrator wants although it has stopped changes: they are no longer
+    /// marked once the plan is committed.
+    pub fn forgive(&self, plan: &mut Plan, tree: &TreeState) -> Result<(), StagingError> {
+        if !plan.wanted.stopped.is_empty() {
+            let log = self.master.push_log()?;
+            let is_absent = |stopped: &Stopped| stopped.found_in(tree, &log).is_none_or(|found| !found.is_whole);
+            plan.wanted.stopped.retain(is_absent);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Says which hosts have which revision when a signal ends a push.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use super::folded;
+use dsau_base::diag::stderr_line;
+use dsau_base::hosts::CfrunHost;
+use dsau_master::Master;
+use dsau_master::staging::Targets;
+
+/// `finished` tells for each host whether it has run with its current target. A signal that is ignored, as under nohup(1), stays so.
+pub fn watch(master: &Master, hosts: &[&CfrunHost], finished: Arc<[AtomicBool]>) {
+    let signals = [SIGINT, SIGTERM, SIGHUP]
+        .into_iter()
+        .filter(|signal| !is_ignored(*signal));
+    // Without the handler only the message is missing.
+    let Ok(mut signals) = signal_hook::iterator::Signals::new(signals) else {
+        return;
+    };
+    let (master, names): (_, Vec<String>) = (master.clone(), hosts.iter().map(|host| host.name.clone()).collect());
+    std::thread::spawn(move || {
+        if let Some(signal) = signals.forever().next() {
+            stderr_line("cfrun: interrupted; repeat the command to finish");
+            if let Ok(Some(targets)) = Targets::read(&master) {
+                describe(&targets, &names, &finished);
+            }
+            let _ = signal_hook::low_level::emulate_default_handler(signal);
+        }
+    });
+}
+
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
+}
+
+fn describe(targets: &Targets, names: &[String], finished: &[AtomicBool]) {
+    let mut states = BTreeMap::<String, Vec<&str>>::new();
+    for (name, is_finished) in names.iter().zip(finished) {
+        let revision = targets.revision_of(name);
+        let state = match revision.number {
+            number if revision.confirm_timeout.is_some() => {
+                format!("revision {number} is withdrawn, at the latest by their next run")
+            }
+            number if is_finished.load(Ordering::Relaxed) => format!("revision {number}"),
+            number => format!("revision {number}, at the latest after their next run"),
+        };
+        states.entry(state).or_default().push(name);
+    }
+    for (state, hosts) in states {
+        stderr_line(&format!("  {}: {state}", folded(&hosts)));
+    }
+}

@@ -1,0 +1,173 @@
+//! The messages and questions of a push, before it calls any host.
+
+use std::io::{self, IsTerminal};
+
+use bstr::{BString, ByteSlice};
+
+use super::{Options, ask_yes_no, folded};
+use crate::tools::cf::policy_check;
+use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
+use dsau_base::sys::Paths;
+use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request};
+use dsau_master::pushes::git_repository;
+use dsau_master::staging::{RollbackError, StagingError};
+
+/// Files or warnings that a push prints.
+const MAX_LISTED: usize = 10;
+/// Restored files that a rollback prints.
+const MAX_RESTORED: usize = 20;
+const NOT_PUSHED: &str = "nothing was pushed";
+
+pub struct Terminal<'a> {
+    paths: &'a Paths,
+    options: &'a Options,
+    request: &'a Request<'a>,
+    /// Why the policy cannot be pushed.
+    refusal: Option<Fail>,
+}
+
+pub fn check_policy(paths: &Paths, options: &Options) -> Result<(), Fail> {
+    if options.no_check {
+        return Ok(());
+    }
+    policy_check::check(paths).map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
+}
+
+pub fn unrecorded(error: &io::Error) {
+    // A user who may not write the records can still call hosts.
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        stderr_line(&format!("cfrun: this push will not be in the history: {error}"));
+    }
+}
+
+pub fn failed(error: PushError) -> Fail {
+    let hint = match &error {
+        PushError::Staging(StagingError::Read { .. }) => {
+            "restore the records, or start over with 'csync_wizard --enable staging'"
+        }
+        PushError::Refused(Doubt::MassDeletion { .. }) => "nothing was pushed; use --allow-deletions to confirm",
+        PushError::Refused(Doubt::Stopped(_)) => {
+            "nothing was pushed; try it again with --batch, discard it with --rollback, or confirm it with --allow-stopped"
+        }
+        PushError::Rollback(RollbackError::NoEarlier) => "cfrun --history lists them",
+        _ => NOT_PUSHED,
+    };
+    Fail::new(Exit::Failed, error).hint(hint)
+}
+
+fn print_some(indent: &str, lines: &[BString], most: usize) {
+    for line in lines.iter().take(most) {
+        stderr_line(&format!("{indent}{}", harmless(line).as_bstr()));
+    }
+    if lines.len() > most {
+        stderr_line(&format!("  and {} more", lines.len() - most));
+    }
+}
+
+impl<'a> Terminal<'a> {
+    pub fn new(paths: &'a Paths, options: &'a Options, request: &'a Request<'a>) -> Self {
+        Terminal {
+            paths,
+            options,
+            request,
+            refusal: None,
+        }
+    }
+
+    pub fn failure(&mut self, error: PushError) -> Fail {
+        let refusal = self.refusal.take().filter(|_| matches!(error, PushError::Policy));
+        refusal.unwrap_or_else(|| failed(error))
+    }
+
+    fn print_moves(&self, moves: &[Move<'_>]) {
+        let verb = if self.request.is_dry {
+            "would roll back"
+        } else {
+            "rolling back"
+        };
+        if moves.is_empty() {
+            stderr_line("cfrun: no host has a revision to withdraw; only the working tree is restored");
+        }
+        for Move { hosts, from, to } in moves {
+            stderr_line(&format!(
+                "cfrun: {verb} {}: from revision {from} to {to}",
+                folded(hosts)
+            ));
+        }
+    }
+
+    fn print_restored(&self, push: u64, changed: &[BString]) {
+        let verb = if self.request.is_dry {
+            "would restore"
+        } else {
+            "restored"
+        };
+        stderr_line(&format!(
+            "cfrun: {verb} the files of push {push}, {} changed",
+            changed.len()
+        ));
+        print_some("  ", changed, MAX_RESTORED);
+        if !self.request.is_dry && git_repository(&self.paths.master()).is_some() {
+            stderr_line("  hint: the tree is under git: commit the restored files");
+        }
+    }
+}
+
+impl Operator for Terminal<'_> {
+    fn check_policy(&mut self) -> bool {
+        self.refusal = check_policy(self.paths, self.options).err();
+        self.refusal.is_none()
+    }
+
+    fn agrees(&mut self, doubt: &Doubt) -> bool {
+        let is_allowed = match doubt {
+            Doubt::MassDeletion { .. } => self.options.allow_deletions,
+            Doubt::Stopped(_) => self.options.allow_stopped,
+        };
+        is_allowed || io::stdin().is_terminal() && ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)"))
+    }
+
+    fn tell(&mut self, notice: Notice<'_>) {
+        match notice {
+            Notice::Review(review) => {
+                let warning = |warning| BString::from(format!("cfrun: warning: {warning}"));
+                print_some("", &review.warnings.iter().map(warning).collect::<Vec<_>>(), MAX_LISTED);
+            }
+            Notice::Doubt(Doubt::Stopped(part)) if !part.is_whole => {
+                let revision = part.revision;
+                stderr_line(&format!(
+                    "cfrun: warning: these files are as in revision {revision}, whose rollout was stopped:"
+                ));
+                print_some("  ", &part.paths, MAX_LISTED);
+            }
+            Notice::Doubt(doubt) => stderr_line(&format!("cfrun: warning: {doubt}")),
+            Notice::LeftOnClients(paths) => {
+                stderr_line("cfrun: removed here, but clients keep their copies unless the rule has purge=true:");
+                print_some("  ", paths, MAX_LISTED);
+                stderr_line(
+                    "  hint: 'cexec -w @cfrun rm FILE' removes a file on the clients; the master has its own copy",
+                );
+            }
+            Notice::Unrecorded(error) => unrecorded(error),
+            Notice::NoCommit(error) => {
+                stderr_line(&format!(
+                    "cfrun: warning: cannot read the git commit for the history: {error}"
+                ));
+            }
+            Notice::Trouble(error) => stderr_line(&format!("cfrun: {error}")),
+            Notice::RollingBack(moves) => self.print_moves(moves),
+            Notice::DraftSaved(number) => {
+                stderr_line(&format!("cfrun: edits since the last push are saved as {number}"))
+            }
+            Notice::Restored(push, changed) => self.print_restored(push, changed),
+            Notice::Pushing(revision) => {
+                let whom = if self.request.is_for_all {
+                    "all hosts".into()
+                } else {
+                    folded(self.request.hosts)
+                };
+                stderr_line(&format!("cfrun: pushing revision {revision} to {whom}"));
+            }
+        }
+    }
+}

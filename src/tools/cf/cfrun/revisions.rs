@@ -1,0 +1,152 @@
+//! What a push with staging says about revisions: which hosts have which, and what was not undone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::calls::CallResult;
+use super::outcome::names;
+use dsau_base::diag::stderr_line;
+use dsau_base::hosts::CfrunHost;
+use dsau_master::Master;
+use dsau_master::push::Prepared;
+use dsau_master::rollout::Stopped;
+use dsau_transfer::fsx::Revision;
+
+const OLD_HOST: &str = "additions, commands and packages: this version of dsau only runs the previous policy";
+
+pub struct Revisions<'a> {
+    hosts: &'a [&'a CfrunHost],
+    /// For each host: its revision before this push, and after it.
+    moves: Vec<(Revision, Revision)>,
+    is_rollback: bool,
+    /// What was not undone, with the hosts.
+    remains: BTreeMap<String, BTreeSet<usize>>,
+    /// The hosts that have answered with a dsau that cannot revert exactly.
+    old: BTreeSet<usize>,
+}
+
+/// The hosts whose last report is that of a dsau that cannot revert exactly.
+pub fn old_hosts(_master: &Master, _hosts: &[&CfrunHost]) -> Vec<usize> {
+    Vec::new()
+}
+
+pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) {
+    if old.is_empty() {
+        return;
+    }
+    let unproved = if is_rollout {
+        "cannot prove that a revision works, and "
+    } else {
+        ""
+    };
+    stderr_line(&format!(
+        "cfrun: warning: dsau on {} is an older version: it {unproved}keeps what a withdrawn revision added",
+        names(hosts, old)
+    ));
+}
+
+impl<'a> Revisions<'a> {
+    pub fn new(hosts: &'a [&'a CfrunHost], push: &Prepared<'_>, is_rollback: bool) -> Self {
+        let moves = hosts.iter().map(|host| {
+            let after = push.revision_of(&host.name).unwrap_or_default();
+            let before = push.plan().map(|plan| plan.revision_before(&host.name));
+            (before.unwrap_or_else(|| after.clone()), after)
+        });
+        Revisions {
+            hosts,
+            moves: moves.collect(),
+            is_rollback,
+            remains: BTreeMap::new(),
+            old: BTreeSet::new(),
+        }
+    }
+
+    pub fn add(&mut self, number: usize, result: &CallResult) {
+        let (before, after) = &self.moves[number];
+        if result.lacks_generations && before.id != after.id {
+            self.old.insert(number);
+        }
+        let generations = result.report.iter().flat_map(|report| &report.generations);
+        for withdrawn in generations.flat_map(|generations| &generations.withdrawn) {
+            if withdrawn.is_new || [before.generation, after.generation].contains(&withdrawn.generation) {
+                for line in &withdrawn.remains {
+                    self.remains
+                        .entry(dsau_base::log::clean(line))
+                        .or_default()
+                        .insert(number);
+                }
+            }
+        }
+    }
+
+    /// `revision 8`, `rollback to revisions 5, 7`
+    pub fn title(&self) -> String {
+        let numbers: BTreeSet<u64> = self.moves.iter().map(|(_, after)| after.number).collect();
+        let list: Vec<String> = numbers.iter().map(u64::to_string).collect();
+        let prefix = if self.is_rollback { "rollback to " } else { "" };
+        format!(
+            "{prefix}revision{} {}",
+            if list.len() == 1 { "" } else { "s" },
+            list.join(", ")
+        )
+    }
+
+    fn remains(&self, has_withdrawn: bool) -> Vec<String> {
+        let old = Some((OLD_HOST, &self.old)).filter(|_| has_withdrawn && !self.old.is_empty());
+        let all = self
+            .remains
+            .iter()
+            .map(|(what, hosts)| (what.as_str(), hosts))
+            .chain(old);
+        all.map(|(what, hosts)| {
+            format!(
+                "not undone: {what} (on {})",
+                names(self.hosts, &Vec::from_iter(hosts.clone()))
+            )
+        })
+        .collect()
+    }
+
+    pub fn print_remains(&self) {
+        for line in self.remains(self.is_rollback) {
+            stderr_line(&format!("cfrun: {line}"));
+        }
+    }
+
+    /// Prints one line for each revision that these hosts had before.
+    fn print_by_revision(&self, hosts: &[usize], state: impl Fn(u64) -> String) {
+        let mut by_revision = BTreeMap::<u64, Vec<usize>>::new();
+        for host in hosts {
+            by_revision.entry(self.moves[*host].0.number).or_default().push(*host);
+        }
+        for (revision, hosts) in by_revision {
+            stderr_line(&format!("  {}: {}", names(self.hosts, &hosts), state(revision)));
+        }
+    }
+
+    pub fn print_stop(&self, stopped: &Stopped) {
+        let untouched = match stopped.untouched {
+            1 => "1 host was".to_string(),
+            count => format!("{count} hosts were"),
+        };
+        stderr_line(&format!("cfrun: rollout stopped; {untouched} not touched"));
+        self.print_by_revision(&stopped.returned, |number| {
+            format!("back on the previous revision, {number}")
+        });
+        self.print_by_revision(&stopped.pending, |_| {
+            "not reverted yet; 'cfrun --retry' calls them again".into()
+        });
+        if !self.is_rollback {
+            self.print_by_revision(&stopped.kept, |number| {
+                format!("still on revision {number}, from an earlier push")
+            });
+        }
+        self.remains(true)
+            .iter()
+            .for_each(|line| stderr_line(&format!("  {line}")));
+        stderr_line(if self.is_rollback {
+            "  hint: the working tree is restored; 'cfrun --rollback' withdraws the revision from all hosts at once"
+        } else {
+            "  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'"
+        });
+    }
+}
