@@ -1,9 +1,13 @@
 //! `cfshow --fleet` on a master whose only running agent is its own.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
-use dsau::fleet::{Archive, RunReport};
+use dsau::fleet::{Archive, HostView, Overview, RunReport, openmetrics, page};
+use dsau::master::Master;
+use dsau::master::staging::{self, RolloutState, UnfinishedRollout};
+use dsau::sys::Paths;
 use support::agent::Client;
 use support::server::Host;
 
@@ -85,4 +89,88 @@ fn alert_is_repeated_until_its_command_succeeds() {
         assert_eq!(fleet(&master, &["--alert"]), (0, String::new()));
     }
     assert_eq!(master.read("spool/alerts").matches("1 host silent").count(), 1);
+}
+
+/// A master whose agent copies its policy, except for the files that `exclude` matches.
+fn updating_master(policy: &str, exclude: &str) -> (Client, PathBuf) {
+    let master = master(policy);
+    let inputs = master.root().join("var/opt/dsau/cfengine_master/inputs");
+    let (from, to) = (inputs.display(), master.inputs());
+    let update = format!(
+        "control: actionsequence = ( copy ) IfElapsed = ( 0 )\n\
+         copy: {from} dest={} recurse=inf type=checksum mode=600 exclude={exclude}\n",
+        to.display()
+    );
+    master.policy("update.conf", &update);
+    fs::copy(to.join("update.conf"), inputs.join("update.conf")).unwrap();
+    (master, inputs)
+}
+
+#[test]
+fn host_with_an_old_input_file_is_behind() {
+    for (stale, is_staged) in [("cf.main", true), ("data", true), ("data", false)] {
+        let (master, inputs) = updating_master("import: any:: cf.main\n", stale);
+        let policy = format!(
+            "control: actionsequence = ( copy ) v = ( ReadFile({}/data,1) )\n\
+             copy: {} dest={}/copy server=127.0.0.9 type=checksum\n",
+            master.inputs().display(),
+            inputs.join("update.conf").display(),
+            master.w().display(),
+        );
+        for (name, text) in [("cf.main", policy.as_str()), ("data", "1")] {
+            master.policy(name, text);
+            fs::copy(master.inputs().join(name), inputs.join(name)).unwrap();
+        }
+        let site = Master::single(&Paths::under(master.root()));
+        fs::create_dir_all(site.tree().join("master_files")).unwrap();
+        let state_after_push = || {
+            if is_staged {
+                staging::disable(&site).unwrap();
+                staging::enable(&site).unwrap();
+            }
+            master.run(&["-q", "-K"]);
+            fleet(&master, &[]).1
+        };
+        let text = state_after_push();
+        assert!(text.contains("1 in sync"), "{text}");
+        let old = fs::read_to_string(inputs.join(stale)).unwrap();
+        fs::write(inputs.join(stale), old + "# edited\n").unwrap();
+        let text = state_after_push();
+        assert!(text.contains("1 behind") && text.contains(stale), "{text}");
+    }
+}
+
+#[test]
+fn host_whose_policy_is_a_dry_run_is_behind() {
+    let master = master("control: actionsequence = ( directories ) DryRun = ( on )\ndirectories: W/new\n");
+    master.run(&["-q"]);
+    let (status, text) = fleet(&master, &["--exit-status"]);
+    assert!(status == 1 && text.contains("DryRun"), "{text}");
+}
+
+#[test]
+fn overview_names_revisions_and_rollout() {
+    let host = |name: &str, revision| HostView {
+        name: name.into(),
+        revision: Some(revision),
+        target: Some(revision),
+        ..HostView::default()
+    };
+    let overview = Overview {
+        hosts: vec![host("a", 8), host("b", 7)],
+        rollout: Some(UnfinishedRollout {
+            revision: 8,
+            state: RolloutState::Interrupted,
+        }),
+        ..Overview::default()
+    };
+    let page = page(&overview, |names| names.join(",")).unwrap();
+    for text in [
+        "revision 8: a",
+        "revision 7: b",
+        "rollout of revision 8 was interrupted",
+    ] {
+        assert!(page.contains(text), "{text}");
+    }
+    assert!(openmetrics(&overview).contains("dsau_unfinished_rollout_revision{state=\"interrupted\"} 8\n"));
 }

@@ -258,3 +258,36 @@ fn what_depends_on_a_command_may_follow() {
     ];
     assert_eq!(run(&client, &["-n"]), expected);
 }
+
+#[test]
+fn main_phase_sees_the_updated_inputs() {
+    let client = Client::new();
+    let inputs = client.inputs().display().to_string();
+    client.policy(
+        "update.conf",
+        &format!(
+            "control: actionsequence = ( copy )\n\
+             copy: W/master dest={inputs}/data recurse=inf type=checksum purge=true backup=false\n"
+        ),
+    );
+    client.policy(
+        "cfagent.conf",
+        &format!(
+            "classes: has_new = ( FileExists({inputs}/data/new) ) has_old = ( FileExists({inputs}/data/old) )\n\
+             control: actionsequence = ( directories copy ) v = ( ReadFile({inputs}/data/version,3) )\n\
+             directories: any:: W/$(v)\n has_new:: W/added\n !has_old:: W/removed\n\
+             copy: any:: {inputs}/data/version dest=W/copy type=checksum\n"
+        ),
+    );
+    client.file("master/version", "1.0", 0o644);
+    let old = client.file("master/old", "", 0o644);
+    run(&client, &[]);
+    fs::remove_file(old).unwrap();
+    client.file("master/version", "2.0", 0o644);
+    client.file("master/new", "", 0o644);
+    let preview = run(&client, &["-n"]);
+    for object in ["2.0: ", "added: ", "removed: ", "copy: "] {
+        assert!(preview.iter().any(|line| line.starts_with(object)), "{preview:#?}");
+    }
+    assert_eq!(preview, run(&client, &[]));
+}

@@ -1,6 +1,8 @@
 //! The last policy that parsed, in one file of the state directory. When a new policy is broken, the machine runs this one,
 //! and the next update can repair it.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
@@ -9,6 +11,9 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteVec};
 use serde::{Deserialize, Serialize};
 
+use crate::job::BytesPath;
+use crate::run::Planned;
+use dsau_policy::facts::Machine;
 use dsau_policy::{CommandOutput, FileFacts, Program, World};
 use dsau_transfer::state::{CurrentPolicy, Store, key_of};
 
@@ -120,8 +125,19 @@ impl PolicySnapshot {
 impl SnapshotFile {
     fn path(&self) -> PathBuf {
         let path = BString::from(Vec::unescape_bytes(&self.path));
-        super::job::BytesPath::as_path(&path).to_path_buf()
+        path.as_path().to_path_buf()
     }
+}
+
+/// A path with the content that was used; none for a missing file.
+pub type PolicyFile = (PathBuf, Option<Vec<u8>>);
+
+/// The files that the evaluation of a policy asked for.
+#[derive(Debug, Default)]
+pub struct UsedFiles {
+    pub policy: Vec<PolicyFile>,
+    /// Files that functions such as `ReadFile` opened.
+    pub data: RefCell<BTreeSet<PathBuf>>,
 }
 
 /// A [`World`] that records the policy files it reads, or takes them from a snapshot.
@@ -131,6 +147,10 @@ pub struct Reader<'w> {
     secure: bool,
     /// The files that were read.
     pub read: PolicySnapshot,
+    /// Also has those that came from the snapshot.
+    pub used: UsedFiles,
+    inputs: PathBuf,
+    planned: Planned,
 }
 
 impl<'w> Reader<'w> {
@@ -145,17 +165,47 @@ impl<'w> Reader<'w> {
             replay: None,
             secure,
             read,
+            used: UsedFiles::default(),
+            inputs: PathBuf::new(),
+            planned: Planned::default(),
         }
     }
 
     /// Reads from a snapshot. A file that it lacks is read as it is now, if nobody else can write it.
     pub fn replaying(world: &'w mut dyn World, generation: PolicySnapshot) -> Self {
         Reader {
-            world,
             replay: Some(generation),
-            secure: true,
-            read: PolicySnapshot::default(),
+            ..Reader::recording(world, 0, true)
         }
+    }
+
+    /// For a run with this inputs directory. A dry run reads what its earlier phases would have installed.
+    #[must_use]
+    pub fn in_run(self, inputs: PathBuf, planned: Planned) -> Self {
+        Reader {
+            inputs,
+            planned,
+            ..self
+        }
+    }
+
+    fn policy_file(&mut self, name: &BStr, path: &Path) -> io::Result<(PathBuf, Vec<u8>)> {
+        if let Some(file) = self.replay.as_ref().and_then(|kept| kept.file(&key_of(name))) {
+            return Ok((file.path(), Vec::unescape_bytes(&file.content)));
+        }
+        let (path, content) = match self.planned.content(path, usize::MAX) {
+            Some(content) => (path.to_path_buf(), content?),
+            None => self.world.read_policy(name)?,
+        };
+        if self.secure {
+            check_private(&path)?;
+        }
+        self.read.files.push(SnapshotFile {
+            name: key_of(name),
+            path: key_of(path.as_os_str().as_encoded_bytes()),
+            content: key_of(&content),
+        });
+        Ok((path, content))
     }
 }
 
@@ -172,19 +222,14 @@ pub fn check_private(path: &Path) -> io::Result<()> {
 
 impl World for Reader<'_> {
     fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)> {
-        if let Some(file) = self.replay.as_ref().and_then(|kept| kept.file(&key_of(name))) {
-            return Ok((file.path(), Vec::unescape_bytes(&file.content)));
+        let path = Machine::policy_path(&self.inputs, name.as_path());
+        let result = self.policy_file(name, &path);
+        match &result {
+            Ok((path, content)) => self.used.policy.push((path.clone(), Some(content.clone()))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.used.policy.push((path, None)),
+            Err(_) => {}
         }
-        let (path, content) = self.world.read_policy(name)?;
-        if self.secure {
-            check_private(&path)?;
-        }
-        self.read.files.push(SnapshotFile {
-            name: key_of(name),
-            path: key_of(path.as_os_str().as_encoded_bytes()),
-            content: key_of(&content),
-        });
-        Ok((path, content))
+        result
     }
 
     fn env(&self, name: &BStr) -> Option<BString> {
@@ -194,10 +239,13 @@ impl World for Reader<'_> {
         self.world.run(command, shell)
     }
     fn lstat(&self, path: &BStr) -> Option<FileFacts> {
-        self.world.lstat(path)
+        let planned = self.planned.facts(path.as_path());
+        planned.unwrap_or_else(|| self.world.lstat(path))
     }
     fn read_file(&self, path: &BStr, limit: usize) -> io::Result<Vec<u8>> {
-        self.world.read_file(path, limit)
+        self.used.data.borrow_mut().insert(path.as_path().to_path_buf());
+        let planned = self.planned.content(path.as_path(), limit);
+        planned.unwrap_or_else(|| self.world.read_file(path, limit))
     }
     fn user_exists(&self, user: &BStr) -> bool {
         self.world.user_exists(user)

@@ -85,6 +85,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
             sources: setup.sources,
             state: RunState::none(),
             resources: Resources::default(),
+            files: Default::default(),
             now: setup.now,
         }),
         host: setup.host,

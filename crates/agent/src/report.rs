@@ -7,9 +7,10 @@ use bstr::BString;
 
 use super::event::{Digest, Event, Finding, PolicyFault, PromiseLog};
 use super::outcome::Tally;
+use crate::lastgood::PolicyFile;
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
-use dsau_policy::PolicyError;
+use dsau_policy::{Phase, PolicyError};
 use dsau_transfer::fsx::{Entry, Revision, Select};
 
 pub use super::level::{Level, Levels, RuleSwitches};
@@ -46,6 +47,9 @@ pub trait Sink {
     fn finding(&mut self, _finding: &Finding) {}
     /// With `--diff`: the same change once more, to be shown.
     fn shown_change(&mut self, _finding: &Finding) {}
+    /// The files that the policy of a phase was read from; one without content is missing. An update phase that has fetched new
+    /// files is named again with those. Called only if somebody reads events.
+    fn policy_files(&mut self, _phase: Phase, _files: &[PolicyFile]) {}
     /// Gets what servers list, while a copy has the run borrowed.
     fn listing_observer(&self) -> Option<ListingObserver> {
         None
@@ -307,6 +311,10 @@ impl<'a> Report<'a> {
 
     pub(super) fn listing_observer(&self) -> Option<ListingObserver> {
         self.sink.listing_observer()
+    }
+
+    pub(super) fn policy_files(&mut self, phase: Phase, files: &[PolicyFile]) {
+        self.sink.policy_files(phase, files);
     }
 
     /// Reports an error in the policy, or a warning about it, as an event.

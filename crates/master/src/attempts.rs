@@ -38,6 +38,8 @@ pub struct Attempt {
     pub reason: String,
     /// The number of the push; 0 if it is not in the history.
     pub push: u64,
+    /// Its place among calls and reports, from [`crate::fleet::Archive::next_sequence`]. With 0, its time decides.
+    pub sequence: i64,
 }
 
 impl Attempt {
@@ -62,7 +64,13 @@ impl Attempt {
                 .map(|(_, text)| text.clone())
                 .unwrap_or_default(),
             push,
+            sequence: 0,
         }
+    }
+
+    /// The end of the call, in milliseconds since the epoch.
+    pub fn ended(&self) -> i64 {
+        self.at.saturating_mul(1000).saturating_add(self.at_millis.into())
     }
 }
 

@@ -292,7 +292,7 @@ impl Connection<'_> {
             report.revision = Some(ReportedRevision { number, id });
         }
         let name = self.peer.names.first().map(String::as_str).unwrap_or_default();
-        let archive = Archive::below(&Paths::from_env().state());
+        let archive = Archive::of_node(&Paths::from_env());
         let address = self.peer.address.to_string();
         if let Err(error) = archive.file(&self.key.spki(), &address, name, report, now) {
             ::log::warn!("{}: cannot store its report: {error}", self.client);

@@ -4,11 +4,15 @@ use std::sync::Arc;
 
 use bstr::ByteSlice;
 
-use super::super::lastgood::{self, PolicySnapshot, Reader, check_private};
+use super::super::lastgood::{self, PolicySnapshot, Reader, UsedFiles, check_private};
 use super::super::messages::{say_errors, say_warnings};
+use super::super::run::RunParts;
 use super::super::run::settings::is_on;
 use super::{AgentRun, EarlyExit, UPDATE};
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program};
+
+/// Bytes of the largest data file that is reported.
+const MAX_DATA: u64 = 1 << 20;
 
 pub(super) struct Loaded {
     pub program: Program,
@@ -40,10 +44,13 @@ impl AgentRun<'_> {
             return Err(EarlyExit(1));
         };
         let since = jiff::Timestamp::from_second(kept.since).unwrap_or_default();
-        let mut reader = Reader::replaying(parts.machine, kept);
+        let inputs = parts.machine.inputs().to_path_buf();
+        let mut reader = Reader::replaying(parts.machine, kept).in_run(inputs, parts.files.clone());
         let check = policy::Options::default();
         let program = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader);
         let program = program.map_err(|_| EarlyExit(1))?;
+        let used = reader.used;
+        report_files(parts, phase, used);
         let when = since
             .to_zoned(parts.now.time_zone().clone())
             .strftime("%Y-%m-%d %H:%M:%S");
@@ -95,9 +102,11 @@ impl AgentRun<'_> {
             keep_text: parts.options.keep_text,
         };
         let now = parts.now.timestamp().as_second();
-        let mut reader = Reader::recording(parts.machine, now, parts.options.secure_input);
+        let inputs = parts.machine.inputs().to_path_buf();
+        let reader = Reader::recording(parts.machine, now, parts.options.secure_input);
+        let mut reader = reader.in_run(inputs, parts.files.clone());
         let loaded = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader);
-        let read = reader.read;
+        let (read, used) = (reader.read, reader.used);
         for note in parts.machine.take_notes() {
             parts.report.verbose(note);
         }
@@ -107,6 +116,9 @@ impl AgentRun<'_> {
             say_warnings(&mut parts.report, &program.warnings);
             check_files(program)
         });
+        if loaded.is_ok() {
+            report_files(parts, phase, used);
+        }
         // A policy of `-f` neither replaces the last good one nor falls back to it.
         let keeps = !parts.options.is_named() && !parts.options.dry_run;
         if let (Ok(program), Some(store)) = (&loaded, parts.state.store())
@@ -135,6 +147,24 @@ impl AgentRun<'_> {
         }
         Ok((loaded, read))
     }
+}
+
+/// Names the files of a policy that takes effect, so that the master can tell whether they are its own.
+fn report_files(parts: &mut RunParts<'_>, phase: Phase, used: UsedFiles) {
+    if !parts.report.listens() {
+        return;
+    }
+    let mut files = used.policy;
+    // The update phase reads its data before it fetches the new one.
+    let data = used.data.into_inner().into_iter().filter(|_| phase == Phase::Main);
+    for path in data.filter(|path| path.starts_with(parts.machine.inputs())) {
+        if !std::fs::metadata(&path).is_ok_and(|meta| !meta.is_file() || meta.len() > MAX_DATA) {
+            // A function may have read only the beginning.
+            let content = std::fs::read(&path).ok();
+            files.push((path, content));
+        }
+    }
+    parts.report.policy_files(phase, &files);
 }
 
 fn kept_as(phase: Phase) -> &'static str {

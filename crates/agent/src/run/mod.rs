@@ -55,6 +55,8 @@ pub struct RunParts<'a> {
     pub(super) sources: &'a mut dyn Sources,
     pub(super) state: RunState,
     pub(super) resources: Resources,
+    /// What the earlier phases of a dry run would have done.
+    pub(super) files: Planned,
     pub(super) now: jiff::Zoned,
 }
 
@@ -90,7 +92,7 @@ impl<'a> Run<'a> {
             backups_made: BackupsMade::default(),
             written: HashSet::new(),
             conflicts: Conflicts::default(),
-            files: Planned::default(),
+            files: parts.files,
             hides_private: parts.options.hide_private,
             sync: Sync::default(),
             stop: None,
@@ -120,6 +122,12 @@ impl<'a> Run<'a> {
             sources: query.sources?,
             state: effects.state,
             resources: query.resources,
+            // `DryRun` in one phase does not make the next one dry.
+            files: if query.options.dry_run {
+                effects.files
+            } else {
+                Planned::default()
+            },
             now: query.now,
         };
         Some((parts, query.context))

@@ -2,6 +2,7 @@
 //! that later rules are evaluated as in a real run. Otherwise every call goes straight to the open directory.
 
 mod source;
+mod world;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

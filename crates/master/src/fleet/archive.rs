@@ -16,7 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{self, PastRun};
 use super::names::{same_name, short};
-use super::{PromiseNote, RunReport};
+use super::{PromiseNote, RunReport, sequence};
+use crate::Master;
+use dsau_base::sys::Paths;
 use dsau_transfer::fsx::is_temporary;
 use dsau_transfer::state::{RunningAverage, Store};
 
@@ -27,7 +29,11 @@ const MAX_FILES: usize = 200;
 
 /// The reports in one directory.
 #[derive(Clone, Debug)]
-pub struct Archive(PathBuf);
+pub struct Archive {
+    dir: PathBuf,
+    /// The directory of the master's other archive. New reports are numbered after those in it.
+    other: Option<PathBuf>,
+}
 
 /// A report as the master keeps it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -41,6 +47,8 @@ pub struct StoredReport {
     pub received: i64,
     /// Milliseconds to add to `received`.
     pub received_millis: u16,
+    /// Its place among the reports and calls of this master; 0 in a record of version 0.3.
+    pub sequence: i64,
     /// Seconds between reports.
     pub interval: RunningAverage,
     /// The first report of the failures that last until now; 0 if there are none.
@@ -64,7 +72,20 @@ impl StoredReport {
             .saturating_add(self.received_millis.into())
     }
 
-    fn add(&mut self, report: RunReport, now: i64) {
+    /// The sort key among reports and calls. `now` is in milliseconds since the epoch.
+    pub(super) fn position(&self, now: i64) -> i64 {
+        sequence::position(self.sequence, self.arrival(), now)
+    }
+
+    /// Whether this record has the run of a report, and a later one.
+    pub(super) fn has_run_since(&self, report: &RunReport) -> bool {
+        let is_meant = |run: &PastRun| (run.began, run.millis) == (report.began, report.millis);
+        let is_last = (self.report.began, self.report.millis) == (report.began, report.millis);
+        !is_last && self.runs.iter().any(is_meant)
+    }
+
+    /// `next_sequence` gets the arrival.
+    fn add(&mut self, report: RunReport, now: i64, next_sequence: impl FnOnce(i64) -> i64) {
         if self.received > 0 && now > self.received {
             self.interval.add((now - self.received) as f64);
         }
@@ -79,8 +100,6 @@ impl StoredReport {
                 changes: report.changes.clone(),
             });
         }
-        self.runs.push(PastRun::of(&report, now));
-        history::limit(&mut self.runs);
         let clock = jiff::Timestamp::now();
         self.received = now;
         self.received_millis = match clock.as_second() - now {
@@ -88,6 +107,12 @@ impl StoredReport {
             1 => 999,
             _ => 0,
         };
+        self.sequence = next_sequence(self.arrival());
+        self.runs.push(PastRun {
+            sequence: self.sequence,
+            ..PastRun::of(&report, now)
+        });
+        history::limit(&mut self.runs);
         self.report = report;
     }
 }
@@ -113,14 +138,45 @@ fn old_file_of(key: &[u8]) -> String {
 }
 
 impl Archive {
-    /// The archive in this directory: the state directory, or the records of the master.
+    /// The archive in this directory: the state directory, or the records of the master. To file reports, use
+    /// [`Archive::of_node`] or [`Archive::of_master`], which keep the order between the two.
     pub fn below(dir: &Path) -> Self {
-        Archive(dir.to_path_buf())
+        Archive {
+            dir: dir.to_path_buf(),
+            other: None,
+        }
+    }
+
+    /// The archive in the state directory of this machine.
+    pub fn of_node(paths: &Paths) -> Self {
+        Archive {
+            dir: paths.state(),
+            other: Master::find(paths).ok().map(|master| master.records().into()),
+        }
+    }
+
+    /// The archive in the records of the master.
+    pub fn of_master(master: &Master) -> Self {
+        Archive {
+            dir: master.records().into(),
+            other: Some(master.paths().state()),
+        }
+    }
+
+    /// A number above those of all earlier reports and calls; 0 if the counter cannot be written.
+    pub fn next_sequence(&self) -> i64 {
+        self.sequence_at(jiff::Timestamp::now().as_millisecond())
+    }
+
+    fn sequence_at(&self, now: i64) -> i64 {
+        let number = sequence::next(&self.dir, self.other.as_deref(), now);
+        let warn = |error: &io::Error| ::log::info!("cannot update the counter in {}: {error}", self.dir.display());
+        number.inspect_err(warn).unwrap_or_default()
     }
 
     /// Files the report of the host with this key, a SubjectPublicKeyInfo. `name` is empty if the address has none.
     pub fn file(&self, key: &[u8], address: &str, name: &str, report: RunReport, now: i64) -> io::Result<()> {
-        let store = Store::open(&self.0)?;
+        let store = Store::open(&self.dir)?;
         let host = if name.is_empty() { address } else { short(name) };
         let file = file_of(&[key, b" ", host.to_ascii_lowercase().as_bytes()]);
         let mut stored = match read(&store, &file) {
@@ -134,7 +190,7 @@ impl Archive {
             name.clone_into(&mut stored.name);
         }
         address.clone_into(&mut stored.address);
-        stored.add(report, now);
+        stored.add(report, now, |arrival| self.sequence_at(arrival));
         write(&store, &file, &stored)
     }
 
@@ -144,21 +200,24 @@ impl Archive {
         if report.dry || report.partial {
             return Ok(());
         }
-        let store = Store::open(&self.0)?;
+        let store = Store::open(&self.dir)?;
         let file = file_of(&[b"push ", name.to_ascii_lowercase().as_bytes()]);
         let mut stored = read(&store, &file).unwrap_or_default();
         name.clone_into(&mut stored.name);
-        stored.add(report, jiff::Timestamp::now().as_second());
+        stored.add(report, jiff::Timestamp::now().as_second(), |arrival| {
+            self.sequence_at(arrival)
+        });
         write(&store, &file, &stored)
     }
 
     /// Copies the reports that have changed to the records of the master, where the next owner of its package finds them.
     /// `node` is the name of this machine.
     pub fn publish(&self, records: &Path, node: &str) -> io::Result<()> {
-        let (own, shared) = (Store::reading(&self.0), Store::open(records)?);
+        let (own, shared) = (Store::reading(&self.dir), Store::open(records)?);
+        sequence::publish(&self.dir, records, jiff::Timestamp::now().as_millisecond())?;
         for file in self.files()? {
             let copy = format!("{file}.{}", short(node));
-            let Some(written) = modified(&self.0.join(&file)) else {
+            let Some(written) = modified(&self.dir.join(&file)) else {
                 continue;
             };
             if modified(&records.join(&copy)).is_some_and(|copied| copied == written) {
@@ -175,8 +234,14 @@ impl Archive {
 
     /// All reports; a host may have several. Damaged files are left out.
     pub fn all(&self) -> io::Result<Vec<StoredReport>> {
-        let store = Store::reading(&self.0);
+        let store = Store::reading(&self.dir);
         Ok(self.files()?.iter().filter_map(|file| read(&store, file)).collect())
+    }
+
+    /// As [`Archive::all`], with the reports of the other archive.
+    pub(super) fn with_other(&self) -> io::Result<Vec<StoredReport>> {
+        let other = self.other.as_deref().map(|dir| Archive::below(dir).all()).transpose()?;
+        Ok(self.all()?.into_iter().chain(other.into_iter().flatten()).collect())
     }
 
     /// Removes the reports of the host with this name or address; gives how many.
@@ -190,11 +255,11 @@ impl Archive {
     }
 
     fn remove(&self, is_obsolete: impl Fn(&StoredReport) -> bool) -> io::Result<usize> {
-        let store = Store::reading(&self.0);
+        let store = Store::reading(&self.dir);
         let mut count = 0;
         for file in self.files()? {
             if read(&store, &file).is_some_and(|stored| is_obsolete(&stored)) {
-                fs::remove_file(self.0.join(&file))?;
+                fs::remove_file(self.dir.join(&file))?;
                 count += 1;
             }
         }
@@ -207,7 +272,7 @@ impl Archive {
     }
 
     fn files_in(&self, folder: &str) -> io::Result<Vec<String>> {
-        let entries = match fs::read_dir(self.0.join(folder)) {
+        let entries = match fs::read_dir(self.dir.join(folder)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
@@ -226,8 +291,8 @@ impl Archive {
     /// Keeps the number of files beside a new one within its limit.
     fn make_room(&self, new: &str) -> io::Result<()> {
         let files = self.files_in(new.rsplit_once('/').map_or(FOLDER, |(folder, _)| folder))?;
-        match files.iter().min_by_key(|file| modified(&self.0.join(file))) {
-            Some(oldest) if files.len() >= MAX_FILES => fs::remove_file(self.0.join(oldest)),
+        match files.iter().min_by_key(|file| modified(&self.dir.join(file))) {
+            Some(oldest) if files.len() >= MAX_FILES => fs::remove_file(self.dir.join(oldest)),
             _ => Ok(()),
         }
     }
@@ -327,7 +392,7 @@ mod tests {
         let (archive, records) = (Archive::below(&dir.path().join("state")), dir.path().join("records"));
         for (failed, now) in [(0, 100), (1, 200)] {
             archive.file(b"key", "10.0.0.1", "c1", report(failed, 0), now).unwrap();
-            let file = fs::File::open(archive.0.join(&archive.files().unwrap()[0])).unwrap();
+            let file = fs::File::open(archive.dir.join(&archive.files().unwrap()[0])).unwrap();
             file.set_modified(jiff::Timestamp::from_second(now).unwrap().into())
                 .unwrap();
             archive.publish(&records, "n1.x").unwrap();

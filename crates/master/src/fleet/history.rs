@@ -19,6 +19,8 @@ const MAX_TEXT: usize = 24 * 1024;
 pub struct PastRun {
     /// The arrival of its report, in seconds since the epoch by the master's clock.
     pub at: i64,
+    /// See [`super::StoredReport::sequence`].
+    pub sequence: i64,
     /// Start by the host's clock, and duration. Together they identify the run.
     pub began: i64,
     pub millis: u64,
@@ -60,6 +62,7 @@ impl PastRun {
         let left_out = beyond(report.changes.len()) + beyond(failures.clone().count());
         PastRun {
             at,
+            sequence: 0,
             began: report.began,
             millis: report.millis,
             revision: report.revision.as_ref().map(|revision| revision.number),

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bstr::ByteSlice;
 
 use super::RunReport;
+use super::policy_files::{PolicyTree, stale_file};
 use super::report::file_digest;
 use super::source::{self, Selection, SourceDigest};
 use dsau_transfer::fsx::{Entry, Kind, Local, Select, Source};
@@ -20,7 +21,9 @@ const MAX_POLICY: u64 = 16 << 20;
 pub struct MasterTree {
     root: PathBuf,
     inputs: PathBuf,
-    policy: OnceCell<HashMap<String, String>>,
+    /// The top as it was given, and without links.
+    tops: Vec<PathBuf>,
+    digests: RefCell<HashMap<PathBuf, Option<String>>>,
     listings: RefCell<HashMap<Selection, Option<Rc<Listing>>>>,
     whole: OnceCell<Listing>,
 }
@@ -40,19 +43,25 @@ impl MasterTree {
         MasterTree {
             root: real(tree),
             inputs: real(inputs),
-            policy: OnceCell::new(),
+            tops: vec![tree.to_path_buf(), real(tree)],
+            digests: RefCell::default(),
             listings: RefCell::default(),
             whole: OnceCell::new(),
         }
     }
 
+    /// Adds another path by which clients know the tree.
+    #[must_use]
+    pub fn also_at(mut self, top: PathBuf) -> MasterTree {
+        self.tops.push(top);
+        self
+    }
+
     /// A path whose present content the run of this report did not get. `started` is the start of the run, in milliseconds
     /// since the epoch by the master's clock.
     pub fn changed_since(&self, report: &RunReport, started: i64) -> Option<String> {
-        let policy = self.policy();
-        let differs = |(name, digest): &(&String, &String)| policy.get(*name).is_some_and(|own| own != *digest);
-        if let Some((name, _)) = report.files.iter().find(differs) {
-            return Some(name.clone());
+        if let Some(name) = stale_file(self, report) {
+            return Some(name);
         }
         let Some(sources) = &report.sources else {
             // Without digests, any change since the start of the run may be missing.
@@ -125,19 +134,24 @@ impl MasterTree {
         });
         self.summarize(&self.root, entries)
     }
+}
 
-    /// The digests of the files below `inputs`.
-    fn policy(&self) -> &HashMap<String, String> {
-        self.policy.get_or_init(|| {
-            let digest = |entry: &Entry| {
-                let is_policy = entry.kind == Kind::File && entry.size <= MAX_POLICY;
-                let content = is_policy.then(|| std::fs::read(self.inputs.join(entry.path.to_path_lossy())))?;
-                Some((entry.path.to_string(), file_digest(&content.ok()?)))
-            };
-            source::relevant(&all_below(&self.inputs), None)
-                .filter_map(digest)
-                .collect()
-        })
+impl PolicyTree for MasterTree {
+    fn tops(&self) -> &[PathBuf] {
+        &self.tops
+    }
+
+    fn digest(&self, path: &Path) -> Option<String> {
+        let read = || {
+            let file = self.root.join(path).canonicalize().ok()?;
+            // A report must not make the master read other files.
+            let is_served = file.starts_with(&self.root) || file.starts_with(&self.inputs);
+            let meta = file.metadata().ok()?;
+            let content = (is_served && meta.is_file() && meta.len() <= MAX_POLICY).then(|| std::fs::read(&file))?;
+            Some(file_digest(&content.ok()?))
+        };
+        let mut digests = self.digests.borrow_mut();
+        digests.entry(path.to_path_buf()).or_insert_with(read).clone()
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::fmt::Write;
 
-use super::{HostState, HostView};
+use super::{HostState, HostView, Overview};
+use crate::staging::RolloutState;
 
-/// One sample of each gauge for each host, and the number of hosts by state.
-pub fn openmetrics(hosts: &[HostView]) -> String {
+/// One sample of each gauge for each host, the number of hosts by state, and an unfinished rollout.
+pub fn openmetrics(overview: &Overview) -> String {
+    let hosts = &overview.hosts;
     let mut out = String::new();
     let mut family = |name: &str, help: &str, samples: &mut dyn Iterator<Item = (String, i64)>| {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} gauge");
@@ -18,6 +20,19 @@ pub fn openmetrics(hosts: &[HostView]) -> String {
         .iter()
         .map(|state| (format!("state=\"{}\"", state.name()), count(*state)));
     family("dsau_hosts", "Hosts by state.", &mut states);
+    let mut rollout = overview.rollout.iter().filter_map(|rollout| {
+        let state = match rollout.state {
+            RolloutState::Running => "running",
+            RolloutState::Interrupted => "interrupted",
+            RolloutState::Stopped => "stopped",
+        };
+        Some((format!("state=\"{state}\""), i64::try_from(rollout.revision).ok()?))
+    });
+    family(
+        "dsau_unfinished_rollout_revision",
+        "The revision of a rollout that has not succeeded.",
+        &mut rollout,
+    );
     let mut each = |name: &str, help: &str, value: fn(&HostView) -> Option<i64>| {
         let sample = |host: &HostView| Some((format!("host=\"{}\"", escaped(&host.name)), value(host)?));
         family(name, help, &mut hosts.iter().filter_map(sample));
@@ -34,6 +49,11 @@ pub fn openmetrics(hosts: &[HostView]) -> String {
         "dsau_host_revision",
         "The revision of the last run, if staging is enabled.",
         |host| i64::try_from(host.revision?).ok(),
+    );
+    each(
+        "dsau_host_target_revision",
+        "The revision that the host should have, if staging is enabled.",
+        |host| i64::try_from(host.target?).ok(),
     );
     each(
         "dsau_host_seen_timestamp_seconds",

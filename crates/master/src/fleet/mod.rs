@@ -7,6 +7,9 @@
 //! | `generations` | what a report says about trials and withdrawals: [`GenerationsReport`] |
 //! | `source` | the digest of what a client copies: [`SourceDigest`] |
 //! | `archive`, `history` | the reports that a master keeps, [`Archive`], and the recent runs of a host |
+//! | `sequence`, `newest` | the order of reports and calls, and the last run of each host: [`NewestReports`] |
+//! | `revisions` | what clients should have with staging: [`Revisions`] |
+//! | `policy_files` | the comparison of the policy that a host ran with that of a tree |
 //! | `master_tree` | what clients should have without staging: [`MasterTree`] |
 //! | `state` | the definition of "in sync" |
 //! | `overview` | all hosts with their state: [`Sources::overview`] |
@@ -20,10 +23,14 @@ mod history;
 mod master_tree;
 mod metrics;
 mod names;
+mod newest;
 mod note;
 mod overview;
 mod page;
+mod policy_files;
 mod report;
+mod revisions;
+mod sequence;
 mod source;
 mod state;
 
@@ -34,9 +41,12 @@ pub use history::{PastRun, RunOutcome};
 pub use master_tree::MasterTree;
 pub use metrics::openmetrics;
 pub use names::same_name;
+pub use newest::NewestReports;
 pub use note::PromiseNote;
 pub use overview::{ExpectedHost, HostView, Overview, Problem, Sources, problems};
 pub use page::{PageError, page};
+pub use policy_files::PolicyCopy;
 pub use report::{MAX_REPORT, ReportedRevision, RunReport};
+pub use revisions::Revisions;
 pub use source::SourceDigest;
 pub use state::HostState;

@@ -6,10 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{self, PastRun, RunOutcome};
 use super::names::{same_name, short};
-use super::state::{Evidence, Wanted, ended};
-use super::{HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, StoredReport};
+use super::newest::last_run;
+use super::sequence::position;
+use super::state::{Evidence, Wanted};
+use super::{HostState, LastChange, MasterTree, PromiseNote, ReportedRevision, Revisions, StoredReport};
 use crate::attempts::{Attempt, Attempts};
 use crate::pushes::Push;
+use crate::staging::{RolloutState, UnfinishedRollout};
 use dsau_transfer::state::Contact;
 
 /// A host that the master should know.
@@ -68,6 +71,33 @@ pub struct Overview {
     pub pushes: Vec<Push>,
     /// What the master cannot know, one sentence each.
     pub notes: Vec<String>,
+    #[serde(default)]
+    pub rollout: Option<UnfinishedRollout>,
+}
+
+impl Overview {
+    /// The hosts by the revision of their last run, the newest first. Empty without staging, and if all have the same.
+    pub fn revisions(&self) -> Vec<(u64, Vec<&str>)> {
+        let mut hosts: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+        for host in &self.hosts {
+            if let (Some(revision), Some(_)) = (host.revision, host.target) {
+                hosts.entry(revision).or_default().push(&host.name);
+            }
+        }
+        let differ = hosts.len() > 1;
+        hosts.into_iter().rev().filter(|_| differ).collect()
+    }
+
+    /// One sentence about an unfinished rollout.
+    pub fn rollout_note(&self) -> Option<String> {
+        let rollout = self.rollout?;
+        let state = match rollout.state {
+            RolloutState::Running => "is running",
+            RolloutState::Interrupted => "was interrupted; repeat the cfrun command to finish it",
+            RolloutState::Stopped => "was stopped because a host failed",
+        };
+        Some(format!("the rollout of revision {} {state}", rollout.revision))
+    }
 }
 
 /// Hosts that are not in sync for one reason.
@@ -120,6 +150,8 @@ pub struct Sources {
     pub attempts: Attempts,
     /// What clients should have without staging.
     pub tree: MasterTree,
+    /// What they should have with staging.
+    pub revisions: Revisions,
     /// With staging: the revision of hosts that are not expected.
     pub default_target: Option<ReportedRevision>,
     /// The master is a package of a cluster that has run on another node.
@@ -133,6 +165,7 @@ struct Index<'a> {
     by_name: HashMap<String, Vec<usize>>,
     by_address: HashMap<&'a str, Vec<usize>>,
     attempts: HashMap<String, Vec<(&'a str, &'a Attempt)>>,
+    now: i64,
 }
 
 fn key(name: &str) -> String {
@@ -183,6 +216,7 @@ impl Sources {
             by_name: HashMap::new(),
             by_address: HashMap::new(),
             attempts: HashMap::new(),
+            now: self.now,
         };
         for (at, stored) in self.reports.iter().enumerate() {
             index.by_name.entry(key(&stored.name)).or_default().push(at);
@@ -217,11 +251,8 @@ impl Sources {
 
     fn view(&self, host: &ExpectedHost, found: &[usize], index: &Index<'_>) -> HostView {
         let mut records: Vec<&StoredReport> = found.iter().map(|at| &self.reports[*at]).collect();
-        records.sort_by_key(|stored| stored.arrival());
-        // A pushed run is reported twice. The first copy is that of cfservd, which knows the revision of an older client.
-        let run_of = |stored: &StoredReport| (stored.report.began, stored.report.millis);
-        let newest = records.last().map(|stored| run_of(stored));
-        let stored = records.iter().copied().find(|stored| Some(run_of(stored)) == newest);
+        records.sort_by_key(|stored| stored.position(self.now));
+        let stored = last_run(&records, self.now);
         let known = records.iter().rev().map(|stored| &stored.address);
         let mut addresses = known.filter(|address| !address.is_empty()).chain(&host.addresses);
         let address = addresses.clone().next().cloned().unwrap_or_default();
@@ -236,6 +267,7 @@ impl Sources {
             contact,
             attempt: index.attempt(&host.name),
             wanted: host.target.as_ref().map_or(Wanted::Tree(&self.tree), Wanted::Revision),
+            revisions: &self.revisions,
             has_moved: self.has_moved,
             now: self.now,
         };
@@ -244,6 +276,7 @@ impl Sources {
         if host.role == "master" && evidence.attempt.is_none() && (state == HostState::Behind || stored.is_none()) {
             why += "; run 'cfagent' on it";
         }
+        let (runs, last_change) = merged_runs(&records, self.now);
         let mut view = HostView {
             name: host.name.clone(),
             address,
@@ -252,11 +285,10 @@ impl Sources {
             why,
             seen: contact.map_or(0, |contact| contact.at),
             target: host.target.as_ref().map(|target| target.number),
-            runs: merged_runs(&records),
+            runs,
+            last_change,
             ..HostView::default()
         };
-        let changes = records.iter().filter_map(|stored| stored.last_change.as_ref());
-        view.last_change = changes.max_by_key(|last| last.at).cloned();
         let Some(stored) = stored else {
             let policy = contact.and_then(|contact| contact.policy.as_ref());
             view.policy = policy.map(|policy| policy.id.clone()).unwrap_or_default();
@@ -285,32 +317,45 @@ impl Index<'_> {
     fn attempt(&self, name: &str) -> Option<&Attempt> {
         let known = self.attempts.get(&key(name))?.iter();
         let own = known.filter(|(known, _)| same_name(known, name));
-        own.map(|(_, attempt)| *attempt).max_by_key(|attempt| ended(attempt))
+        own.map(|(_, attempt)| *attempt)
+            .max_by_key(|attempt| position(attempt.sequence, attempt.ended(), self.now))
     }
 }
 
-/// The runs in all records of a host, each once.
-fn merged_runs(records: &[&StoredReport]) -> Vec<PastRun> {
-    let mut runs: Vec<PastRun> = Vec::new();
-    for stored in records {
+/// The runs in all records of a host, each once, and its last change.
+fn merged_runs(records: &[&StoredReport], now: i64) -> (Vec<PastRun>, Option<LastChange>) {
+    let mut runs: Vec<(i64, PastRun)> = Vec::new();
+    let mut changes = Vec::new();
+    // cfservd gets a pushed run before cfrun does.
+    let (pushed, sent): (Vec<&StoredReport>, Vec<_>) = records.iter().partition(|stored| stored.address.is_empty());
+    for stored in sent.into_iter().chain(pushed) {
         // A record of version 0.2 has only its newest report.
         let newest = stored
             .runs
             .is_empty()
             .then(|| PastRun::of(&stored.report, stored.received));
+        // The runs of one record are in order, whatever their times.
+        let (mut place, mut changed) = (i64::MIN, None);
         for run in stored.runs.iter().chain(&newest) {
+            place = place.max(position(run.sequence, run.at.saturating_mul(1000), now));
+            if stored.last_change.as_ref().is_some_and(|last| last.at == run.at) {
+                changed = Some(place);
+            }
             match runs
                 .iter_mut()
-                .find(|known| (known.began, known.millis) == (run.began, run.millis))
+                .find(|(_, known)| (known.began, known.millis) == (run.began, run.millis))
             {
-                Some(known) => known.revision = known.revision.or(run.revision),
-                None => runs.push(run.clone()),
+                Some((_, known)) => known.revision = known.revision.or(run.revision),
+                None => runs.push((place, run.clone())),
             }
         }
+        changes.extend(stored.last_change.as_ref().map(|last| (changed, last)));
     }
-    runs.sort_by_key(|run| run.at);
+    runs.sort_by_key(|(place, _)| *place);
+    let mut runs = runs.into_iter().map(|(_, run)| run).collect();
     history::limit(&mut runs);
-    runs
+    let last_change = changes.into_iter().max_by_key(|(place, last)| (*place, last.at));
+    (runs, last_change.map(|(_, last)| last.clone()))
 }
 
 #[cfg(test)]

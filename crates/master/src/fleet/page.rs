@@ -52,12 +52,15 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         .master
         .strip_prefix(short(&overview.master))
         .unwrap_or_default();
+    let revision = |(number, hosts): &(u64, Vec<&str>)| json!({"number": number, "hosts": fold(hosts)});
     let values = json!({
         "style": STYLE,
         "script": SCRIPT,
         "master": overview.master,
         "written": time(overview.now),
         "notes": overview.notes,
+        "rollout": overview.rollout_note(),
+        "revisions": overview.revisions().iter().map(revision).collect::<Vec<_>>(),
         "total": hosts.len(),
         "in_sync": hosts.iter().filter(|host| host.state == HostState::InSync).count(),
         "counts": HostState::ALL.iter().filter_map(count).collect::<Vec<_>>(),
@@ -184,6 +187,7 @@ mod tests {
             hosts: vec![host],
             pushes: vec![push],
             notes: vec![text.into()],
+            rollout: None,
         };
         page(&overview, |names| names.join(",")).unwrap()
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::note::{PromiseNote, shorten};
+use super::policy_files::PolicyCopy;
 use super::source::SourceDigest;
 
 /// The largest report, in bytes.
@@ -15,7 +16,9 @@ const MAX_NOTES: usize = 40;
 /// Changes that a report keeps before it gives up its sources to fit.
 const MIN_CHANGES: usize = 10;
 /// Policy files that are named with their digests.
-const MAX_FILES: usize = 100;
+const MAX_FILES: usize = 250;
+/// Hexadecimal digits in the digest of a policy file.
+pub(super) const DIGEST_LENGTH: usize = 32;
 
 /// What one run did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +42,15 @@ pub struct RunReport {
     pub not_concerned: bool,
     /// The id of the policy.
     pub policy: String,
-    /// Files of the policy below the inputs directory, with the first half of their BLAKE3 in hexadecimal.
+    /// The files below the inputs directory that the policy was read from, with the first half of their BLAKE3 in hexadecimal.
+    /// That of a missing file is empty.
     pub files: BTreeMap<String, String>,
+    /// The rules that write into the inputs directory. None from older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_copies: Option<Vec<PolicyCopy>>,
+    /// `DryRun` in the policy kept the run from making a change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unapplied: bool,
     /// Promises that needed no change.
     pub kept: u64,
     /// Promises that were repaired.
@@ -59,6 +69,9 @@ pub struct RunReport {
     /// The revision that the run was served; none without staging.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<ReportedRevision>,
+    /// Other revisions whose files the host still has, because locks skipped their copies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub locked_revisions: Vec<ReportedRevision>,
     /// What the host copies from servers. None from older versions, and where the list does not fit into a report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sources: Option<Vec<SourceDigest>>,
@@ -71,7 +84,7 @@ pub struct RunReport {
 }
 
 /// A revision as a report names it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReportedRevision {
     pub number: u64,
@@ -107,11 +120,30 @@ impl RunReport {
         }
     }
 
-    /// Names a file of the policy.
-    pub fn add_file(&mut self, name: String, content: &[u8]) {
-        if self.files.len() < MAX_FILES {
-            self.files.insert(name, file_digest(content));
+    /// Names a file of the policy; one without content is missing.
+    pub fn add_file(&mut self, name: String, content: Option<&[u8]>) {
+        if self.files.len() < MAX_FILES || self.files.contains_key(&name) {
+            self.files.insert(name, content.map(file_digest).unwrap_or_default());
         }
+    }
+
+    /// The revisions that the host has files of.
+    pub(super) fn revisions(&self) -> impl Iterator<Item = &ReportedRevision> {
+        self.revision.iter().chain(&self.locked_revisions)
+    }
+
+    /// Whether two reports are copies of one.
+    pub(super) fn is_same_run(&self, other: &RunReport) -> bool {
+        let run = |report: &RunReport| {
+            (
+                report.began,
+                report.millis,
+                report.status,
+                report.repaired,
+                report.failed,
+            )
+        };
+        run(self) == run(other)
     }
 
     /// Whether something was changed, also by promises that failed in part.
@@ -139,6 +171,7 @@ impl RunReport {
             let lists = [&mut report.owed, &mut report.failures, &mut report.changes];
             match lists.into_iter().max_by_key(|notes| notes.len()).and_then(Vec::pop) {
                 Some(_) => report.left_out += 1,
+                None if report.policy_copies.take().is_some() => {}
                 None if report.files.is_empty() && report.classes.is_empty() => return bytes,
                 None => (report.files, report.classes) = Default::default(),
             }
@@ -173,7 +206,7 @@ impl RunReport {
 
 /// The digest of a policy file in a report.
 pub fn file_digest(content: &[u8]) -> String {
-    blake3::hash(content).to_hex()[..32].to_string()
+    blake3::hash(content).to_hex()[..DIGEST_LENGTH].to_string()
 }
 
 #[cfg(test)]

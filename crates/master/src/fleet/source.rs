@@ -10,7 +10,7 @@ use crate::pushes::is_work_file;
 use dsau_transfer::fsx::{Entry, Kind, Select};
 
 /// The list of hosts is copied with the policy, but means nothing to a client.
-const HOST_LIST: &[u8] = b"cfrun.hosts";
+pub(super) const HOST_LIST: &[u8] = b"cfrun.hosts";
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()

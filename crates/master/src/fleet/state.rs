@@ -1,8 +1,12 @@
 //! The definition of "in sync", as cfshow(8) gives it: [`Evidence::state`].
 
+use std::io;
+
 use serde::{Deserialize, Serialize};
 
-use super::{MasterTree, ReportedRevision, StoredReport};
+use super::revisions::Edits;
+use super::sequence::{is_future, position};
+use super::{MasterTree, ReportedRevision, Revisions, RunReport, StoredReport};
 use crate::attempts::{Attempt, AttemptResult};
 use dsau_transfer::state::Contact;
 
@@ -18,7 +22,7 @@ pub enum HostState {
     Silent,
     /// It has other content than it should have.
     Behind,
-    /// The master has no report by which to tell.
+    /// The master has no report by which to tell, or cannot judge it.
     #[default]
     Unknown,
     InSync,
@@ -66,6 +70,7 @@ pub(super) struct Evidence<'a> {
     /// The last call of cfrun.
     pub attempt: Option<&'a Attempt>,
     pub wanted: Wanted<'a>,
+    pub revisions: &'a Revisions,
     /// Another member of the cluster may have received reports that this one has not got.
     pub has_moved: bool,
     pub now: i64,
@@ -74,11 +79,12 @@ pub(super) struct Evidence<'a> {
 impl Evidence<'_> {
     /// The state, and its reason in one clause. The reason is empty where the failures of the report say it.
     pub fn state(&self) -> (HostState, String) {
-        let arrival = self.stored.map_or(0, StoredReport::arrival);
+        let reported = self.stored.map_or(i64::MIN, |stored| stored.position(self.now));
+        let is_last = |attempt: &Attempt| position(attempt.sequence, attempt.ended(), self.now) >= reported;
         // A report that arrived after a call shows that the host is back.
         let attempt = self
             .attempt
-            .filter(|attempt| attempt.result != AttemptResult::Done && attempt.at > 0 && ended(attempt) >= arrival);
+            .filter(|attempt| attempt.result != AttemptResult::Done && attempt.at > 0 && is_last(attempt));
         if let Some(reason) = self.refusal() {
             return (HostState::Silent, format!("refused by this master: {reason}"));
         }
@@ -89,10 +95,12 @@ impl Evidence<'_> {
             None | Some("") => (HostState::Failing, "the last push failed".into()),
             Some(cause) => (HostState::Failing, format!("the last push failed: {cause}")),
         });
-        let Some(StoredReport { report, .. }) = self.stored else {
+        let Some(stored @ StoredReport { report, .. }) = self.stored else {
             return failed_push.unwrap_or_else(|| self.without_report());
         };
-        if (self.now - arrival) as f64 / 1000.0 > (3.0 * self.interval).max(SILENT_AFTER as f64) {
+        let age = self.now.saturating_sub(stored.arrival()) as f64 / 1000.0;
+        let patience = (3.0 * self.interval).max(SILENT_AFTER as f64);
+        if age > patience {
             return (HostState::Silent, "no recent report".into());
         }
         if !report.failures.is_empty() || !report.owed.is_empty() {
@@ -110,19 +118,67 @@ impl Evidence<'_> {
         if let Some(state) = failed_push {
             return state;
         }
-        let behind = match (self.wanted, &report.revision) {
-            (Wanted::Revision(wanted), Some(has)) if has.id == wanted.id => None,
-            (Wanted::Revision(wanted), Some(has)) => {
-                Some(format!("has revision {}, should have {}", has.number, wanted.number))
-            }
-            (Wanted::Revision(wanted), None) => Some(format!("has not run revision {} yet", wanted.number)),
-            (Wanted::Tree(tree), _) => {
-                let started = arrival.saturating_sub(i64::try_from(report.millis).unwrap_or(i64::MAX));
-                let path = tree.changed_since(report, started);
-                path.map(|path| format!("{path} has changed on the master"))
-            }
+        let behind = match self.wanted {
+            _ if report.unapplied => Some("DryRun in its policy keeps it from making changes".into()),
+            Wanted::Revision(wanted) => match self.lacks_revision(wanted, report) {
+                Ok(why) => why,
+                Err(error) => {
+                    return (
+                        HostState::Unknown,
+                        format!("cannot read revision {}: {error}", wanted.number),
+                    );
+                }
+            },
+            Wanted::Tree(tree) => self.lacks_tree(tree, stored),
         };
-        behind.map_or((HostState::InSync, String::new()), |why| (HostState::Behind, why))
+        match behind {
+            Some(why) => (HostState::Behind, why),
+            // It would otherwise stay in sync without a report until the clock has caught up.
+            None if -age > patience => (HostState::Unknown, "its last report is dated in the future".into()),
+            None => (HostState::InSync, String::new()),
+        }
+    }
+
+    /// With staging: why the run did not apply the revision.
+    fn lacks_revision(&self, wanted: &ReportedRevision, report: &RunReport) -> io::Result<Option<String>> {
+        let number = wanted.number;
+        if report.revision.is_none() {
+            return Ok(Some(format!("has not run revision {number} yet")));
+        }
+        if let Some(has) = report.revisions().find(|has| has.id != wanted.id) {
+            return Ok(Some(format!("has revision {}, should have {number}", has.number)));
+        }
+        if let Some(root) = self.revisions.unstaged_source(report) {
+            return Ok(Some(format!(
+                "has not copied {} from revision {number}",
+                root.display()
+            )));
+        }
+        let stale = self.revisions.stale_policy_file(number, report)?;
+        Ok(stale.map(|name| format!("its {name} differs from revision {number}; check that update.conf copies it")))
+    }
+
+    /// Without staging: why the run did not apply the working tree.
+    fn lacks_tree(&self, tree: &MasterTree, stored: &StoredReport) -> Option<String> {
+        let (report, arrival) = (&stored.report, stored.arrival());
+        let changed = |path| format!("{path} has changed on the master");
+        // What a host copied with staging is named only by its revision.
+        let staged = report
+            .revisions()
+            .find_map(|has| match self.revisions.edits_since(has) {
+                Edits::None => None,
+                Edits::Path(path) => Some(changed(path)),
+                // The host copies from this master, and from another one with staging.
+                Edits::Unknown if self.revisions.unstaged_source(report).is_some() => None,
+                Edits::Unknown => Some("has not run since staging was disabled".into()),
+            });
+        // A time of another clock cannot be compared with those of files.
+        let started = if is_future(arrival, self.now) {
+            0
+        } else {
+            arrival.saturating_sub(i64::try_from(report.millis).unwrap_or(i64::MAX))
+        };
+        staged.or_else(|| tree.changed_since(report, started).map(changed))
     }
 
     fn without_report(&self) -> (HostState, String) {
@@ -149,11 +205,7 @@ impl Evidence<'_> {
     fn refusal(&self) -> Option<&str> {
         let (contact, stored) = (self.contact?, self.stored?);
         let (at, reason) = contact.refused.as_ref()?;
-        (*at >= stored.received.max(contact.at)).then_some(reason)
+        let place = |seconds: i64| position(0, seconds.saturating_mul(1000), self.now);
+        (place(*at) >= place(stored.received).max(place(contact.at))).then_some(reason)
     }
-}
-
-/// The end of a call, in milliseconds since the epoch.
-pub(super) fn ended(attempt: &Attempt) -> i64 {
-    attempt.at.saturating_mul(1000).saturating_add(attempt.at_millis.into())
 }

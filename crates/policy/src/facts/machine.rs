@@ -64,6 +64,15 @@ impl Machine {
         &self.inputs
     }
 
+    /// The path of the policy file that an import names.
+    pub fn policy_path(inputs: &Path, name: &Path) -> PathBuf {
+        if name.as_os_str().as_encoded_bytes().starts_with(b".") {
+            name.to_path_buf()
+        } else {
+            inputs.join(name)
+        }
+    }
+
     /// Replaces the directory of modules (`moduledirectory`).
     pub fn set_modules(&mut self, modules: impl Into<PathBuf>) {
         self.modules = modules.into();
@@ -123,12 +132,7 @@ impl World for Machine {
         if let Some(content) = self.policy_overrides.get(name) {
             return Ok((name.to_path_buf(), content.clone()));
         }
-        let direct = name.is_absolute() || name.as_os_str().as_encoded_bytes().starts_with(b".");
-        let path = if direct {
-            name.to_path_buf()
-        } else {
-            self.inputs.join(name)
-        };
+        let path = Machine::policy_path(&self.inputs, name);
         if let Some(content) = self.policy_overrides.get(&path) {
             return Ok((path, content.clone()));
         }

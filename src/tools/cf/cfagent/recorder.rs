@@ -2,20 +2,20 @@
 
 mod notes;
 
-use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Instant;
 
 use bstr::ByteSlice;
 
 use dsau_agent::event::Finding;
-use dsau_agent::lastgood::{self, PolicySnapshot};
+use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
 use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
 use dsau_master::fleet::{Archive, PromiseNote, RunReport};
+use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{CurrentPolicy, Store};
@@ -79,6 +79,10 @@ impl Recorder {
         self.notes.listing(listing);
     }
 
+    pub fn policy_files(&mut self, phase: Phase, files: &[PolicyFile]) {
+        self.notes.policy_files(phase, files);
+    }
+
     /// Completes the report and passes it on. Nothing here can make the run fail.
     pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) {
         let counts = ending.counts;
@@ -87,6 +91,7 @@ impl Recorder {
         report.millis = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         report.status = ending.status;
         report.dry = options.dry_run;
+        report.unapplied &= !report.dry;
         report.not_concerned = ending.not_concerned;
         report.generations = Some(super::pending::report_of(ending));
         report.partial = options.is_named()
@@ -112,29 +117,10 @@ impl Recorder {
         if let Ok(Some(policy)) = Store::peek::<CurrentPolicy>(&store.dir().join(CurrentPolicy::FILE)) {
             self.notes.report.policy = policy.id;
         }
-        self.add_files(&store);
         let encoded = self.notes.report.encode();
         print_for_cfservd(&encoded);
         if !(self.notes.report.dry || self.notes.report.partial) {
             self.send(&encoded, servers);
-        }
-    }
-
-    /// Names the files of the policy, so that the master can tell whether they are its own.
-    fn add_files(&mut self, store: &Store) {
-        let inputs = self.paths.inputs();
-        let snapshots = [lastgood::UPDATE, lastgood::MAIN].map(|name| PolicySnapshot::load(store, name));
-        let files: BTreeSet<_> = snapshots
-            .into_iter()
-            .flatten()
-            .flat_map(|policy| policy.paths())
-            .collect();
-        for file in files {
-            if let (Ok(name), Ok(content)) = (file.strip_prefix(&inputs), std::fs::read(&file)) {
-                self.notes
-                    .report
-                    .add_file(name.to_string_lossy().into_owned(), &content);
-            }
         }
     }
 
@@ -153,7 +139,7 @@ impl Recorder {
             && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local()
         {
             let now = jiff::Timestamp::now().as_second();
-            let archive = Archive::below(store.dir());
+            let archive = Archive::of_node(&self.paths);
             // The report of this run is lost with it; the next one follows.
             let _ = archive.file(
                 &key.public().spki(),

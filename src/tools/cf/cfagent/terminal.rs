@@ -10,9 +10,11 @@ use serde::Serialize;
 
 use super::recorder::Recorder;
 use dsau_agent::event::{Finding, What};
+use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::ListingObserver;
 use dsau_agent::{Event, Sink};
 use dsau_base::diag::{Exit, Fail, harmless};
+use dsau_policy::Phase;
 
 /// Bytes of a diff in one event. Escaped, they still fit into the lines that cfservd reads whole.
 const DIFF_PIECE: usize = 8 * 1024;
@@ -166,6 +168,9 @@ impl Sink for Terminal {
             self.json(&serde_json::json!({ "event": "diff", "private": change.private, "text": piece }));
             rest = later;
         }
+    }
+    fn policy_files(&mut self, phase: Phase, files: &[PolicyFile]) {
+        self.record(|recorder| recorder.policy_files(phase, files));
     }
     fn listing_observer(&self) -> Option<ListingObserver> {
         let terminal = self.recorder.is_some().then(|| self.clone())?;

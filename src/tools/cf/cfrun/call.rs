@@ -131,7 +131,7 @@ impl<'a> Call<'a> {
         let number = push.as_ref().and_then(Prepared::number).unwrap_or_default();
         let mut results = Results::new(&hosts, &missing, printer, records, number);
         let master = self.master.map(|(master, _)| master).filter(|_| !self.is_dry);
-        results.archive = master.map(|master| Archive::below(master.records()));
+        results.archive = master.map(Archive::of_master);
         if let Some((master, push)) = master.zip(push.as_ref()).filter(|_| is_staged) {
             results.revisions = Some(Revisions::new(&hosts, push, given.pushes.rollback.is_some()));
             results.has_closing_line = is_readable || given.batch.is_some();

@@ -102,7 +102,11 @@ impl<'a> Results<'a> {
             revisions.add(number, result);
         }
         self.finished[number].store(result.failure.is_none(), Ordering::Relaxed);
-        self.unsaved.insert(attempts::key(host), Attempt::of(result, self.push));
+        let mut attempt = Attempt::of(result, self.push);
+        if let Some(archive) = &self.archive {
+            attempt.sequence = archive.next_sequence();
+        }
+        self.unsaved.insert(attempts::key(host), attempt);
     }
 
     pub fn observe(&mut self, event: Event<'_>) {

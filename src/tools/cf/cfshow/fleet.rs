@@ -77,13 +77,16 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
     }
     let hosts = &overview.hosts;
     if let Some(file) = metrics.filter(|file| *file != Path::new("-")) {
-        write_file(file, &fleet::openmetrics(hosts))?;
+        write_file(file, &fleet::openmetrics(&overview))?;
     }
     let lines = if metrics == Some(Path::new("-")) {
-        fleet::openmetrics(hosts).lines().map(String::from).collect()
+        fleet::openmetrics(&overview).lines().map(String::from).collect()
     } else if as_json {
         let with_runs = options.host.is_some();
-        hosts.iter().map(|host| lines::json(host, with_runs)).collect()
+        hosts
+            .iter()
+            .map(|host| lines::json(host, overview.rollout, with_runs))
+            .collect()
     } else if page.is_some() || metrics.is_some() {
         Vec::new()
     } else {
@@ -91,7 +94,7 @@ pub fn show(options: &FleetOptions, regex: Option<&regex::Regex>, as_json: bool)
         notes.for_each(|note| stderr_line(&format!("cfshow: {note}")));
         match (&options.host, hosts.as_slice()) {
             (Some(_), [host]) => lines::history(host, overview.now),
-            _ => lines::summary(hosts, overview.now),
+            _ => lines::summary(&overview),
         }
     };
     let mut out = Out::stdout();

@@ -68,10 +68,9 @@ fn print_file(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
         .trim()
         .parse()
         .map_err(|_| format!("PrintFile: '{lines}' is not a number"))?;
-    let content = run
-        .query
-        .machine
-        .read_file(file.as_bstr(), LIMIT)
+    let planned = run.effects.files.content(file.as_path(), LIMIT);
+    let content = planned
+        .unwrap_or_else(|| run.query.machine.read_file(file.as_bstr(), LIMIT))
         .map_err(|error| format!("PrintFile: cannot read {}: {error}", file.as_path().display()))?;
     for line in content.lines().take(lines) {
         run.effects.report.bare(Level::Silent, line);

@@ -3,6 +3,7 @@ use std::path::Path;
 use super::*;
 use crate::attempts::AttemptResult;
 use crate::fleet::RunReport;
+use crate::testing::Site;
 use dsau_transfer::state::RunningAverage;
 
 const NOW: i64 = 1_000_000;
@@ -41,6 +42,7 @@ fn site(hosts: &[(&str, &str)], reports: Vec<StoredReport>) -> Sources {
         contacts: BTreeMap::new(),
         attempts: Attempts::new(),
         tree: MasterTree::at(Path::new("/nonexistent"), Path::new("/nonexistent")),
+        revisions: Revisions::of(&Site::new().master),
         default_target: revision(1),
         has_moved: false,
         now: NOW * 1000,
@@ -150,4 +152,73 @@ fn newest_of_all_records_counts_and_each_run_is_listed_once() {
     assert_eq!(states(&sources), "n1 failing, n2 in sync, n3 unknown");
     let n1 = sources.overview().remove(0);
     assert_eq!((n1.runs.len(), n1.failing_since), (2, NOW - 30));
+}
+
+#[test]
+fn sequence_orders_reports_and_calls() {
+    let numbered = |sequence, stored| StoredReport { sequence, ..stored };
+    let reports = vec![
+        numbered(1, stored("c", "", 10, 0)),
+        numbered(3, stored("c", "1", 900, 1)),
+    ];
+    let mut sources = site(&[("c", "1")], reports);
+    for (sequence, age, state) in [(2, 0, "c failing"), (4, 2000, "c silent")] {
+        let attempt = Attempt {
+            sequence,
+            ..attempt(age, AttemptResult::Unreachable)
+        };
+        sources.attempts.insert("c".into(), attempt);
+        assert_eq!(states(&sources), state);
+    }
+}
+
+#[test]
+fn old_record_from_the_future_hides_nothing() {
+    let mut sources = site(&[("c", "1")], vec![stored("c", "", -3600, 0), stored("c", "1", 5, 1)]);
+    assert_eq!(states(&sources), "c failing");
+    assert_eq!(sources.overview()[0].runs[1].outcome, RunOutcome::Failed);
+    sources.reports[1].report.failed = 0;
+    sources
+        .attempts
+        .insert("c".into(), attempt(-3600, AttemptResult::Failed));
+    assert_eq!(states(&sources), "c in sync");
+    sources.attempts.clear();
+    sources.reports = vec![stored("c", "1", -80_000, 0)];
+    assert_eq!(states(&sources), "c unknown");
+}
+
+#[test]
+fn run_that_left_files_unapplied_is_behind() {
+    let mut sources = site(
+        &[("a", "1"), ("b", "2")],
+        vec![stored("a", "1", 5, 0), stored("b", "2", 5, 0)],
+    );
+    sources.reports[0].report.locked_revisions.extend(revision(2));
+    sources.reports[1].report.unapplied = true;
+    assert_eq!(states(&sources), "a behind, b behind");
+}
+
+#[test]
+fn report_of_the_other_mode_is_compared_with_the_tree() {
+    let master = Site::new();
+    master.write("master_files/motd", "one");
+    let (number, tree) = (master.record(), master.master.tree());
+    let id = master.master.push_log().unwrap().newest().unwrap().id();
+    let mut sources = site(&[("c", "1")], vec![stored("c", "1", 5, 0)]);
+    sources.reports[0].report.revision = Some(ReportedRevision { number, id });
+    sources.reports[0].report.sources = Some(Vec::new());
+    sources.expected[0].target = None;
+    for (content, state) in [("one", "c in sync"), ("draft", "c behind")] {
+        master.write("master_files/motd", content);
+        sources.revisions = Revisions::of(&master.master);
+        assert_eq!(states(&sources), state);
+    }
+    // With staging again, while a lock skips the copy that ran without it.
+    sources.expected[0]
+        .target
+        .clone_from(&sources.reports[0].report.revision);
+    assert_eq!(states(&sources), "c in sync");
+    let unstaged = crate::fleet::SourceDigest::of(&tree.join("master_files"), &Default::default(), &[], None);
+    sources.reports[0].report.sources = Some(vec![unstaged]);
+    assert_eq!(states(&sources), "c behind");
 }

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use dsau_agent::PromiseOutcome;
 use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
+use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
-use dsau_master::fleet::{PromiseNote, ReportedRevision, RunReport, SourceDigest};
+use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest};
+use dsau_policy::Phase;
 
 /// The last results of promises, by [`promise_name`]. A promise that its lock skips keeps them: it has neither recovered nor
 /// got newer files.
@@ -36,6 +38,9 @@ pub(super) struct Notes {
     open_failures: Vec<PromiseNote>,
     open_sources: Vec<SourceDigest>,
     open_revision: Option<ReportedRevision>,
+    /// The revisions of the copies that their locks skipped.
+    locked_revisions: Vec<ReportedRevision>,
+    policy_copies: Vec<PolicyCopy>,
 }
 
 /// For a copy, the destination says more than the source.
@@ -107,7 +112,42 @@ impl Notes {
         self.report.add_failure(PromiseNote::new(rule, "", &fault.message));
     }
 
+    pub fn policy_files(&mut self, phase: Phase, files: &[PolicyFile]) {
+        if phase == Phase::Update {
+            self.report.files.clear();
+        }
+        for (path, content) in files {
+            if let Ok(name) = path.strip_prefix(&self.inputs) {
+                self.report
+                    .add_file(name.to_string_lossy().into_owned(), content.as_deref());
+            }
+        }
+    }
+
+    /// Notes a rule that writes into the inputs directory, so that the master knows where a policy file comes from.
+    fn note_policy_copy(&mut self, promise: &PromiseEvent) {
+        let source = match promise.action {
+            "copy" => promise.promiser.promiser.as_deref().unwrap_or_default(),
+            "editfiles" | "links" => "",
+            _ => return,
+        };
+        let dest = Path::new(object_of(promise));
+        let (source, dest) = match (dest.strip_prefix(&self.inputs), self.inputs.strip_prefix(dest)) {
+            (Ok(below), _) => (source.into(), below),
+            (_, Ok(rest)) if promise.phase == "update" && !source.is_empty() => {
+                (Path::new(source).join(rest), Path::new(""))
+            }
+            _ => return,
+        };
+        let [source, dest] = [&source, dest].map(|path| path.to_string_lossy().into_owned());
+        let copy = PolicyCopy { source, dest };
+        if !self.policy_copies.contains(&copy) {
+            self.policy_copies.push(copy);
+        }
+    }
+
     pub fn promise(&mut self, promise: &PromiseEvent) {
+        self.note_policy_copy(promise);
         if promise.locked {
             return self.keep_earlier(promise_name(promise));
         }
@@ -121,6 +161,7 @@ impl Notes {
         // One failed object does not keep others of a promise from being changed.
         let has_changed =
             promise.outcome == PromiseOutcome::Repaired || promise.objects.is_some_and(|objects| objects.repaired > 0);
+        self.report.unapplied |= promise.dry && has_changed;
         if promise.phase == "update" {
             self.policy_updates += u64::from(promise.dry && promise.outcome == PromiseOutcome::Repaired);
         } else if has_changed && !self.described.contains(promise.action) {
@@ -161,6 +202,9 @@ impl Notes {
         }
         if let Some(revision) = self.earlier.revisions.get(&name) {
             self.results.revisions.insert(name.clone(), revision.clone());
+            if !self.locked_revisions.contains(revision) {
+                self.locked_revisions.push(revision.clone());
+            }
         }
         if let Some(sources) = self.earlier.sources.get(&name) {
             if sources.iter().any(|source| source.class_dirs) {
@@ -188,6 +232,11 @@ impl Notes {
         report.revision = revisions
             .min_by_key(|revision| (is_new(revision), revision.number))
             .cloned();
+        let locked = self.locked_revisions.drain(..);
+        report.locked_revisions = locked
+            .filter(|locked| Some(locked) != report.revision.as_ref())
+            .collect();
+        report.policy_copies = Some(std::mem::take(&mut self.policy_copies));
     }
 }
 

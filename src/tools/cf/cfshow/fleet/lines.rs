@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::tools::cf::cfrun::folded;
-use dsau_master::fleet::{HostState, HostView, LastChange, PastRun, PromiseNote, RunOutcome, problems};
+use dsau_master::fleet::{HostState, HostView, LastChange, Overview, PastRun, PromiseNote, RunOutcome, problems};
+use dsau_master::staging::UnfinishedRollout;
 
 /// Changes that the summary lists.
 const MAX_CHANGES: usize = 5;
@@ -15,7 +16,7 @@ fn iso(at: i64) -> Option<String> {
     at.map(|at| at.to_string())
 }
 
-pub(super) fn json(host: &HostView, with_runs: bool) -> String {
+pub(super) fn json(host: &HostView, rollout: Option<UnfinishedRollout>, with_runs: bool) -> String {
     let mut object = json!({
         "view": "fleet",
         "host": host.name,
@@ -31,6 +32,7 @@ pub(super) fn json(host: &HostView, with_runs: bool) -> String {
         "version": host.version,
         "revision": host.revision,
         "target": host.target,
+        "rollout": rollout,
         "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
         "changes": host.last_change.as_ref().map(|last| &last.changes),
     });
@@ -72,8 +74,9 @@ fn failure(note: &PromiseNote) -> String {
     }
 }
 
-/// Hosts by state, each cause once, and the last changes.
-pub(super) fn summary(hosts: &[HostView], now: i64) -> Vec<String> {
+/// Hosts by state, each cause once, the revisions if they differ, an unfinished rollout, and the last changes.
+pub(super) fn summary(overview: &Overview) -> Vec<String> {
+    let (hosts, now) = (&overview.hosts, overview.now);
     let mut lines = Vec::new();
     for state in HostState::ALL {
         let all: Vec<&HostView> = hosts.iter().filter(|host| host.state == state).collect();
@@ -88,12 +91,25 @@ pub(super) fn summary(hosts: &[HostView], now: i64) -> Vec<String> {
             lines.push(format!("       {}: {}{seen}", names(&problem.hosts), problem.cause));
         }
     }
-    let mut changes: BTreeMap<Vec<String>, (i64, Vec<&HostView>)> = BTreeMap::new();
+    let revisions = overview.revisions();
+    for (number, hosts) in &revisions {
+        lines.push(format!("revision {number}: {}", folded(hosts)));
+    }
+    lines.extend(overview.rollout_note());
+    lines.extend(last_changes(hosts, !revisions.is_empty(), now));
+    lines
+}
+
+/// Hosts that made the same changes are listed together. `by_revision` keeps those of different revisions apart: the same words may
+/// stand for different contents.
+fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut changes: BTreeMap<_, (i64, Vec<&HostView>)> = BTreeMap::new();
     for host in hosts {
         if let Some(LastChange { at, changes: notes }) = &host.last_change {
-            let group = changes
-                .entry(notes.iter().map(PromiseNote::summary).collect())
-                .or_default();
+            let run = host.runs.iter().rfind(|run| by_revision && !run.changes.is_empty());
+            let notes: Vec<String> = notes.iter().map(PromiseNote::summary).collect();
+            let group = changes.entry((notes, run.and_then(|run| run.revision))).or_default();
             group.0 = group.0.max(*at);
             group.1.push(host);
         }
@@ -103,8 +119,11 @@ pub(super) fn summary(hosts: &[HostView], now: i64) -> Vec<String> {
     if !changes.is_empty() {
         lines.push("last changes:".into());
     }
-    for (notes, (at, hosts)) in changes.iter().take(MAX_CHANGES) {
-        lines.push(format!("     {} {}:", age(now - at), names(hosts)));
+    for ((notes, revision), (at, hosts)) in changes.iter().take(MAX_CHANGES) {
+        let revision = revision
+            .map(|number| format!(" (revision {number})"))
+            .unwrap_or_default();
+        lines.push(format!("     {} {}{revision}:", age(now - at), names(hosts)));
         lines.extend(notes.iter().take(MAX_CHANGES).map(|note| format!("       {note}")));
         if notes.len() > MAX_CHANGES {
             lines.push(format!("       and {} more", notes.len() - MAX_CHANGES));

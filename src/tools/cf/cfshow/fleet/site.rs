@@ -8,7 +8,7 @@ use std::path::Path;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::CfrunHosts;
 use dsau_master::fleet::{
-    Archive, ExpectedHost, MasterTree, Overview, ReportedRevision, Sources, StoredReport, same_name,
+    Archive, ExpectedHost, MasterTree, Overview, ReportedRevision, Revisions, Sources, StoredReport, same_name,
 };
 use dsau_master::staging::Targets;
 use dsau_master::{Master, attempts};
@@ -58,7 +58,8 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         list_changed,
         contacts: contacts.collect(),
         attempts: attempts::read(records).map_err(cannot_read(records))?,
-        tree: MasterTree::at(master.tree(), &master.tree().join("inputs")),
+        tree: MasterTree::at(master.tree(), &master.tree().join("inputs")).also_at(master.paths().master()),
+        revisions: Revisions::of(master),
         default_target: target(""),
         has_moved: last_foreign.is_some(),
         now: now.as_millisecond(),
@@ -84,6 +85,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         hosts,
         pushes: pushes.into_iter().rev().take(MAX_PUSHES).collect(),
         notes,
+        rollout: targets.as_ref().and_then(Targets::unfinished_rollout),
     })
 }
 

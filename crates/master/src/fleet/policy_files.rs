@@ -1,0 +1,72 @@
+//! Whether the policy that a host ran is that of the master's tree: a revision, or the working tree.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::RunReport;
+use super::source::HOST_LIST;
+
+/// A rule of a host that writes into its inputs directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PolicyCopy {
+    /// The path that it copies. Empty for an edit or a link.
+    pub source: String,
+    /// Below the inputs directory; empty for the directory itself.
+    pub dest: String,
+}
+
+/// A tree of the master. Paths are below its top, and digests are those of [`super::report::file_digest`].
+pub(super) trait PolicyTree {
+    /// The absolute paths of its top.
+    fn tops(&self) -> &[PathBuf];
+    /// `None` if there is no such file.
+    fn digest(&self, path: &Path) -> Option<String>;
+    /// Whether a file with this last component and this content is anywhere in the tree.
+    fn has_anywhere(&self, _name: &Path, _digest: &str) -> bool {
+        false
+    }
+}
+
+/// The first policy file of a report that the tree has with another content. Files that the tree lacks do not count, nor do those
+/// that the host gets from elsewhere.
+pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<String> {
+    let is_stale = |(name, digest): &(&String, &String)| {
+        let name = Path::new(name);
+        let differs = tree
+            .digest(&Path::new("inputs").join(name))
+            .is_some_and(|own| own != **digest);
+        differs
+            && !match &report.policy_copies {
+                Some(copies) => has_other_source(tree, copies, name, digest),
+                // Version 0.3 does not name its sources.
+                None => tree.has_anywhere(name, digest),
+            }
+    };
+    // The list of hosts is served from the working tree, whatever the revision has.
+    let mut files = report.files.iter().filter(|(name, _)| name.as_bytes() != HOST_LIST);
+    files.find(is_stale).map(|(name, _)| name.clone())
+}
+
+fn has_other_source(tree: &dyn PolicyTree, copies: &[PolicyCopy], name: &Path, digest: &str) -> bool {
+    let in_tree = |copy: &PolicyCopy| {
+        let mut below = tree.tops().iter().map(|top| Path::new(&copy.source).strip_prefix(top));
+        below.find_map(Result::ok).map(Path::to_path_buf)
+    };
+    copies.iter().any(|copy| {
+        let Ok(rest) = name.strip_prefix(&copy.dest) else {
+            return false;
+        };
+        match in_tree(copy) {
+            Some(source) => tree.digest(&PathBuf::from_iter(source.iter().chain(rest))).as_deref() == Some(digest),
+            // Such a source cannot be compared. It may add to the policy of the master, but not take its place.
+            None => {
+                !copy.dest.is_empty()
+                    || copies
+                        .iter()
+                        .any(|other| other.dest.is_empty() && in_tree(other).is_some())
+            }
+        }
+    })
+}
