@@ -2,11 +2,12 @@
 //! defined here, is copied to the same path below the destination. If several directories have a file for one path, the most
 //! specific one wins.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice, ByteVec};
 
-use super::ledger::Ledger;
+use super::ledger::{self, Ledger};
 use super::options::CopyOptions;
 use super::taken_paths::TakenPaths;
 use super::templates::Rendered;
@@ -15,6 +16,7 @@ use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::canonify;
 use dsau_policy::facts;
 use dsau_transfer::fsx::{Kind, Select, Source, SourceError};
+use dsau_transfer::state::{Store, key_of};
 
 /// The directory for every machine.
 const ALL: &str = "all";
@@ -31,8 +33,8 @@ enum Rank {
     Host,
 }
 
-/// Copies the directories for this machine, the most specific one first. Errors in one are reported and do not stop the others;
-/// an error is returned if the server does not answer.
+/// Copies the directories for this machine, the most specific one first. What cannot be read fails the rule, and is
+/// not taken from a less specific directory instead. An error is returned if the server does not answer.
 pub(super) fn copy(
     run: &mut Run<'_>,
     job: &Job,
@@ -55,10 +57,20 @@ pub(super) fn copy(
         }
         Err(error) => return Err(error),
     };
-    let mut dirs: Vec<(Rank, BString)> = entries
+    if source.unread().iter().any(|(path, _)| path.is_empty()) {
+        tree::report_unread(run, job, source, from);
+        return Ok(());
+    }
+    let listed = entries
         .into_iter()
-        .filter(|entry| entry.kind == Kind::Dir && !entry.path.is_empty())
-        .filter_map(|entry| Some((rank(&run.query, entry.path.as_bstr())?, entry.path)))
+        .filter(|entry| entry.kind == Kind::Dir && !entry.path.is_empty());
+    let unread = source.unread().iter().map(|(path, _)| path.clone());
+    let mut names: BTreeSet<BString> = listed.map(|entry| entry.path).chain(unread).collect();
+    names.retain(|name| rank(&run.query, name.as_bstr()).is_some());
+    add_withheld(run, job, source, from, &mut names)?;
+    let mut dirs: Vec<(Rank, BString)> = names
+        .into_iter()
+        .filter_map(|name| Some((rank(&run.query, name.as_bstr())?, name)))
         .collect();
     dirs.sort();
     let mut layers = Layers {
@@ -67,21 +79,67 @@ pub(super) fn copy(
         has_errors: false,
     };
     let mut rendered = Rendered::new(source, run.query.context());
-    for (_, name) in dirs.iter().rev() {
+    for (position, (_, name)) in dirs.iter().enumerate().rev() {
         let from = from.join(name.as_path());
         match tree::copy(run, job, options, &mut rendered, (&from, to), Some(&mut layers)) {
             Ok(()) => {}
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
             Err(error) => {
                 layers.has_errors = true;
+                layers.taken.block(b"");
                 tree::report_failure(run, job, rendered.name(), &from, &error);
             }
+        }
+        if layers.taken.is_all_blocked() && position > 0 {
+            let skipped = bstr::join(", ", dirs[..position].iter().rev().map(|(_, name)| name));
+            let text = format_args!(
+                "Skipping {}: {name} takes precedence and was not copied",
+                skipped.as_bstr()
+            );
+            run.effects.report.error(text);
+            break;
         }
     }
     match layers.ledger {
         Some(ledger) if !layers.has_errors => ledger.remove_dropped(run, job, source, &layers.taken),
         _ => Ok(()),
     }
+}
+
+/// Adds the directories of the previous run that still exist but are no longer listed: a `deny` rule hides a directory from the
+/// listing. The names are kept in the state directory, so that no request is needed unless one has disappeared.
+fn add_withheld(
+    run: &Run<'_>,
+    job: &Job,
+    source: &mut dyn Source,
+    from: &Path,
+    names: &mut BTreeSet<BString>,
+) -> Result<(), SourceError> {
+    let Some(dir) = run.effects.state.store().map(|store| store.dir().join(ledger::DIR)) else {
+        return Ok(());
+    };
+    let file = format!("{}.directories", ledger::name_of(job));
+    let known: BTreeSet<String> = Store::peek(&dir.join(&file)).ok().flatten().unwrap_or_default();
+    for name in known.iter().map(|key| BString::from(Vec::unescape_bytes(key))) {
+        if names.contains(&name) || rank(&run.query, name.as_bstr()).is_none() {
+            continue;
+        }
+        match source.manifest(&from.join(name.as_path()), &Select::default()) {
+            Ok(_) | Err(SourceError::Missing) => {}
+            Err(error @ SourceError::Unreachable(_)) => return Err(error),
+            Err(_) => drop(names.insert(name)),
+        }
+    }
+    let current: BTreeSet<String> = names.iter().map(|name| key_of(name)).collect();
+    if current != known && !run.effects.dry {
+        // With a full disk the copy still repairs what it can.
+        let saved =
+            Store::open(&dir).and_then(|store| store.update(&file, |old: &mut BTreeSet<String>| *old = current));
+        if let Err(error) = saved {
+            ::log::warn!("cannot record the class directories of {}: {error}", from.display());
+        }
+    }
+    Ok(())
 }
 
 /// `None` where the class does not hold here.

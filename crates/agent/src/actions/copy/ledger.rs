@@ -18,7 +18,7 @@ use dsau_policy::Section;
 use dsau_transfer::fsx::{self, Dir, Kind, Meta, Revision, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
 
-const DIR: &str = "classdirs";
+pub(super) const DIR: &str = "classdirs";
 /// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
 const MAX_DIGESTS: usize = 4;
 
@@ -48,12 +48,17 @@ fn short(digest: &[u8; 32]) -> String {
     blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
 }
 
+/// What the names of the state files of a rule begin with.
+pub(super) fn name_of(job: &Job) -> String {
+    short(blake3::hash(&bstr::join([0], [&job.object, &job.other])).as_bytes())
+}
+
 impl Ledger {
     /// `None` without staging, or without a state directory.
     pub fn open(run: &Run<'_>, job: &Job, source: &dyn Source) -> Option<Ledger> {
         let revision = source.revision()?.clone();
         let store = Store::reading(&run.effects.state.store()?.dir().join(DIR));
-        let name = short(blake3::hash(&bstr::join([0], [&job.object, &job.other])).as_bytes());
+        let name = name_of(job);
         let checked = Store::peek::<String>(&store.dir().join(format!("{name}.revision")))
             .ok()
             .flatten();

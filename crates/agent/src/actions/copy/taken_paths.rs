@@ -16,6 +16,16 @@ impl TakenPaths {
         self.0.contains_key(rel)
     }
 
+    /// Keeps less specific directories away from a path, and from all below it, because its source could not be read.
+    pub fn block(&mut self, rel: &[u8]) {
+        self.0.insert(rel.into(), false);
+    }
+
+    /// Whether a whole class directory could not be read.
+    pub fn is_all_blocked(&self) -> bool {
+        self.0.get(BStr::new("")) == Some(&false)
+    }
+
     /// Whether an object is to be copied. If so, its path is taken from then on.
     pub fn take(&mut self, item: &Item) -> bool {
         let (rel, is_dir) = (&item.rel, item.entry.kind == Kind::Dir);

@@ -11,7 +11,7 @@ use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
 use super::plan::plan;
 use super::taken_paths::TakenPaths;
-use super::{install, owners, preview, purge};
+use super::{install, owners, preview, purge, templates};
 use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
@@ -42,6 +42,17 @@ pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Pa
             ));
             run.copy_failed(job);
         }
+    }
+}
+
+/// Fails the rule for each path that the last manifest of `from` lacks.
+pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, source: &dyn Source, from: &Path) {
+    for (path, why) in source.unread() {
+        let path = join(from, path.as_bstr());
+        run.effects
+            .report
+            .error(format_args!("Cannot read {}: {why}", path.display()));
+        run.record(job, Outcome::Failed);
     }
 }
 
@@ -82,13 +93,7 @@ pub(super) fn copy(
         ));
     }
     let unread: Vec<BString> = source.unread().iter().map(|(path, _)| path.clone()).collect();
-    for (path, why) in source.unread().to_vec() {
-        run.effects.report.error(format_args!(
-            "Cannot read {}: {why}",
-            join(from, path.as_bstr()).display()
-        ));
-        run.record(job, Outcome::Failed);
-    }
+    report_unread(run, job, source, from);
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
     let mut items: Vec<Item> = entries
         .into_iter()
@@ -98,7 +103,7 @@ pub(super) fn copy(
             root: 0,
         })
         .collect();
-    follow_links(run, source, &select, &mut copy, &mut items)?;
+    let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
     if nix::unistd::geteuid().is_root() && !(options.owners_given && options.groups_given) {
         owners::translate(source, &mut items)?;
     }
@@ -114,8 +119,11 @@ pub(super) fn copy(
         }
     }
     if let Some(layers) = &mut layers {
-        layers.has_errors |= !unread.is_empty();
         items.retain(|item| layers.taken.take(item));
+        for rel in unread.iter().chain(&unfollowed) {
+            layers.has_errors = true;
+            layers.taken.block(rel.strip_suffix(templates::SUFFIX).unwrap_or(rel));
+        }
     }
     let Some(top) = items.first() else {
         return Err(SourceError::Missing);
@@ -242,14 +250,14 @@ fn is_dead_end(copy: &CopyContext<'_>, item: &Item) -> bool {
         && copy.files.meta(&holder.join(item.entry.target.as_path())).is_err()
 }
 
-/// Replaces links that are to be followed by what they lead to.
+/// Replaces links that are to be followed by what they lead to. Returns the paths behind them that could not be read.
 fn follow_links(
     run: &mut Run<'_>,
     source: &mut dyn Source,
     select: &Select,
     copy: &mut CopyContext<'_>,
     items: &mut Vec<Item>,
-) -> Result<(), SourceError> {
+) -> Result<Vec<BString>, SourceError> {
     let options = copy.options;
     let is_followed = |copy: &CopyContext<'_>, item: &Item| {
         item.entry.kind == Kind::Link
@@ -258,9 +266,9 @@ fn follow_links(
                 || is_dead_end(copy, item))
     };
     if !items.iter().any(|item| is_followed(copy, item)) {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    let mut out = Vec::new();
+    let (mut out, mut unread) = (Vec::new(), Vec::new());
     for item in std::mem::take(items) {
         if !is_followed(copy, &item) {
             out.push(item);
@@ -297,8 +305,13 @@ fn follow_links(
                 .report
                 .error(format_args!("Cannot copy {}: dangling symbolic link", shown.display()));
             run.record(copy.job, Outcome::Failed);
+            unread.push(item.rel);
             continue;
         };
+        if options.class_dirs && !source.unread().is_empty() {
+            report_unread(run, copy.job, source, &path);
+            unread.push(item.rel.clone());
+        }
         copy.roots.push(path);
         let root = copy.roots.len() - 1;
         for entry in entries {
@@ -311,5 +324,5 @@ fn follow_links(
         }
     }
     *items = out;
-    Ok(())
+    Ok(unread)
 }
