@@ -1,13 +1,14 @@
 //! The groups of a policy and their members, as the master decides them.
 
+mod inputs;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use bstr::{BStr, ByteSlice};
-
 use dsau_policy::{Membership, Outline};
 use dsau_transfer::sync;
+pub(crate) use inputs::Inputs;
 
 /// The classes that `classes:` and `groups:` define in a policy.
 #[derive(Debug)]
@@ -54,8 +55,7 @@ impl Groups {
 }
 
 pub(crate) fn outline_in(inputs: &Path, entry: &str) -> Outline {
-    let mut read = |name: &BStr| dsau_base::text::read_file(&inputs.join(name.to_path().ok()?)).ok();
-    Outline::read(entry, &mut read)
+    Outline::read(entry, &mut Inputs::directory(inputs))
 }
 
 /// Empty if the name does not resolve.

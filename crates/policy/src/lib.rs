@@ -75,7 +75,7 @@ pub use expand::{MAX_PRODUCTS, TooMany, split_list};
 pub use explain::{About, Explained, Mention, class_dirs, explain};
 pub use lint::{CHECKS, Check, Finding, GoldenFile, Severity, golden_files, lint, uncopied_golden_files};
 pub use names::ACTIONS as ACTION_WORDS;
-pub use outline::{HostClasses, Membership, Outline};
+pub use outline::{HostClasses, KnownHost, Membership, Outline, PolicyFiles, UnreadImport};
 pub use print::print;
 pub use program::{Options, Phase, Program, SequenceEntry, load};
 pub use rule::{Attr, Attrs, Body, EditCommand, Rule};

@@ -9,6 +9,7 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use super::content::{Contents, Retention};
+use crate::groups::Inputs;
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
@@ -166,14 +167,7 @@ impl TreeState {
 
     /// The groups and constants of a policy file in `inputs`.
     pub(crate) fn outline(&self, entry: &str, contents: &Contents) -> Outline {
-        Outline::read(entry, &mut |name| {
-            // An absolute name is that of the copy on each host.
-            let name = name
-                .rsplit_once_str("/inputs/")
-                .map_or(name.as_bytes(), |(_, name)| name);
-            let object = self.get(&[b"inputs/", name.strip_prefix(b"./").unwrap_or(name)].concat())?;
-            contents.text(&object.digest, MAX_POLICY)
-        })
+        Outline::read(entry, &mut Inputs::frozen(self, contents))
     }
 
     /// Looks at the tree. Files that have not changed since `before` are not read again.

@@ -1,0 +1,279 @@
+//! The classes of one host, as far as its master can tell from its names and addresses.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::imports::{Guard, matches_import};
+use super::{Group, Outline};
+use crate::ast::{Call, Value};
+use crate::{ClassExpr, Context, canonify, ranges};
+use dsau_base::text::same_host;
+
+/// Classes of one expression that only the client can evaluate. With more, the expression counts as such a class.
+const MAX_UNKNOWN: usize = 8;
+
+/// Whether a class holds on a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Membership {
+    No,
+    /// Only the host can tell.
+    Unknown,
+    Yes,
+}
+
+impl Membership {
+    fn of(holds: bool) -> Self {
+        if holds { Membership::Yes } else { Membership::No }
+    }
+
+    fn not(self) -> Self {
+        match self {
+            Membership::No => Membership::Yes,
+            Membership::Unknown => Membership::Unknown,
+            Membership::Yes => Membership::No,
+        }
+    }
+}
+
+/// What a master knows about a host.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KnownHost<'a> {
+    /// A name or an address. Empty for a host that the master does not know.
+    pub name: &'a str,
+    /// The other names of its addresses.
+    pub aliases: &'a [String],
+    pub addresses: &'a [IpAddr],
+}
+
+impl KnownHost<'_> {
+    /// Whether one of its addresses gives it a class such as `ipv4_10_1` or `10_1_2`.
+    pub fn has_address_class(&self, class: &BStr) -> bool {
+        let (prefix, lengths) = match class.strip_prefix(b"ipv4_") {
+            Some(prefix) => (prefix, 1..=4),
+            None => (class.as_bytes(), 3..=3),
+        };
+        let numbers = || prefix.split_str("_").map(|part| part.to_str().ok()?.parse::<u8>().ok());
+        let has_prefix = |address: &IpAddr| match address {
+            IpAddr::V4(address) => numbers()
+                .zip(address.octets())
+                .all(|(number, octet)| number == Some(octet)),
+            IpAddr::V6(_) => false,
+        };
+        self.addresses.iter().any(has_prefix) && lengths.contains(&numbers().count())
+    }
+}
+
+/// The value of a class that is neither a group nor one of the host's own; `None` leaves it to the outline.
+type OtherClasses<'a> = &'a dyn Fn(&BStr) -> Option<Membership>;
+
+/// The classes of one host.
+pub struct HostClasses<'a> {
+    host: KnownHost<'a>,
+    /// The classes that the host has by its name.
+    own: HashSet<BString>,
+    /// Those by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
+    by_alias: HashSet<BString>,
+    groups: HashMap<BString, Membership>,
+    other: OtherClasses<'a>,
+}
+
+fn short(name: &str) -> &str {
+    name.split('.').next().unwrap_or_default()
+}
+
+fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
+    let domains = name.match_indices('.').map(|(at, _)| &name[at + 1..]);
+    let names = [name, short(name)]
+        .into_iter()
+        .chain(domains)
+        .filter(|name| !name.is_empty());
+    names.flat_map(|name| [canonify(name), canonify(name.to_ascii_lowercase())])
+}
+
+impl Group {
+    fn has_variable_import(&self) -> bool {
+        self.guards.iter().any(Guard::is_variable_import)
+    }
+}
+
+impl Outline {
+    /// The classes of the host with this name and these addresses. An empty name is a host that the master does not know.
+    pub fn classes_of<'a>(&self, name: &'a str, addresses: &'a [IpAddr]) -> HostClasses<'a> {
+        let host = KnownHost {
+            name,
+            aliases: &[],
+            addresses,
+        };
+        self.classes_with(host, &|_| None)
+    }
+
+    /// As [`Outline::classes_of`]. `other` decides classes that are neither groups nor the host's own.
+    pub fn classes_with<'a>(&self, host: KnownHost<'a>, other: OtherClasses<'a>) -> HostClasses<'a> {
+        HostClasses::evaluate(host, other, self.groups.iter())
+    }
+
+    /// As [`Outline::classes_with`], without the files of imports that have a variable in their name. `None` if those define no group.
+    pub fn classes_without_variable_imports<'a>(
+        &self,
+        host: KnownHost<'a>,
+        other: OtherClasses<'a>,
+    ) -> Option<HostClasses<'a>> {
+        let certain = self.groups.iter().filter(|group| !group.has_variable_import());
+        let differs = self.groups.iter().any(Group::has_variable_import);
+        differs.then(|| HostClasses::evaluate(host, other, certain))
+    }
+}
+
+impl<'a> HostClasses<'a> {
+    fn evaluate<'g>(host: KnownHost<'a>, other: OtherClasses<'a>, groups: impl Iterator<Item = &'g Group>) -> Self {
+        let mut classes = HostClasses {
+            host,
+            own: classes_of_name(host.name).collect(),
+            by_alias: host.aliases.iter().flat_map(|name| classes_of_name(name)).collect(),
+            groups: HashMap::new(),
+            other,
+        };
+        for Group { guards, assignment } in groups {
+            let applies = guards.iter().map(|guard| classes.passes(guard)).min();
+            let before = classes.group(assignment.name.as_bstr()).unwrap_or(Membership::No);
+            let mut now = before;
+            if applies != Some(Membership::No) {
+                for (holds, removes) in assignment.values.iter().flat_map(|value| classes.members(value)) {
+                    now = if removes { now.min(holds.not()) } else { now.max(holds) };
+                }
+            }
+            if applies == Some(Membership::Unknown) && now != before {
+                now = Membership::Unknown;
+            }
+            classes.groups.insert(assignment.name.clone(), now);
+        }
+        classes
+    }
+
+    /// Whether the host has a class.
+    pub fn has(&self, class: &BStr) -> Membership {
+        match self.group(class) {
+            _ if class == "any" || self.own.contains(class) => Membership::Yes,
+            Some(membership) => membership,
+            None if self.by_alias.contains(class) || self.host.has_address_class(class) => Membership::Yes,
+            None => match (self.other)(class) {
+                Some(membership) => membership,
+                None if Outline::is_hard_class(class) => Membership::Unknown,
+                None => Membership::No,
+            },
+        }
+    }
+
+    /// `None` if the class is not a group.
+    pub fn group(&self, class: &BStr) -> Option<Membership> {
+        self.groups.get(class).copied()
+    }
+
+    fn names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+        let aliases = self.host.aliases.iter().map(String::as_str);
+        [self.host.name].into_iter().chain(aliases)
+    }
+
+    fn passes(&self, guard: &Guard) -> Membership {
+        let (pattern, file) = match guard {
+            Guard::Class(class) => return self.holds(class, &|_| None),
+            Guard::VariableImport { pattern, file } => (pattern.as_bstr(), file.as_bstr()),
+        };
+        let imports_as = |name: &str| {
+            let mut variables = Context::default();
+            if let Some((_, domain)) = name.split_once('.') {
+                variables.set("fqhost", name);
+                variables.set("domain", domain);
+            } else if name.is_empty() {
+                variables.set("fqhost", "");
+                variables.set("domain", "");
+            }
+            variables.set("host", short(name));
+            // The master has names in lower case; the host may not.
+            let expanded = variables.expand(pattern).to_ascii_lowercase();
+            match matches_import(expanded.as_bstr(), file.to_ascii_lowercase().as_bstr()) {
+                true if expanded.contains(&b'$') => Membership::Unknown,
+                matches => Membership::of(matches),
+            }
+        };
+        let names = || self.names().filter(|name| name.parse::<IpAddr>().is_err());
+        let by_full_name = names().filter(|name| name.contains('.')).map(imports_as).max();
+        by_full_name
+            .or_else(|| names().map(imports_as).max())
+            .unwrap_or(Membership::Unknown)
+    }
+
+    /// Evaluates an expression for every value of the classes that are unknown. `call` evaluates the names that stand for calls.
+    fn holds(&self, class: &ClassExpr, call: &dyn Fn(&BStr) -> Option<Membership>) -> Membership {
+        let value = |name: &BStr| call(name).unwrap_or_else(|| self.has(name));
+        let mut unknown = class.names();
+        unknown.retain(|name| value(name) == Membership::Unknown);
+        if unknown.len() > MAX_UNKNOWN {
+            return Membership::Unknown;
+        }
+        let with = |bits: u32| {
+            class.eval(&|name| match unknown.iter().position(|other| *other == name) {
+                Some(at) => bits >> at & 1 == 1,
+                None => value(name) == Membership::Yes,
+            })
+        };
+        let first = with(0);
+        if (1..1 << unknown.len()).all(|bits| with(bits) == first) {
+            Membership::of(first)
+        } else {
+            Membership::Unknown
+        }
+    }
+
+    /// For each member: whether it holds, and whether it removes the host from the group.
+    fn members(&self, value: &Value) -> Vec<(Membership, bool)> {
+        match value {
+            Value::Call(call) => vec![(self.call(call), false)],
+            Value::Expression(expression) => {
+                let call = |name: &BStr| expression.call(name).map(|call| self.call(call));
+                vec![(self.holds(&expression.class, &call), expression.removes)]
+            }
+            Value::Text(..) => vec![(Membership::Unknown, false)],
+            Value::Word(words, _) => {
+                let member = |word: &[u8]| match word.strip_prefix(b"-") {
+                    Some(word) => (self.word(word), true),
+                    None => (self.word(word), false),
+                };
+                words
+                    .split_str(",")
+                    .filter(|word| !word.is_empty())
+                    .map(member)
+                    .collect()
+            }
+        }
+    }
+
+    fn word(&self, word: &[u8]) -> Membership {
+        // Netgroups, commands, and variables that differ by host.
+        if matches!(word.first(), Some(b'+' | b'@' | b'/')) || word.contains(&b'$') {
+            return Membership::Unknown;
+        }
+        let is_name = |name: &str| !name.is_empty() && same_host(name, &word.to_str_lossy());
+        if self.names().any(|name| is_name(name) || is_name(short(name))) {
+            return Membership::Yes;
+        }
+        ClassExpr::parse(word.replace("-", "_")).map_or(Membership::No, |class| self.holds(&class, &|_| None))
+    }
+
+    fn call(&self, call: &Call) -> Membership {
+        let holds = match (call.name.to_ascii_lowercase().as_slice(), call.args.as_slice()) {
+            _ if call.whole.contains(&b'$') => None,
+            (b"iprange", _) => ranges::parse(&call.whole)
+                .ok()
+                .map(|range| self.host.addresses.iter().any(|address| range.contains(address))),
+            (b"hostrange", [base, range]) => {
+                let in_range = |name| ranges::host_in_range(short(name).as_bytes(), base, range).ok();
+                self.names().map(in_range).max().flatten()
+            }
+            _ => None,
+        };
+        holds.map_or(Membership::Unknown, |holds| Membership::of(holds != call.negated))
+    }
+}

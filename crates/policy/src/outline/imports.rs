@@ -1,0 +1,175 @@
+//! Finds the files of a policy. An import with a variable in its name stands for every file that it could name.
+
+use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::Outline;
+use crate::ast::Stmt;
+use crate::lexer::Cursor;
+use crate::parse::{ClassCache, parse};
+use crate::{ClassExpr, look_alikes};
+use dsau_base::text::wildcard::matches;
+
+const MAX_FILES: usize = 10_000;
+
+/// The directory `inputs`.
+pub trait PolicyFiles {
+    /// The content of a file, with links followed. The name is relative to `inputs`, or absolute for a file elsewhere.
+    fn read(&mut self, name: &BStr) -> Option<Vec<u8>>;
+
+    /// The relative names of all files, including those behind links to directories.
+    fn names(&mut self) -> Vec<BString>;
+}
+
+/// An import whose file the master cannot read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnreadImport {
+    pub name: BString,
+    /// `FILE:LINE` of the import.
+    pub place: String,
+}
+
+/// A condition for a statement to be read on a host.
+#[derive(Clone, Debug)]
+pub(super) enum Guard {
+    Class(ClassExpr),
+    /// The name `pattern`, which has variables, expands to `file`.
+    VariableImport {
+        pattern: BString,
+        file: BString,
+    },
+}
+
+impl Guard {
+    pub fn is_variable_import(&self) -> bool {
+        matches!(self, Guard::VariableImport { .. })
+    }
+}
+
+#[derive(Clone)]
+struct Import {
+    name: BString,
+    place: String,
+    guards: Vec<Guard>,
+    importers: Vec<BString>,
+}
+
+/// The name relative to `inputs`. An absolute name is that of the copy on each host.
+fn relative(name: &BStr) -> &BStr {
+    let is_rooted = matches!(name.as_bytes(), [b'/' | b'$', ..]);
+    let split = name
+        .split_once_str("/cfengine/inputs/")
+        .or_else(|| name.rsplit_once_str("/inputs/"));
+    let name = split.filter(|_| is_rooted).map_or(name.as_bytes(), |(_, name)| name);
+    name.strip_prefix(b"./").unwrap_or(name).as_bstr()
+}
+
+/// Whether some values of its variables turn the name of an import into that of a file in `inputs`.
+pub(super) fn matches_import(name: &BStr, file: &BStr) -> bool {
+    let (mut pattern, mut rest) = (Vec::new(), name.as_bytes());
+    while let Some(&byte) = rest.first() {
+        let reference = Cursor::reference_len(rest);
+        pattern.push(if reference > 0 { b'*' } else { byte });
+        rest = &rest[reference.max(1)..];
+    }
+    // A variable at the start may be the path of `inputs` itself.
+    matches(&pattern, file) || pattern.strip_prefix(b"*/").is_some_and(|rest| matches(rest, file))
+}
+
+impl Outline {
+    /// Reads `entry` and its imports. Statements with errors are left out; see also [`Outline::unread_imports`].
+    pub fn read(entry: &str, files: &mut dyn PolicyFiles) -> Outline {
+        let (mut outline, mut cache) = (Outline::default(), ClassCache::new());
+        let mut queue = VecDeque::from([Import {
+            name: entry.into(),
+            place: entry.into(),
+            guards: Vec::new(),
+            importers: Vec::new(),
+        }]);
+        let mut names = None;
+        // Files that every host reads. A host reads no file twice.
+        let mut common = HashSet::from([BString::from(entry)]);
+        let mut nested_matches = HashSet::new();
+        let mut count = 0;
+        while let Some(import) = queue.pop_front() {
+            if import.name.contains(&b'$') {
+                let names: &Vec<BString> = names.get_or_insert_with(|| files.names());
+                let is_match =
+                    |file: &&BString| !file.contains(&b'$') && matches_import(import.name.as_bstr(), file.as_bstr());
+                let matching: Vec<&BString> = names.iter().filter(is_match).collect();
+                if matching.is_empty() {
+                    outline.add_unread(&import);
+                }
+                // Files that match each other's imports would otherwise be read in every order.
+                let is_nested = import.guards.iter().any(Guard::is_variable_import);
+                for file in matching.into_iter().rev() {
+                    let is_repeated = is_nested && !nested_matches.insert((import.name.clone(), file.clone()));
+                    if !is_repeated && !common.contains(file) && !import.importers.contains(file) {
+                        queue.push_front(import.resolved(file));
+                    }
+                }
+                continue;
+            }
+            count += 1;
+            let bytes = (count <= MAX_FILES)
+                .then(|| files.read(import.name.as_bstr()))
+                .flatten();
+            let Some((source, _)) = bytes.and_then(|bytes| look_alikes::source(&Arc::from(entry), bytes).ok()) else {
+                outline.add_unread(&import);
+                continue;
+            };
+            let importers = [import.importers.as_slice(), std::slice::from_ref(&import.name)].concat();
+            let under = |class: &ClassExpr| {
+                let own = (!class.is_any()).then(|| Guard::Class(class.clone()));
+                import.guards.iter().cloned().chain(own).collect::<Vec<Guard>>()
+            };
+            for stmt in parse(&source, &mut cache).stmts {
+                match stmt {
+                    Stmt::Import { class, name, pos } => {
+                        let name = relative(outline.constants.expand(name.as_bstr()).as_bstr()).to_owned();
+                        let guards = under(&class);
+                        if guards.is_empty() {
+                            common.insert(name.clone());
+                        }
+                        if !importers.contains(&name) {
+                            let (place, importers) = (format!("{}:{}", import.name, pos.line), importers.clone());
+                            queue.push_back(Import {
+                                name,
+                                place,
+                                guards,
+                                importers,
+                            });
+                        }
+                    }
+                    Stmt::Assign(assignment) => outline.add(under(&assignment.class), assignment),
+                    Stmt::Rule(rule, _) => {
+                        let is_for_all = import.guards.is_empty() && rule.class.is_any();
+                        outline.add_rule(rule, is_for_all);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        outline
+    }
+
+    fn add_unread(&mut self, import: &Import) {
+        let (name, place) = (import.name.clone(), import.place.clone());
+        self.unread.push(UnreadImport { name, place });
+    }
+}
+
+impl Import {
+    /// This import, on the hosts where its name expands to `file`.
+    fn resolved(&self, file: &BString) -> Import {
+        let mut import = self.clone();
+        let pattern = std::mem::replace(&mut import.name, file.clone());
+        import.guards.push(Guard::VariableImport {
+            pattern,
+            file: file.clone(),
+        });
+        import
+    }
+}
