@@ -25,6 +25,7 @@ mod modular;
 mod network;
 mod overview;
 mod policy;
+mod private_files;
 mod rollout;
 mod selftest;
 mod services;

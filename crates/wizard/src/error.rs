@@ -148,6 +148,7 @@ impl WizardError {
                 "give it a fully qualified name in DNS or in /etc/hosts: ADDRESS NAME.DOMAIN NAME".to_string()
             }
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
+            WizardError::Staging(StagingError::Privacy(refusal)) => refusal.hint(),
             WizardError::NotMaster => "set up the master first: menu option 1".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
                 "remove it from {master} first, using option 3 of csync_wizard on that system; if that master no longer \

@@ -83,7 +83,10 @@ impl Prepared<'_> {
         if !checked.is_ok_and(|checked| checked.changes(&frozen.below("inputs")).is_empty()) {
             return Err(PushError::PolicyChanged);
         }
-        let review = staging.review(&frozen)?;
+        let mut review = staging.review(&frozen, request.hosts)?;
+        if !review.refusals.is_empty() {
+            return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
+        }
         operator.tell(Notice::Review(&review));
         if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
             request.settle(Doubt::MassDeletion { deleted, total }, operator)?;

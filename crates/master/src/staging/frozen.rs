@@ -1,11 +1,10 @@
 //! A revision in memory: its entries as a manifest has them, and the groups of its policy.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 
-use bstr::{BStr, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
-use super::view::class_name;
 use super::{CANDIDATE, StagingError};
 use crate::Master;
 use crate::pushes::{Contents, ObjectKind, TreeState, file_of, path_of};
@@ -20,8 +19,8 @@ pub(super) struct FrozenTree {
     pub entries: Vec<Entry>,
     pub outline: Outline,
     pub groups: BTreeSet<String>,
-    /// The names in `master_files`, as class names in lower case.
-    pub directories: BTreeSet<String>,
+    /// The names in `master_files`.
+    pub directories: Vec<BString>,
 }
 
 impl FrozenTree {
@@ -39,7 +38,7 @@ impl FrozenTree {
         }
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
         Ok(FrozenTree {
-            directories: directories(&state).collect(),
+            directories: top_names(&state).collect(),
             entries: entries(&state),
             groups: outline.groups(),
             outline,
@@ -63,12 +62,33 @@ impl FrozenTree {
     }
 }
 
-/// The names in `master_files`, as class names in lower case.
-pub(super) fn directories(tree: &TreeState) -> impl Iterator<Item = String> {
+/// The names in `master_files`.
+pub(super) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
     let names = tree.objects.keys().filter_map(|key| key.strip_prefix("master_files/"));
-    names
-        .filter(|name| !name.contains('/'))
-        .map(|name| class_name(&path_of(name)))
+    names.filter(|name| !name.contains('/')).map(path_of)
+}
+
+/// For each directory of `master_files` that has any, the files that not every user may read, by their paths below the tree.
+pub(super) fn private_files(tree: &TreeState) -> BTreeMap<BString, Vec<BString>> {
+    let mut files = BTreeMap::<BString, Vec<BString>>::new();
+    let mut closed_directories = HashSet::new();
+    for (key, object) in &tree.objects {
+        let Some(rest) = key.strip_prefix("master_files/") else {
+            continue;
+        };
+        let is_enclosed = || {
+            rest.match_indices('/')
+                .any(|(end, _)| closed_directories.contains(&rest[..end]))
+        };
+        match (object.kind, rest.split_once('/')) {
+            (ObjectKind::Dir, _) if object.mode & 0o001 == 0 => drop(closed_directories.insert(rest)),
+            (ObjectKind::File, Some((top, _))) if object.mode & 0o004 == 0 || is_enclosed() => {
+                files.entry(path_of(top)).or_default().push(path_of(key));
+            }
+            _ => {}
+        }
+    }
+    files
 }
 
 /// The rest of a path that is `top` or lies below it. Everything relative lies below the empty path.

@@ -1,22 +1,33 @@
 //! How the master recognizes its hosts, and which directories belong to them.
 
+pub(super) mod access;
+pub(super) mod names;
+mod server_policy;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::is_localhost;
-use super::frozen::directories;
+use super::frozen::{private_files, top_names};
 use super::targets::Targets;
 use super::view::{class_name, host_classes};
-use super::{Review, Staging, StagingError};
+use super::{Staging, StagingError};
+use crate::Master;
 use crate::groups::addresses_of;
 use crate::pushes::{Contents, TreeState};
+use access::{is_address_class, network_key};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
+use names::{is_address, is_in_domain_or_network, own_directories, update_aliases};
+
+/// The directories of `master_files` from which the shipped examples copy single files and trees.
+pub(super) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
 
 /// How the master recognizes a host. Nothing that a client says about itself counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,11 +36,14 @@ pub(super) struct Identity {
     pub addresses: Vec<IpAddr>,
     /// The fingerprints of the keys that are trusted for them.
     pub keys: BTreeSet<String>,
+    /// The other names of the addresses, forward-confirmed. `None` until they are looked up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aliases: Option<Vec<String>>,
 }
 
-impl Staging<'_> {
-    /// Makes `managed` the known hosts. Addresses and keys are looked up for new ones and for those in `called`.
-    pub fn register(&mut self, managed: &[&str], called: &[&str]) {
+impl Targets {
+    /// See [`Staging::register`].
+    pub(super) fn register_hosts(&mut self, store: &KeyStore, managed: &[&str], called: &[&str]) {
         let normalized = |names: &[&str]| -> BTreeSet<String> {
             names
                 .iter()
@@ -37,12 +51,17 @@ impl Staging<'_> {
                 .collect()
         };
         let (managed, called) = (normalized(managed), normalized(called));
-        let Targets { identities, hosts, .. } = &mut self.targets;
+        let Targets {
+            identities,
+            hosts,
+            private,
+            ..
+        } = self;
         identities.retain(|name, _| managed.contains(name));
         hosts.retain(|name, _| managed.contains(name));
-        let store = KeyStore::at(self.master.paths().ppkeys());
+        let mut stale = BTreeSet::new();
         for name in managed {
-            if identities.contains_key(&name) && !called.contains(&name) {
+            if identities.get(&name).is_some_and(|known| known.aliases.is_some()) && !called.contains(&name) {
                 continue;
             }
             let addresses = addresses_of(&name);
@@ -50,67 +69,98 @@ impl Staging<'_> {
                 .iter()
                 .filter_map(|address| store.trusted("root", *address).ok().flatten());
             let keys = keys.map(|key| key.fingerprint()).collect();
-            let known = identities.entry(name).or_default();
+            let is_full_name = name.contains('.') && !is_address(&name);
+            let known = identities.entry(name.clone()).or_default();
             // A name server that is down does not make a host a stranger.
-            if !addresses.is_empty() {
-                *known = Identity { addresses, keys };
+            if addresses.is_empty() {
+                continue;
+            }
+            let has_moved = addresses.iter().any(|address| !known.addresses.contains(address));
+            // A full name is usually all that a host has, which saves a large site a reverse lookup per host and push.
+            if !is_full_name || has_moved || known.aliases.is_none() {
+                stale.insert(name);
+            }
+            (known.addresses, known.keys) = (addresses, keys);
+        }
+        update_aliases(identities, &stale, private);
+    }
+
+    /// Notes which directories of a tree belong to a host or group. Those of a domain or network count if they have private files.
+    pub(super) fn protect_directories(&mut self, tree: &TreeState, outline: &Outline) {
+        let groups = outline.groups();
+        let groups = groups.iter().map(|group| class_name(group.as_bytes()));
+        let listed: BTreeSet<String> = self
+            .identities
+            .keys()
+            .flat_map(|name| host_classes(name))
+            .chain(groups)
+            .collect();
+        let spellings: BTreeSet<String> = self.known_hosts().flat_map(own_directories).collect();
+        let private_files = private_files(tree);
+        for name in top_names(tree) {
+            let (name, class) = (name.as_bstr(), class_name(&name));
+            let has_private_files = private_files.contains_key(name);
+            // An alias is a weaker claim than a line in `cfrun.hosts`: `home` or `debian` in /etc/hosts does not take that directory.
+            let is_public = MACHINE_DIRECTORIES.contains(&class.as_str()) || outline.is_declared_public(name);
+            let is_system = Outline::is_hard_class(name) && !is_address_class(name) && !has_private_files;
+            if class == "all" {
+                continue;
+            }
+            if listed.contains(&class) || spellings.contains(&class) && !is_public && !is_system {
+                self.private.insert(class);
+            } else if has_private_files
+                && !is_public
+                && self.known_hosts().any(|host| is_in_domain_or_network(host, &class))
+            {
+                self.private.insert(network_key(&class));
             }
         }
     }
+}
 
-    fn outline(&self, tree: &TreeState) -> Outline {
-        tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")))
+/// Whether a name of `cfrun.hosts` is that of this machine.
+fn is_own_name(name: &str, own: &HostFacts) -> bool {
+    let is_own_address = own
+        .interfaces
+        .iter()
+        .any(|interface| name.parse() == Ok(interface.address));
+    is_own_address || is_localhost(name) || host_classes(name)[1] == class_name(own.short.as_bytes())
+}
+
+/// The hosts of `cfrun.hosts` and the master itself.
+pub(super) fn listed_hosts(master: &Master, targets: &Targets) -> Result<Vec<String>, StagingError> {
+    let file = master.tree().join("inputs/cfrun.hosts");
+    let list = if file.exists() {
+        CfrunHosts::read(&file)?.hosts
+    } else {
+        Vec::new()
+    };
+    let mut names: Vec<String> = list.into_iter().map(|host| host.name).collect();
+    let own = HostFacts::detect();
+    let is_own = |name: &&String| is_own_name(name, &own);
+    if !names.iter().any(|name| is_own(&name)) {
+        // Under the name that cfrun has given it.
+        names.push(targets.identities.keys().find(is_own).unwrap_or(&own.full).clone());
+    }
+    Ok(names)
+}
+
+impl Staging<'_> {
+    /// Makes `managed` the known hosts. Addresses, names and keys are looked up for new ones and for those in `called`.
+    pub fn register(&mut self, managed: &[&str], called: &[&str]) {
+        let store = KeyStore::at(self.master.paths().ppkeys());
+        self.targets.register_hosts(&store, managed, called);
     }
 
-    /// Notes which directories of a tree belong to a host or group.
+    /// Notes which directories of a tree are private.
     pub(super) fn protect(&mut self, tree: &TreeState) {
-        let groups = self.outline(tree).groups();
-        let hosts = self.targets.identities.keys().flat_map(|name| host_classes(name));
-        let owners: BTreeSet<String> = hosts
-            .chain(groups.iter().map(|group| class_name(group.as_bytes())))
-            .collect();
-        self.targets
-            .private
-            .extend(directories(tree).filter(|name| name != "all" && owners.contains(name)));
-    }
-
-    /// Compares a frozen tree with the default revision.
-    pub fn review(&self, frozen: &TreeState) -> Result<Review, StagingError> {
-        let old = self
-            .master
-            .push_log()?
-            .tree(self.targets.default.revision)
-            .ok()
-            .flatten();
-        Ok(Review::of(
-            &old.unwrap_or_default(),
-            frozen,
-            &self.outline(frozen),
-            &self.targets,
-        ))
+        let outline = tree.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")));
+        self.targets.protect_directories(tree, &outline);
     }
 
     /// Registers the hosts of `cfrun.hosts` and the master itself, and protects their directories.
     pub(super) fn register_listed(&mut self) -> Result<(), StagingError> {
-        let file = self.master.tree().join("inputs/cfrun.hosts");
-        let list = if file.exists() {
-            CfrunHosts::read(&file)?.hosts
-        } else {
-            Vec::new()
-        };
-        let mut names: Vec<String> = list.into_iter().map(|host| host.name).collect();
-        let own = HostFacts::detect();
-        let is_own = |name: &&String| {
-            let is_own_address = own
-                .interfaces
-                .iter()
-                .any(|interface| name.parse() == Ok(interface.address));
-            is_own_address || is_localhost(name) || host_classes(name)[1] == class_name(own.short.as_bytes())
-        };
-        if !names.iter().any(|name| is_own(&name)) {
-            // Under the name that cfrun has given it.
-            names.push(self.targets.identities.keys().find(is_own).unwrap_or(&own.full).clone());
-        }
+        let names = listed_hosts(self.master, &self.targets)?;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         self.register(&names, &names);
         for revision in self.targets.current() {

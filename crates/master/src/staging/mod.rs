@@ -65,6 +65,8 @@ pub enum StagingError {
     NoPolicy,
     #[error("the revision for this run is no longer available to this host")]
     Withdrawn,
+    #[error("{0}")]
+    Privacy(review::Refusal),
     #[error(transparent)]
     Hosts(#[from] dsau_base::text::FileError),
 }

@@ -1,16 +1,27 @@
 //! What an administrator should know before a frozen tree is pushed.
 
+mod audience;
+mod directories;
+mod refusal;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::GOLDEN;
 use super::frozen::below;
+use super::hosts::access::{Site, network_key};
 use super::targets::Targets;
 use super::view::class_name;
-use crate::pushes::{ObjectKind, TreeState, path_of};
-use dsau_policy::{Membership, Outline, canonify};
+use super::{GOLDEN, Staging, StagingError};
+use crate::groups::Inputs;
+use crate::pushes::{Contents, ObjectKind, TreeState, path_of};
+use audience::Privacy;
+pub use directories::{Directory, Owner};
+use dsau_policy::Outline;
+pub use refusal::Refusal;
 
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
 const MANY_DELETIONS: usize = 10;
@@ -24,12 +35,18 @@ pub enum Warning {
     Published { from: BString, to: BString },
     /// It lies below a class that only clients can evaluate.
     ClientClass { class: BString, file: BString },
+    /// It lies directly in a directory whose name is that of no host and no class.
+    Unowned(BString),
 }
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Warning::Readable(path) => write!(f, "{path} was private and will become readable by every user"),
+            Warning::Unowned(file) => write!(
+                f,
+                "{file} is private, but is served to every host: its directory belongs to no host or group"
+            ),
             Warning::Published { from, to } => {
                 write!(f, "{to} has the same content as {from}, and is served to every host")
             }
@@ -41,11 +58,13 @@ impl fmt::Display for Warning {
     }
 }
 
-/// The findings about a tree, compared with the one before it.
+/// The findings about a tree, compared with those that it replaces.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Review {
     pub warnings: Vec<Warning>,
-    /// How many golden files are deleted, and of how many, if they are all or most.
+    /// Doubts about who may read a directory. With any, the tree must be neither pushed nor previewed.
+    pub refusals: Vec<Refusal>,
+    /// How many golden files are deleted, and of how many, if they are all or most. Of several revisions, the one that loses most.
     pub mass_deletion: Option<(usize, usize)>,
 }
 
@@ -75,11 +94,12 @@ impl Review {
             .filter(|path| old.is_private(path) && !new.is_private(path));
         Review {
             warnings: opened.map(Warning::Readable).collect(),
-            mass_deletion: None,
+            ..Review::default()
         }
     }
 
-    pub(super) fn of(old: &TreeState, new: &TreeState, outline: &Outline, targets: &Targets) -> Review {
+    /// What hosts lose, and what becomes less private, when `new` replaces `old`.
+    fn of_change(old: &TreeState, new: &TreeState, targets: &Targets) -> Review {
         let mut review = Review::of_modes(old, new);
         let (before, after) = (golden_files(old), golden_files(new));
         // A file that has moved is not lost.
@@ -89,13 +109,13 @@ impl Review {
         if deleted > 0 && after.is_empty() || deleted >= MANY_DELETIONS && deleted * 2 > before.len() {
             review.mass_deletion = Some((deleted, before.len()));
         }
-        let is_restricted =
-            |path: &BString| directory(path).is_some_and(|name| targets.private.contains(&class_name(name)));
+        let is_private =
+            |class: String| targets.private.contains(&class) || targets.private.contains(&network_key(&class));
+        let is_restricted = |path: &BString| directory(path).is_some_and(|name| is_private(class_name(name)));
         let secrets = before
             .iter()
             .filter(|(path, _)| old.is_private(path) && is_restricted(path));
         let secrets: HashMap<&str, &BString> = secrets.map(|(path, digest)| (*digest, path)).collect();
-        let mut seen = BTreeSet::new();
         for (path, digest) in &after {
             if let Some(from) = secrets.get(digest)
                 && !is_restricted(path)
@@ -104,25 +124,41 @@ impl Review {
                 let (from, to) = ((*from).clone(), path.clone());
                 review.warnings.push(Warning::Published { from, to });
             }
-            if let Some(class) = directory(path).map(canonify)
-                && new.is_private(path)
-                && seen.insert(class.clone())
-                && is_client_class(class.as_bstr(), outline, targets)
-            {
-                review.warnings.push(Warning::ClientClass {
-                    class,
-                    file: path.clone(),
-                });
-            }
         }
         review
     }
 }
 
-fn is_client_class(class: &BStr, outline: &Outline, targets: &Targets) -> bool {
-    if !outline.groups().contains(&*class.to_str_lossy()) {
-        return Outline::is_hard_class(class) && !targets.private.contains(&class_name(class));
+impl Staging<'_> {
+    /// Compares a frozen tree with each revision that one of `hosts` has, or with the default revision if there are none. Doubts
+    /// about privacy do not depend on `hosts`.
+    pub fn review(&self, frozen: &TreeState, hosts: &[&str]) -> Result<Review, StagingError> {
+        let targets = &self.targets;
+        let mut revisions: BTreeSet<u64> = hosts.iter().map(|host| targets.revision_of(host).number).collect();
+        if hosts.is_empty() {
+            revisions.insert(targets.revision_of("").number);
+        }
+        let log = self.master.push_log()?;
+        let mut review = Review::default();
+        let mut seen = BTreeSet::new();
+        for number in revisions {
+            // A push is the remedy for a lost revision, so that must not prevent it.
+            let old = log.tree(number).ok().flatten().unwrap_or_default();
+            let change = Review::of_change(&old, frozen, targets);
+            review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
+            let warnings = change.warnings.into_iter();
+            review
+                .warnings
+                .extend(warnings.filter(|warning| seen.insert(warning.to_string())));
+        }
+        let contents = Contents::of(&self.master.records().join("pushes"));
+        let mut inputs = Inputs::frozen(frozen, &contents);
+        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let groups = outline.groups();
+        for finding in Privacy::new(frozen, Site::new(&outline, &groups, targets), &inputs).findings() {
+            review.warnings.extend(finding.warning);
+            review.refusals.extend(finding.refusal);
+        }
+        Ok(review)
     }
-    let mut hosts = targets.identities.iter();
-    hosts.any(|(name, identity)| outline.classes_of(name, &identity.addresses).has(class) == Membership::Unknown)
 }

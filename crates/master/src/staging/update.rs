@@ -254,6 +254,9 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     let mut staging = Staging::with(master, &lock, Targets::default());
     staging.register_listed()?;
     let frozen = staging.freeze()?;
+    if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
+        return Err(StagingError::Privacy(refusal));
+    }
     let revision = staging.record(&frozen, "staging enabled", false)?;
     staging.targets.default.revision = revision.number;
     staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];

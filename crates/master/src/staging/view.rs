@@ -1,6 +1,5 @@
 //! A revision as one host may see it. Every way to its files leads through [`RevisionView::is_hidden`].
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -10,9 +9,10 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::frozen::{FrozenTree, below};
+use super::hosts::access::{Access, Site};
 use super::{Assignment, GOLDEN};
 use crate::pushes::Contents;
-use dsau_policy::{Membership, canonify};
+use dsau_policy::canonify;
 use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
 
 /// Links that are followed for one path, as in Linux.
@@ -46,8 +46,7 @@ pub struct RevisionView {
     tree: Arc<FrozenTree>,
     /// The revisions that the host had before, the latest first, each with its end.
     earlier: Vec<(Arc<FrozenTree>, i64)>,
-    /// For the groups of the policy: whether the host may be a member.
-    groups: BTreeMap<String, bool>,
+    access: Access,
 }
 
 /// A directory or host as a class name in lower case.
@@ -64,12 +63,9 @@ pub(super) fn host_classes(host: &str) -> [String; 2] {
 
 impl RevisionView {
     pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>, earlier: Vec<(Arc<FrozenTree>, i64)>) -> Self {
-        let identity = assignment.snapshot.targets.identities.get(&assignment.host);
-        let addresses = identity.map_or(&[][..], |identity| &identity.addresses);
-        let classes = tree.outline.classes_of(&assignment.host, addresses);
-        let may_be_member = |group: &String| (group.clone(), classes.has(group.as_str().into()) != Membership::No);
+        let targets = &assignment.snapshot.targets;
         RevisionView {
-            groups: tree.groups.iter().map(may_be_member).collect(),
+            access: Site::new(&tree.outline, &tree.groups, targets).access(targets.known_host(&assignment.host)),
             assignment,
             tree,
             earlier,
@@ -95,14 +91,13 @@ impl RevisionView {
         let Some(name) = below(GOLDEN.into(), path).and_then(|rest| rest.split_str("/").next()) else {
             return false;
         };
-        let lower = class_name(name);
-        if name.is_empty() || name == b"all" || host_classes(&self.assignment.host).contains(&lower) {
-            return false;
-        }
-        match self.groups.get(&*canonify(name).to_str_lossy()) {
-            Some(may_be_member) => !may_be_member,
-            None => self.assignment.snapshot.targets.private.contains(&lower),
-        }
+        !name.is_empty() && !self.is_served(name.as_bstr())
+    }
+
+    fn is_served(&self, directory: &BStr) -> bool {
+        let targets = &self.assignment.snapshot.targets;
+        let host = targets.known_host(&self.assignment.host);
+        self.access.is_served(directory, host, &self.tree.outline, targets)
     }
 
     /// The part of an absolute path below the top of the tree, under either of its names.
@@ -127,10 +122,11 @@ impl RevisionView {
             {
                 let parent = here.clone();
                 here = join(here.as_bstr(), name.as_bstr());
+                // The names in `master_files` are no secret, and a hidden directory ends the walk before anything in it.
+                let entry = self.tree.get(here.as_bstr()).ok_or(LookupError::Missing)?;
                 if self.is_hidden(here.as_bstr()) {
                     return Err(LookupError::Private);
                 }
-                let entry = self.tree.get(here.as_bstr()).ok_or(LookupError::Missing)?;
                 match (entry.kind, &names[at + 1..]) {
                     (Kind::Dir, _) | (_, []) => {}
                     (Kind::Link, after) => {
@@ -153,9 +149,9 @@ impl RevisionView {
         let mut key = format!("{number} {id} {ends:?}");
         // The names in `master_files`, which every run asks for, are the same for all hosts.
         if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
-            let (host, stamp) = (&self.assignment.host, self.assignment.snapshot.stamp);
-            let own = host_classes(host).map(|class| self.tree.directories.contains(&class).then_some(class));
-            key += &format!(" {stamp:?} {own:?} {:?}", self.groups.values());
+            let directories = self.tree.directories.iter().enumerate();
+            let served = directories.filter(|(_, name)| self.is_served(name.as_bstr()));
+            key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
         [key.as_bytes(), b"\0", root].concat().into()
     }

@@ -42,6 +42,10 @@ pub fn unrecorded(error: &io::Error) {
 
 pub fn failed(error: PushError) -> Fail {
     let hint = match &error {
+        PushError::Staging(StagingError::Privacy(refusal)) => {
+            let fail = Fail::new(Exit::Failed, refusal).hint(refusal.hint());
+            return fail.hint("nothing was pushed; 'cfshow --directories' lists all directories");
+        }
         PushError::Staging(StagingError::Read { .. }) => {
             "restore the records, or start over with 'csync_wizard --enable staging'"
         }

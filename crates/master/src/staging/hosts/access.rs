@@ -1,0 +1,126 @@
+//! Decides which directories of `master_files` a host is served. The server, the review and `cfshow` all ask here.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::names::{is_in_domain_or_network, own_directories};
+use crate::staging::targets::Targets;
+use crate::staging::view::{class_name, host_classes};
+use dsau_policy::{KnownHost, Membership, Outline, canonify};
+
+/// The policy of one revision, and the hosts of the master.
+pub(in crate::staging) struct Site<'a> {
+    pub outline: &'a Outline,
+    pub groups: &'a BTreeSet<String>,
+    pub targets: &'a Targets,
+    /// Caches [`Site::address_class`].
+    known_networks: RefCell<HashMap<BString, bool>>,
+}
+
+/// What one host is, in one revision.
+pub(in crate::staging) struct Access {
+    /// Its own directories, as class names in lower case.
+    pub own: Vec<String>,
+    pub groups: BTreeMap<String, Membership>,
+}
+
+impl Targets {
+    /// What is known about a host. An empty name is a host that the master does not recognize.
+    pub(in crate::staging) fn known_host<'a>(&'a self, name: &'a str) -> KnownHost<'a> {
+        let identity = self.identities.get(name);
+        identity.map_or(
+            KnownHost {
+                name,
+                ..KnownHost::default()
+            },
+            |identity| identity.host(name),
+        )
+    }
+
+    pub(in crate::staging) fn known_hosts(&self) -> impl Iterator<Item = KnownHost<'_>> {
+        self.identities.iter().map(|(name, identity)| identity.host(name))
+    }
+}
+
+impl<'a> Site<'a> {
+    pub fn new(outline: &'a Outline, groups: &'a BTreeSet<String>, targets: &'a Targets) -> Self {
+        Site {
+            outline,
+            groups,
+            targets,
+            known_networks: RefCell::default(),
+        }
+    }
+
+    /// The value of a class such as `ipv4_10_1` for a host without such an address. Where the master knows no host at all, hosts
+    /// may have interfaces that it cannot see.
+    pub fn address_class(&self, class: &BStr) -> Option<Membership> {
+        if !is_address_class(class) {
+            return None;
+        }
+        let is_known = || self.targets.known_hosts().any(|host| host.has_address_class(class));
+        let mut known = self.known_networks.borrow_mut();
+        known
+            .entry(class.into())
+            .or_insert_with(is_known)
+            .then_some(Membership::No)
+    }
+
+    pub fn access(&self, host: KnownHost<'_>) -> Access {
+        let other = |class: &BStr| self.address_class(class);
+        let classes = self.outline.classes_with(host, &other);
+        let certain = self.outline.classes_without_variable_imports(host, &other);
+        let membership = |group: &BStr| match classes.has(group) {
+            // A file that the host may never read does not add it to a group that the other files define.
+            Membership::Unknown
+                if certain.as_ref().and_then(|certain| certain.group(group)) == Some(Membership::No) =>
+            {
+                Membership::No
+            }
+            membership => membership,
+        };
+        Access {
+            own: own_directories(host),
+            groups: self
+                .groups
+                .iter()
+                .map(|group| (group.clone(), membership(group.as_str().into())))
+                .collect(),
+        }
+    }
+}
+
+impl Access {
+    /// Whether `host`, for which this value was made, is served a name in `master_files`.
+    pub fn is_served(&self, directory: &BStr, host: KnownHost<'_>, outline: &Outline, targets: &Targets) -> bool {
+        if directory == "all" {
+            return true;
+        }
+        let class = class_name(directory);
+        if let Some(membership) = self.groups.get(&*canonify(directory).to_str_lossy()) {
+            return *membership != Membership::No || host_classes(host.name).contains(&class);
+        }
+        let is_entitled = if targets.private.contains(&class) {
+            self.own.contains(&class)
+        } else {
+            !targets.private.contains(&network_key(&class)) || is_in_domain_or_network(host, &class)
+        };
+        is_entitled || outline.is_declared_public(directory)
+    }
+}
+
+/// How the set of private directories names that of a domain or network. The directory of the host `b.c` must not be served to `a.b.c`.
+pub(in crate::staging) fn network_key(class: &str) -> String {
+    format!(".{class}")
+}
+
+/// Whether a class has the form of an address or network, such as `ipv4_10_1` or `10_1_2`.
+pub(in crate::staging) fn is_address_class(class: &BStr) -> bool {
+    let is_number = |part: &[u8]| !part.is_empty() && part.iter().all(u8::is_ascii_digit);
+    match class.strip_prefix(b"ipv4_") {
+        Some(numbers) => numbers.split_str("_").all(is_number),
+        None => class.split_str("_").count() >= 3 && class.split_str("_").all(is_number),
+    }
+}

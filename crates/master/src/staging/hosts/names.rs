@@ -1,0 +1,148 @@
+//! The spellings of a host: its name in `cfrun.hosts`, the other names of its addresses, and the addresses themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::Identity;
+use crate::staging::view::{class_name, host_classes};
+use dsau_policy::KnownHost;
+use dsau_transfer::dns;
+
+/// How long a push waits for the name servers, for all hosts together.
+const LOOKUP_TIME: Duration = Duration::from_secs(3);
+const LOOKUP_THREADS: usize = 16;
+
+pub(in crate::staging) fn is_address(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok()
+}
+
+impl Identity {
+    pub(in crate::staging) fn host<'a>(&'a self, name: &'a str) -> KnownHost<'a> {
+        KnownHost {
+            name,
+            aliases: self.aliases.as_deref().unwrap_or_default(),
+            addresses: &self.addresses,
+        }
+    }
+}
+
+/// The directories that belong to a host, as class names in lower case.
+pub(in crate::staging) fn own_directories(host: KnownHost<'_>) -> Vec<String> {
+    let mut classes = Vec::new();
+    for name in names(host) {
+        classes.extend(host_classes(name));
+        if name.contains('.') {
+            classes.push(class_name(format!("{name}.").as_bytes()));
+        }
+    }
+    for address in host.addresses {
+        let class = class_name(address.to_string().as_bytes());
+        classes.extend(address.is_ipv4().then(|| format!("ipv4_{class}")));
+        classes.push(class);
+    }
+    classes
+}
+
+/// Whether a directory, as a class name in lower case, is that of a domain or network of the host.
+pub(in crate::staging) fn is_in_domain_or_network(host: KnownHost<'_>, class: &str) -> bool {
+    let names = names(host).filter(|name| !is_address(name));
+    let mut domains = names.flat_map(|name| name.match_indices('.').map(move |(at, _)| &name[at + 1..]));
+    domains.any(|domain| domain.len() == class.len() && class_name(domain.as_bytes()) == class)
+        || host.has_address_class(class.into())
+}
+
+/// Whether the master knows the host by its address only.
+pub(in crate::staging) fn is_nameless(host: KnownHost<'_>) -> bool {
+    names(host).all(is_address)
+}
+
+fn names(host: KnownHost<'_>) -> impl Iterator<Item = &str> {
+    let aliases = host.aliases.iter().map(String::as_str);
+    [host.name].into_iter().chain(aliases).filter(|name| !name.is_empty())
+}
+
+/// Looks up the aliases of the hosts in `stale`, and drops all aliases that would give a host the directory of another one.
+pub(super) fn update_aliases(
+    identities: &mut BTreeMap<String, Identity>,
+    stale: &BTreeSet<String>,
+    private: &BTreeSet<String>,
+) {
+    let deadline = Instant::now() + LOOKUP_TIME;
+    let pending = Mutex::new(identities.iter_mut().filter(|(name, _)| stale.contains(*name)));
+    let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || {
+        while let Some((name, identity)) = next().filter(|_| Instant::now() < deadline) {
+            let found = identity.addresses.iter().flat_map(|address| {
+                // Only /etc/hosts has names for loopback addresses.
+                let left = deadline.saturating_duration_since(Instant::now());
+                dns::names_of(*address, if address.is_loopback() { Duration::ZERO } else { left })
+            });
+            let found = found.collect();
+            adopt(name, identity, found, private);
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 1..stale.len().min(LOOKUP_THREADS) {
+            // Without further threads, this one does all the work.
+            let _ = thread::Builder::new().spawn_scoped(scope, work);
+        }
+        work();
+    });
+    let listed: BTreeSet<String> = identities.keys().flat_map(|name| host_classes(name)).collect();
+    for (name, identity) in identities {
+        let own = host_classes(name);
+        let is_free = |class: &String| own.contains(class) || !listed.contains(class);
+        if let Some(aliases) = &mut identity.aliases {
+            aliases.retain(|alias| host_classes(alias).iter().all(is_free));
+        }
+    }
+}
+
+/// Makes the confirmed names of its addresses the aliases of a host.
+fn adopt(name: &str, identity: &mut Identity, mut found: BTreeSet<String>, private: &BTreeSet<String>) {
+    // A name server that is down does not take names away.
+    if found.is_empty() {
+        identity.aliases.get_or_insert_default();
+        return;
+    }
+    let had = own_directories(identity.host(name));
+    // A leftover record of a removed host must not give its files to the next host at that address.
+    let is_inherited = |alias: &str| {
+        let [full, short] = host_classes(alias);
+        !is_address(name) && !had.contains(&short) && (private.contains(&full) || private.contains(&short))
+    };
+    found.retain(|alias| alias != name && !is_inherited(alias));
+    identity.aliases = Some(found.into_iter().collect());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(names: &[&str]) -> BTreeSet<String> {
+        names.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn name_of_a_removed_host_is_not_inherited() {
+        let (mut identity, private) = (Identity::default(), set(&["old", "new"]));
+        adopt("new", &mut identity, set(&["new.a.b", "old.a.b"]), &private);
+        adopt("new", &mut identity, set(&[]), &private);
+        assert_eq!(identity.aliases.unwrap(), ["new.a.b"]);
+    }
+
+    #[test]
+    fn name_of_another_host_is_no_alias() {
+        let aliases = Some(vec!["db.a.b".to_string(), "www.a.b".to_string()]);
+        let web = Identity {
+            aliases,
+            ..Identity::default()
+        };
+        let mut identities = BTreeMap::from([("web".to_string(), web), ("db".to_string(), Identity::default())]);
+        update_aliases(&mut identities, &set(&[]), &set(&[]));
+        assert_eq!(identities["web"].aliases.as_deref().unwrap(), ["www.a.b"]);
+    }
+}

@@ -1,0 +1,224 @@
+//! Finds the owner of each directory of `master_files`, and the doubts about it.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::refusal::{Cause, Refusal};
+use super::{Owner, Warning};
+use crate::groups::{Inputs, addresses_of};
+use crate::pushes::{ObjectKind, TreeState};
+use crate::staging::frozen::{below, private_files, top_names};
+use crate::staging::hosts::MACHINE_DIRECTORIES;
+use crate::staging::hosts::access::{Access, Site, is_address_class, network_key};
+use crate::staging::hosts::names::{is_in_domain_or_network, is_nameless, own_directories};
+use crate::staging::view::class_name;
+use dsau_policy::{KnownHost, Membership, Outline, canonify};
+
+/// What the master concludes about one directory.
+pub(super) struct Finding {
+    pub directory: BString,
+    pub owner: Owner,
+    pub private_files: usize,
+    pub warning: Option<Warning>,
+    pub refusal: Option<Refusal>,
+}
+
+/// One tree with its policy and the hosts.
+pub(super) struct Privacy<'a> {
+    tree: &'a TreeState,
+    pub site: Site<'a>,
+    inputs: &'a Inputs<'a>,
+    /// The directories of all hosts, as class names in lower case.
+    host_directories: BTreeSet<String>,
+    access: OnceCell<Vec<(KnownHost<'a>, Access)>>,
+    open_groups: OnceCell<BTreeMap<String, Cause>>,
+}
+
+impl<'a> Privacy<'a> {
+    /// `inputs` has read the policy of `site`.
+    pub fn new(tree: &'a TreeState, site: Site<'a>, inputs: &'a Inputs<'a>) -> Self {
+        Privacy {
+            tree,
+            host_directories: site.targets.known_hosts().flat_map(own_directories).collect(),
+            site,
+            inputs,
+            access: OnceCell::new(),
+            open_groups: OnceCell::new(),
+        }
+    }
+
+    /// The groups are evaluated once for each host, however many directories there are.
+    pub fn hosts(&self) -> &[(KnownHost<'a>, Access)] {
+        let hosts = self.site.targets.known_hosts();
+        self.access
+            .get_or_init(|| hosts.map(|host| (host, self.site.access(host))).collect())
+    }
+
+    pub fn findings(&self) -> Vec<Finding> {
+        let mut private = private_files(self.tree);
+        let is_directory = |name: &BString| {
+            let object = self.tree.get(&[b"master_files/", name.as_slice()].concat());
+            object.is_some_and(|object| object.kind == ObjectKind::Dir)
+        };
+        let finding = |directory: BString| {
+            let files = private.remove(&directory).unwrap_or_default();
+            let owner = self.owner(directory.as_bstr());
+            let (warning, cause) = match self.check(directory.as_bstr(), owner, &files) {
+                Ok(warning) => (warning, None),
+                Err(cause) => (None, Some(cause)),
+            };
+            Finding {
+                refusal: cause.map(|cause| Refusal {
+                    directory: directory.clone(),
+                    cause,
+                }),
+                directory,
+                owner,
+                private_files: files.len(),
+                warning,
+            }
+        };
+        top_names(self.tree).filter(is_directory).map(finding).collect()
+    }
+
+    fn owner(&self, directory: &BStr) -> Owner {
+        let Site {
+            outline,
+            groups,
+            targets,
+            ..
+        } = &self.site;
+        let (class, lower) = (canonify(directory), class_name(directory));
+        let is_restricted = targets.private.contains(&lower);
+        if directory == "all" {
+            Owner::Public
+        } else if groups.contains(&*class.to_str_lossy()) {
+            Owner::Group
+        } else if is_restricted && self.host_directories.contains(&lower) {
+            Owner::Host
+        } else if outline.is_declared_public(directory) {
+            Owner::Public
+        } else if is_restricted {
+            Owner::Removed
+        } else if targets.private.contains(&network_key(&lower)) {
+            Owner::Network
+        } else if targets.known_hosts().any(|host| is_in_domain_or_network(host, &lower)) {
+            Owner::Public
+        } else if MACHINE_DIRECTORIES.iter().any(|name| directory == name) {
+            Owner::Public
+        } else if Outline::is_hard_class(class.as_bstr()) && !is_address_class(class.as_bstr()) {
+            Owner::HardClass
+        } else {
+            Owner::Unknown
+        }
+    }
+
+    /// `files` are the private files of the directory.
+    fn check(&self, directory: &BStr, owner: Owner, files: &[BString]) -> Result<Option<Warning>, Cause> {
+        let outline = self.site.outline;
+        let class = canonify(directory);
+        let client_class = |file: &BString| Warning::ClientClass {
+            class: class.clone(),
+            file: file.clone(),
+        };
+        match owner {
+            Owner::Host | Owner::Group if outline.is_declared_public(directory) => Err(Cause::Contradiction),
+            Owner::Group if !files.is_empty() => {
+                let group = class.to_str_lossy();
+                if let Some(cause) = self.open_groups.get_or_init(|| self.find_open_groups()).get(&*group) {
+                    return Err(cause.clone());
+                }
+                let mut hosts = self.hosts().iter();
+                let is_vague = hosts.any(|(_, access)| access.groups.get(&*group) == Some(&Membership::Unknown));
+                Ok(files.first().filter(|_| is_vague).map(client_class))
+            }
+            Owner::HardClass => Ok(files.first().map(client_class)),
+            Owner::Unknown => self.check_unknown(directory, files),
+            _ => Ok(None),
+        }
+    }
+
+    fn check_unknown(&self, directory: &BStr, files: &[BString]) -> Result<Option<Warning>, Cause> {
+        let outline = self.site.outline;
+        // The directory of a group is private whatever the modes of its files.
+        if let Some(import) = outline.unread_imports().first() {
+            return Err(Cause::UnreadImport(import.clone()));
+        }
+        let common = outline.common_sources().filter_map(|source| {
+            let start = source.find("/master_files/")? + 1;
+            Some(BString::from(source[start..].trim_end_with(|c| c == '/')))
+        });
+        let common: Vec<BString> = common.filter(|source| source != "master_files").collect();
+        let is_common = |file: &BString| {
+            common
+                .iter()
+                .any(|source| below(source.as_bstr(), file.as_bstr()).is_some())
+        };
+        let files: Vec<&BString> = files.iter().filter(|file| !is_common(file)).collect();
+        let Some(first) = files.first() else {
+            return Ok(None);
+        };
+        // A class directory has no files at its top: they would be installed directly in `/`.
+        let nested = files.iter().find(|file| file.find_iter("/").count() > 2);
+        if nested.is_some() || !outline.class_dirs_map_to_root() || self.may_be_host_or_class(directory) {
+            return Err(Cause::UnknownOwner((*nested.unwrap_or(first)).clone()));
+        }
+        Ok(Some(Warning::Unowned((*first).clone())))
+    }
+
+    /// Whether anything suggests that the name stands for some hosts only. The text of the policy is searched, because classes
+    /// also come from rules, `AddClasses` and modules.
+    fn may_be_host_or_class(&self, directory: &BStr) -> bool {
+        let class = class_name(directory);
+        let is_hint = |word: &[u8]| {
+            let word = class_name(word);
+            word == class || word == "module" || word == "prepmodule"
+        };
+        let lines = self.inputs.texts.values().flat_map(|text| text.lines());
+        let mut words = lines
+            .filter(|line| !line.trim_start().starts_with(b"#"))
+            .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && !b"_-".contains(byte)));
+        directory.contains(&b'.')
+            || is_address_class(directory)
+            || self.site.targets.known_hosts().any(is_nameless)
+            || words.any(is_hint)
+            || !addresses_of(&directory.to_str_lossy()).is_empty()
+    }
+
+    /// The groups that may have a member only because the master lacks some information.
+    fn find_open_groups(&self) -> BTreeMap<String, Cause> {
+        let Site { outline, groups, .. } = &self.site;
+        let mut open = BTreeMap::new();
+        let stranger = KnownHost::default();
+        let by_address = |class: &BStr| self.site.address_class(class);
+        if let Some(certain) = outline.classes_without_variable_imports(stranger, &by_address) {
+            for (group, membership) in self.site.access(stranger).groups {
+                if membership == Membership::Unknown && certain.group(group.as_str().into()).is_none() {
+                    open.insert(group, Cause::VariableImport);
+                }
+            }
+        }
+        for (host, access) in self.hosts() {
+            let cause = match outline.unread_imports().first() {
+                _ if is_nameless(*host) => Cause::NamelessHost(host.name.into()),
+                Some(import) => Cause::UnreadImport(import.clone()),
+                None => continue,
+            };
+            // Any name that the master cannot attribute may be a class of this host.
+            let unattributed = |class: &BStr| {
+                let is_known =
+                    groups.contains(&*class.to_str_lossy()) || self.host_directories.contains(&class_name(class));
+                by_address(class).or((!is_known).then_some(Membership::Unknown))
+            };
+            let strict = outline.classes_with(*host, &unattributed);
+            for (group, membership) in &access.groups {
+                if *membership == Membership::Yes && strict.has(group.as_str().into()) != Membership::Yes {
+                    open.entry(group.clone()).or_insert_with(|| cause.clone());
+                }
+            }
+        }
+        open
+    }
+}

@@ -1,0 +1,82 @@
+//! Lists the directories of `master_files` with the hosts that are served them.
+
+use bstr::{BString, ByteSlice};
+use serde::Serialize;
+
+use super::Refusal;
+use super::audience::{Finding, Privacy};
+use crate::Master;
+use crate::groups::Inputs;
+use crate::pushes::TreeState;
+use crate::staging::hosts::access::Site;
+use crate::staging::hosts::listed_hosts;
+use crate::staging::{StagingError, Targets};
+use dsau_policy::{KnownHost, Outline};
+use dsau_transfer::keys::KeyStore;
+
+/// What the name of a directory stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    /// `all`, a directory of the shipped examples, one in `PublicDirectories`, or a domain or network without private files.
+    Public,
+    Host,
+    Group,
+    /// A domain or network, such as `example_com` or `ipv4_10_1`.
+    Network,
+    /// A class that only hosts can evaluate, such as `debian`.
+    HardClass,
+    /// A host or group that no longer exists.
+    Removed,
+    Unknown,
+}
+
+/// A directory of `master_files`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Directory {
+    pub name: BString,
+    pub owner: Owner,
+    /// The hosts that are served it. `None`: all, including those that the master does not recognize.
+    pub hosts: Option<Vec<String>>,
+    /// How many of its files not every user may read.
+    pub private_files: usize,
+    /// Why it cannot be pushed.
+    pub refusal: Option<Refusal>,
+}
+
+impl Master {
+    /// The directories of the working tree, as a push with staging would serve them. Changes no records.
+    pub fn directories(&self) -> Result<Vec<Directory>, StagingError> {
+        let mut targets = Targets::read(self)?.unwrap_or_default();
+        let names = listed_hosts(self, &targets)?;
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        targets.register_hosts(&KeyStore::at(self.paths().ppkeys()), &names, &names);
+        let unreadable = |source| StagingError::Read {
+            path: self.tree().into(),
+            source,
+        };
+        let tree = TreeState::read(self.tree(), &self.push_log()?.newest()?).map_err(unreadable)?;
+        let mut inputs = Inputs::unfrozen(&tree, self.tree());
+        let outline = Outline::read("cfagent.conf", &mut inputs);
+        targets.protect_directories(&tree, &outline);
+        let groups = outline.groups();
+        let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &targets), &inputs);
+        let stranger = privacy.site.access(KnownHost::default());
+        let directory = |finding: Finding| {
+            let name = finding.directory.as_bstr();
+            let hosts = privacy.hosts().iter();
+            let served = hosts.filter(|(host, access)| access.is_served(name, *host, &outline, &targets));
+            let hosts: Vec<String> = served.map(|(host, _)| host.name.to_string()).collect();
+            let is_for_all = hosts.len() == privacy.hosts().len()
+                && stranger.is_served(name, KnownHost::default(), &outline, &targets);
+            Directory {
+                hosts: (!is_for_all).then_some(hosts),
+                name: finding.directory,
+                owner: finding.owner,
+                private_files: finding.private_files,
+                refusal: finding.refusal,
+            }
+        };
+        Ok(privacy.findings().into_iter().map(directory).collect())
+    }
+}

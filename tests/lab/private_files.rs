@@ -1,0 +1,75 @@
+//! Who gets the directories of `master_files`, with real agents and name service.
+
+use support::lab::Lab;
+use support::lab_site::{FILES, INPUTS};
+
+fn golden(lab: &Lab, mode: &str, path: &str, text: &str) {
+    lab.ok(
+        "master",
+        &format!("install -D -m {mode} /dev/stdin {FILES}/{path} <<<'{text}'"),
+    );
+}
+
+#[test]
+fn unreadable_directory_is_not_replaced_by_a_general_one() {
+    let Some(lab) = Lab::trusted(2) else { return };
+    golden(&lab, "644", "all/etc/db.conf", "general");
+    golden(&lab, "644", "client1/etc/db.conf", "own");
+    golden(&lab, "644", "client1/etc/extra", "own");
+    lab.ok(
+        "master",
+        "csync_wizard --enable files --enable staging client1 && cfrun --exit-status",
+    );
+    let fails_and_keeps_its_files = || {
+        lab.wait("client1", "! cfagent -K -q --exit-status");
+        assert_eq!(lab.ok("client1", "cat /etc/db.conf /etc/extra"), "own\nown\n");
+    };
+    let recovers = |repair: &str| {
+        lab.ok("master", &format!("{repair}; cfrun"));
+        lab.wait("client1", "cfagent -K -q --exit-status");
+    };
+
+    // The master no longer recognizes the host.
+    lab.ok(
+        "master",
+        &format!("sed -i 's/^client1/master #&/' {INPUTS}/cfrun.hosts; cfrun"),
+    );
+    fails_and_keeps_its_files();
+    recovers(&format!("sed -i 's/^master #//' {INPUTS}/cfrun.hosts"));
+
+    // The directory is missing from the listing.
+    let rule = format!("deny: any:: {FILES}/client1 client1.lab.example.com");
+    lab.ok("master", &format!("echo '{rule}' >>{INPUTS}/cfservd.conf; cfrun"));
+    fails_and_keeps_its_files();
+    recovers(&format!("sed -i '$d' {INPUTS}/cfservd.conf"));
+
+    // One file of it cannot be rendered.
+    golden(&lab, "644", "client1/etc/db.conf.cftemplate", "{{undefined}}");
+    lab.ok("master", &format!("rm {FILES}/client1/etc/db.conf; cfrun"));
+    fails_and_keeps_its_files();
+
+    recovers(&format!("rm -r {FILES}/client1"));
+    assert_eq!(
+        lab.ok("client1", "test ! -e /etc/extra && cat /etc/db.conf"),
+        "general\n"
+    );
+}
+
+#[test]
+fn host_listed_by_address_owns_the_directory_of_its_name() {
+    let Some(lab) = Lab::trusted(3) else { return };
+    lab.ok("master", "csync_wizard --enable files --enable staging client1 client2");
+    golden(&lab, "600", "client1/etc/key", "secret");
+    lab.ok(
+        "master",
+        &format!("sed -i 's/^client1.*/10.78.1.2/' {INPUTS}/cfrun.hosts; cfrun --exit-status"),
+    );
+    assert_eq!(lab.read("client1", "/etc/key"), "secret\n");
+    let rule = format!("{FILES}/client1/etc/key dest=/root/got server=master.lab.example.com");
+    lab.write(
+        "client2",
+        "/root/get.cf",
+        format!("control: actionsequence = ( copy ) copy: {rule}"),
+    );
+    lab.ok("client2", "cfagent -K -f /root/get.cf; test ! -e /root/got");
+}
