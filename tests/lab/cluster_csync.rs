@@ -247,3 +247,31 @@ fn master_survives_power_cut_and_new_member_takes_over() {
     lab.ok("n3", "chmod 644 /opt/dsau/sbin/cfservd; pkill -KILL -x cfservd");
     lab.wait("n1", "cmviewcl -p csync | grep -E 'csync +up +running +enabled +n[12]'");
 }
+
+#[test]
+fn member_takes_over_with_the_current_access_rules() {
+    let names = ["n1:member", "n2:member", "n3:member", "n4", "client1", "client2"];
+    let Some(lab) = Lab::of(&names) else { return };
+    prepare(&lab);
+    for lines in [CLUSTER, MASTER, CLIENTS] {
+        type_in(&lab, "n1", lines);
+    }
+    lab.wait("n1", "test -d /var/opt/dsau/cfengine_master/inputs");
+    lab.ok("n1", &policy("one"));
+    converges(&lab, "client1", "one");
+
+    // No agent runs on n3, so it misses the new rule.
+    let motd = "/var/opt/dsau/cfengine_master/master_files/etc/motd";
+    lab.ok("n1", &policy("two"));
+    lab.ok(
+        "n1",
+        &format!(
+            "cd /csync/dsau/cfengine_master/inputs; echo 'deny: any:: {motd} client1.lab.example.com' >cf.deny
+             echo 'import: any:: cf.deny' >>cfservd.conf"
+        ),
+    );
+    lab.ok("n1", "cmhaltpkg csync && cmrunpkg -n n3 csync");
+    converges(&lab, "client2", "two");
+    lab.sh("client1", "cfagent --no-lock --no-splay");
+    assert_eq!(lab.read("client1", "/etc/motd"), "one\n");
+}

@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bstr::ByteSlice;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -26,6 +27,7 @@ use dsau_transfer::fsx::SourceError;
 use dsau_transfer::keys::{KeyError, KeyStore};
 use dsau_transfer::sync::{self, Options};
 
+const SERVER_POLICY: &str = "cfservd.conf";
 /// Time between two checks of cfservd.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How often new trusted keys are copied in each [`INTERVAL`]. If this node fails, the next master lacks those added since then.
@@ -122,21 +124,39 @@ impl<'a> MasterService<'a> {
             .take_over()
             .map_err(io("cannot import the keys of the previous master"))?;
         local::trust(&store, &[self.address], &key)?;
+        // Before the link, through which cfservd serves the master's files.
+        self.install_server_policy()?;
         self.link()?;
-        self.fetch_server_policy()?;
         self.reload();
         Ok(())
     }
 
-    /// Installs the cfservd.conf of the master if this node has none, as when only update.conf was distributed: cfservd waits for it.
-    fn fetch_server_policy(&self) -> Result<(), ServiceError> {
-        let own = self.paths.inputs().join("cfservd.conf");
-        if own.exists() {
-            return Ok(());
+    /// Installs the master's access rules. This node has older ones if it missed a push, and none if only update.conf was distributed.
+    fn install_server_policy(&self) -> Result<(), ServiceError> {
+        let master = Master::on_package(self.paths, &self.mount);
+        let mut policy = master.server_policy().map_err(WizardError::from)?;
+        let own = self.paths.inputs().join(SERVER_POLICY);
+        let entry = match policy.remove(SERVER_POLICY.as_bytes()) {
+            Some(text) => text,
+            None if own.exists() => return Ok(()),
+            // cfservd waits for this file.
+            None => {
+                let shared = self.files.join("inputs").join(SERVER_POLICY);
+                fs::read(&shared).map_err(WizardError::io(format!("cannot read {}", shared.display())))?
+            }
+        };
+        let imports = policy
+            .into_iter()
+            .map(|(name, text)| (self.paths.inputs().join(name.to_path_lossy()), text));
+        // The imports come first: cfservd reloads as soon as a file that it has read changes.
+        for (path, text) in imports.chain([(own, entry)]) {
+            if !fs::read(&path).is_ok_and(|old| old == text) {
+                local::write(&path, &text, files::MODE)?;
+                ::log::info!("installed the master's {}", path.display());
+            }
         }
-        let shared = self.files.join("inputs/cfservd.conf");
-        let text = fs::read(&shared).map_err(WizardError::io(format!("cannot read {}", shared.display())))?;
-        Ok(local::write(&own, &text, files::MODE)?)
+        self.reload();
+        Ok(())
     }
 
     /// Policy and tools know the master's files under one path, on every kind of master.
