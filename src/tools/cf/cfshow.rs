@@ -1,5 +1,6 @@
 //! `cfshow`: shows the state files of this machine.
 
+mod directories;
 mod fleet;
 mod forget;
 mod views;
@@ -52,6 +53,9 @@ struct Options {
     /// Print which files are read
     #[arg(short, long)]
     verbose: bool,
+    /// On a master: list the directories of master_files and the hosts that are served them
+    #[arg(long, conflicts_with_all = ["fleet", "purge", "file"])]
+    directories: bool,
     #[command(flatten)]
     fleet: FleetOptions,
 }
@@ -84,6 +88,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if options.fleet.fleet {
         return fleet::show(&options.fleet, options.regex.as_ref(), options.json);
+    }
+    if options.directories {
+        return directories::show(options.regex.as_ref(), options.json);
     }
     let mut named: Vec<&View> = VIEWS.iter().filter(|view| matches.get_flag(view.option)).collect();
     let mut query = Query::new(Paths::from_env().state(), options.file.clone());

@@ -265,3 +265,55 @@ fn old_client_sees_a_rollback_as_a_change() {
         "{before:?} {after:?}"
     );
 }
+
+#[test]
+fn doubtful_directory_is_not_published() {
+    let site = Site::live(1, "");
+    let secret = |path: &str| {
+        site.write(path, SECRET);
+        site.chmod(path, 0o600);
+    };
+    secret("master_files/db/etc/key");
+    assert!(staging::enable(&site.master()).is_err());
+    assert!(!staging::is_enabled(&site.master()));
+    site.write("inputs/cfagent.conf", "control: PublicDirectories = ( db:other )");
+    staging::enable(&site.master()).unwrap();
+    assert_eq!(site.get(0, "master_files/db/etc/key").unwrap(), SECRET);
+
+    let key = "master_files/mail/etc/key";
+    secret(key);
+    for args in [&[][..], &["--preview"], &["--batch", "1"], &["--no-check"]] {
+        site.cfrun(args).code(1).stderr(contains(key));
+    }
+    assert!(site.get(0, key).is_err() && site.calls(0).is_empty());
+    site.write("inputs/cfagent.conf", "control: PublicDirectories = ( db:mail )");
+    site.cfrun(&[]).success();
+    assert_eq!(site.get(0, key).unwrap(), SECRET);
+}
+
+#[test]
+fn listing_of_directories_agrees_with_the_server() {
+    let site = Site::staged(2);
+    for name in ["all", "web", "ipv4_127_0_0_3", "debian"] {
+        site.write(&format!("master_files/{name}/key"), SECRET);
+    }
+    let mut cfshow = Command::new(assert_cmd::cargo::cargo_bin!("cfshow"));
+    cfshow
+        .env("DSAU_ROOT", site.server.host.root.path())
+        .args(["--directories", "--json"]);
+    let listing = String::from_utf8(cfshow.assert().success().get_output().stdout.clone()).unwrap();
+    site.cfrun(&[]).success();
+    let mut refused = 0;
+    for line in listing.lines() {
+        let line: serde_json::Value = serde_json::from_str(line).unwrap();
+        let path = format!("master_files/{}/key", line["directory"].as_str().unwrap());
+        for (client, name) in ["127.0.0.2", "127.0.0.3"].into_iter().enumerate() {
+            let is_listed = line["hosts"]
+                .as_array()
+                .is_none_or(|hosts| hosts.contains(&name.into()));
+            assert_eq!(site.get(client, &path).is_ok(), is_listed, "{line}");
+            refused += usize::from(!is_listed);
+        }
+    }
+    assert_eq!((listing.lines().count(), refused), (4, 2));
+}
