@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bstr::ByteSlice;
 
@@ -23,7 +23,7 @@ const MAX_LINKS: usize = 8;
 pub struct Revisions {
     master: Master,
     tops: Vec<PathBuf>,
-    trees: RefCell<HashMap<u64, Rc<TreeState>>>,
+    trees: RefCell<HashMap<u64, Arc<TreeState>>>,
     edits: RefCell<HashMap<ReportedRevision, Edits>>,
 }
 
@@ -86,14 +86,14 @@ impl Revisions {
         edits.or_insert_with(|| compare().unwrap_or(Edits::Unknown)).clone()
     }
 
-    fn tree(&self, number: u64) -> io::Result<Rc<TreeState>> {
+    fn tree(&self, number: u64) -> io::Result<Arc<TreeState>> {
         if let Some(known) = self.trees.borrow().get(&number) {
-            return Ok(Rc::clone(known));
+            return Ok(Arc::clone(known));
         }
         let file = self.master.records().join("pushes").join(file_of(number));
         let gone = || io::Error::new(io::ErrorKind::NotFound, "its files are no longer kept");
-        let tree = Rc::new(Store::peek::<TreeState>(&file)?.ok_or_else(gone)?);
-        self.trees.borrow_mut().insert(number, Rc::clone(&tree));
+        let tree = Arc::new(Store::peek::<TreeState>(&file)?.ok_or_else(gone)?);
+        self.trees.borrow_mut().insert(number, Arc::clone(&tree));
         Ok(tree)
     }
 }

@@ -2,11 +2,12 @@
 //! reverted nothing, can still fetch, and has healthy services. The master itself is confirmed only after clients have fetched from it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Mutex, PoisonError};
 
 use super::{Event, Rollout};
 use crate::Master;
 use crate::calls::{CallResult, FailureKind, Progress};
-use crate::fleet::{Archive, RunReport, StoredReport};
+use crate::fleet::{NewestReports, Revisions, RunReport};
 
 type Failure = (FailureKind, String);
 
@@ -14,6 +15,7 @@ type Failure = (FailureKind, String);
 pub(super) struct Proofs<'a> {
     rollout: &'a Rollout<'a>,
     master: Master,
+    trees: Mutex<Revisions>,
     /// The last reports of the hosts that failed with another revision. A failure with the new one is never excused.
     failing_before: HashMap<usize, RunReport>,
     good: BTreeMap<usize, Good>,
@@ -44,20 +46,10 @@ impl Good {
 
 impl<'a> Proofs<'a> {
     pub fn new(rollout: &'a Rollout<'a>, master: &Master) -> Self {
-        let places = [rollout.run.paths.state(), master.records().into()];
-        let mut reports: Vec<StoredReport> = places
-            .iter()
-            .flat_map(|dir| Archive::below(dir).all().unwrap_or_default())
-            .collect();
-        reports.sort_by_key(StoredReport::arrival);
-        let names = reports
-            .iter()
-            .flat_map(|stored| [(&stored.name, stored), (&stored.address, stored)]);
-        let newest: HashMap<String, &StoredReport> = names
-            .map(|(name, stored)| (name.to_ascii_lowercase(), stored))
-            .collect();
+        // Without the reports no failure is excused.
+        let newest = NewestReports::read(master).unwrap_or_default();
         let failing = rollout.run.hosts.iter().enumerate().filter_map(|(number, host)| {
-            let report = &newest.get(&host.name.to_ascii_lowercase())?.report;
+            let report = newest.of(&host.name)?;
             let wanted = rollout.plan.revision_of(&host.name);
             let has_revision =
                 !rollout.moves(number) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
@@ -66,6 +58,7 @@ impl<'a> Proofs<'a> {
         Proofs {
             rollout,
             master: master.clone(),
+            trees: Mutex::new(Revisions::of(master)),
             failing_before: failing.collect(),
             good: BTreeMap::new(),
         }
@@ -102,11 +95,28 @@ impl<'a> Proofs<'a> {
         if result.failure.is_some() || has_new_failure(&result, self.failing_before.get(&host)) {
             return (false, result);
         }
-        if Some(host) == self.rollout.batches.master {
+        result.failure = self.stale_policy(host, revision.number, &result);
+        if result.failure.is_none() && Some(host) == self.rollout.batches.master {
             result.failure = self.unserved_client(host);
         }
         result.failure = result.failure.or_else(|| run.confirm(host, revision.number));
         (result.failure.is_none(), result)
+    }
+
+    /// A host that has run other policy files than the revision has, has not tried it.
+    fn stale_policy(&self, host: usize, revision: u64, result: &CallResult) -> Option<Failure> {
+        // An older agent does not say which of its files come from elsewhere.
+        let report = result.report.as_ref().filter(|report| report.policy_copies.is_some())?;
+        let trees = self.trees.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = match trees.stale_policy_file(revision, report) {
+            Ok(file) => format!("its update.conf has not fetched {}", dsau_base::log::clean(&file?)),
+            Err(error) => error.to_string(),
+        };
+        let name = self.rollout.name(host);
+        Some((
+            FailureKind::Failed,
+            format!("{name} did not run revision {revision}: {why}"),
+        ))
     }
 
     /// Has clients fetch all they need in a dry run, now that the master has the revision: one, or all if its access rules differ.

@@ -7,6 +7,7 @@ use super::outcome::names;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;
+use dsau_master::fleet::NewestReports;
 use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
 use dsau_transfer::fsx::Revision;
@@ -25,8 +26,14 @@ pub struct Revisions<'a> {
 }
 
 /// The hosts whose last report is that of a dsau that cannot revert exactly.
-pub fn old_hosts(_master: &Master, _hosts: &[&CfrunHost]) -> Vec<usize> {
-    Vec::new()
+pub fn old_hosts(master: &Master, hosts: &[&CfrunHost]) -> Vec<usize> {
+    let newest = NewestReports::read(master).unwrap_or_default();
+    let is_old = |host: &usize| {
+        newest
+            .of(&hosts[*host].name)
+            .is_some_and(|report| report.generations.is_none())
+    };
+    (0..hosts.len()).filter(is_old).collect()
 }
 
 pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) {
