@@ -161,7 +161,7 @@ pub fn activate(
     Ok(())
 }
 
-/// Waits until the service is healthy, at most for its health timeout.
+/// Waits until the service is running and healthy. It has its whole health timeout, unless its manager has given it up.
 fn verify(spec: &Spec, manager: &mut dyn Manager, step: Step) -> Result<(), Failure> {
     let default = if spec.health.is_empty() {
         SETTLE
@@ -169,26 +169,63 @@ fn verify(spec: &Spec, manager: &mut dyn Manager, step: Step) -> Result<(), Fail
         SETTLE_BEFORE_HEALTH
     };
     std::thread::sleep(spec.settle.unwrap_or(default));
-    await_health(spec, manager, step)
-}
-
-/// Checks that a service that has loaded its files is still running and healthy. Changes nothing.
-pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
-    await_health(spec, manager_of(spec, paths).as_mut(), Step::Reload)
-}
-
-fn await_health(spec: &Spec, manager: &mut dyn Manager, step: Step) -> Result<(), Failure> {
     let deadline = Instant::now() + spec.health_timeout;
-    let timeout = spec.health_timeout.max(Duration::from_secs(1));
+    let mut was_down = false;
     loop {
-        let mut commands = spec.health.iter();
-        let health = commands.try_for_each(|command| check::shell(command.as_str(), timeout).map(drop));
-        if !manager.status().map_err(Failure::Status)?.running {
-            return Err(Failure::Died(step, manager.log()));
-        }
-        match health {
-            Err(_) if Instant::now() + HEALTH_INTERVAL < deadline => std::thread::sleep(HEALTH_INTERVAL),
-            result => return result.map_err(Failure::Health),
+        // The last probe begins at the deadline, also after one that hung until then.
+        let left = deadline.saturating_duration_since(Instant::now());
+        match probe(spec, manager) {
+            // A service that keeps crashing and being restarted is up for moments.
+            Ok(()) if std::mem::take(&mut was_down) => std::thread::sleep(HEALTH_INTERVAL),
+            Ok(()) => return Ok(()),
+            Err(failure) if left.is_zero() || manager.has_failed() => return Err(failure.after(step, manager)),
+            Err(failure) => {
+                was_down = matches!(failure, Unhealthy::Down);
+                std::thread::sleep(HEALTH_INTERVAL.min(left));
+            }
         }
     }
+}
+
+/// Checks that a service that has loaded its files is still running and healthy. Changes nothing. A service that is down fails
+/// at once; a failing health check is repeated within the health timeout.
+pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
+    let mut manager = manager_of(spec, paths);
+    let deadline = Instant::now() + spec.health_timeout;
+    loop {
+        match probe(spec, manager.as_mut()) {
+            Err(Unhealthy::Check(_)) if Instant::now() + HEALTH_INTERVAL < deadline => {
+                std::thread::sleep(HEALTH_INTERVAL);
+            }
+            result => return result.map_err(|failure| failure.after(Step::Reload, manager.as_ref())),
+        }
+    }
+}
+
+/// The result of one probe. Unlike a [`Failure`] it has no log, which is slow to get.
+enum Unhealthy {
+    Down,
+    Status(Failed),
+    Check(Failed),
+}
+
+impl Unhealthy {
+    fn after(self, step: Step, manager: &dyn Manager) -> Failure {
+        match self {
+            Unhealthy::Down => Failure::Died(step, manager.log()),
+            Unhealthy::Status(failed) => Failure::Status(failed),
+            Unhealthy::Check(failed) => Failure::Health(failed),
+        }
+    }
+}
+
+/// The status is asked last, because the service may die during a health check.
+fn probe(spec: &Spec, manager: &mut dyn Manager) -> Result<(), Unhealthy> {
+    let timeout = spec.health_timeout.max(Duration::from_secs(1));
+    let mut commands = spec.health.iter();
+    let health = commands.try_for_each(|command| check::shell(command.as_str(), timeout).map(drop));
+    if !manager.status().map_err(Unhealthy::Status)?.running {
+        return Err(Unhealthy::Down);
+    }
+    health.map_err(Unhealthy::Check)
 }

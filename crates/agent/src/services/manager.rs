@@ -62,6 +62,11 @@ pub trait Manager {
     /// Needs an earlier [`Manager::status`].
     fn perform(&mut self, step: Step) -> Result<(), Failed>;
 
+    /// Whether the last [`Manager::status`] found that the service has ended and is not started again.
+    fn has_failed(&self) -> bool {
+        false
+    }
+
     /// Reads changed unit files.
     fn reload_units(&mut self) -> Result<(), Failed> {
         Ok(())

@@ -185,6 +185,10 @@ impl Manager for Systemd {
         }
     }
 
+    fn has_failed(&self) -> bool {
+        self.activating_socket().unwrap_or(&self.service).active_state == "failed"
+    }
+
     fn reload_units(&mut self) -> Result<(), Failed> {
         self.has_new_units = true;
         self.systemctl("daemon-reload", &[]).map(drop)
