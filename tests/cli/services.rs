@@ -1,6 +1,7 @@
 //! `services:` with a start script, `validate=` on copy, and triggered commands. systemd is in tests/lab/services.rs.
 
 mod commands;
+mod held;
 mod revisions;
 mod validate;
 
@@ -38,7 +39,7 @@ fn client(rules: &str) -> Client {
 }
 
 fn policy(client: &Client, rules: &str) {
-    let sequence = "control: actionsequence = ( copy editfiles files links shellcommands )";
+    let sequence = "control: actionsequence = ( directories copy editfiles files links disable tidy shellcommands )";
     client.policy("cfagent.conf", &format!("{sequence}\n{rules}\n"));
 }
 

@@ -4,10 +4,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
+use nix::libc::S_IFDIR;
 
 use crate::mode::ModeChange;
 use crate::perms::{DesiredPerms, Enforcement};
 use crate::run::{NewObject, Planned};
+use crate::services::Intent;
 use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work, owner};
 use dsau_policy::Section;
 use dsau_transfer::fsx::Dir;
@@ -115,6 +117,9 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     let shown = path.display();
     let wanted = desired.mode_for(0o755, true);
     let tidy: PathBuf = path.components().collect();
+    if run.effects.is_held(&tidy, Intent::Create(S_IFDIR | wanted)) {
+        return Ok(Outcome::Kept);
+    }
     let place = run.effects.place_with_parents(&tidy)?;
     if !run.effects.dry {
         run.effects.sweep(&place.dir);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::run::NewObject;
+use crate::services::Intent;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, diff, filters};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted};
@@ -101,7 +102,14 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
         run.effects.left(job);
         return Ok(Outcome::Kept);
     }
+    let emptied = Intent::Edit(dsau_base::digest::blake3(b""));
+    if way != Disposal::Rename && run.effects.is_held(&place.path, emptied) {
+        return Ok(Outcome::Kept);
+    }
     if meta.is_link() && way == Disposal::Rename && dest.is_none() {
+        if run.effects.is_held(&place.path, Intent::Remove) {
+            return Ok(Outcome::Kept);
+        }
         let target = run.effects.files.read_link(&place).map_err(sys)?;
         let done = format!("Deleting link {shown} -> {target}");
         let needed = format!("delete link {shown} -> {target}");
@@ -226,6 +234,11 @@ fn rename(run: &mut Run<'_>, job: &Job, place: &Place, meta: &Meta, dest: Option
         }
     };
     if shown.ends_with(".cfdisabled") || target == place.path {
+        return Ok(Outcome::Kept);
+    }
+    // A service may watch either name, so both are asked.
+    let is_held = run.effects.is_held(&place.path, Intent::Remove);
+    if run.effects.is_held(&target, Intent::Create(meta.mode())) || is_held {
         return Ok(Outcome::Kept);
     }
     let to = run.effects.files.place(&target).map_err(sys)?;

@@ -5,12 +5,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
+use nix::libc::{S_IFDIR, S_IFREG};
 
 use super::mounts::servers::LINK_CHILDREN;
 use crate::event::ChangeKind;
 use crate::mode::ModeChange;
 use crate::perms::{DesiredPerms, Enforcement};
 use crate::run::NewObject;
+use crate::services::Intent;
 use crate::suspicious::Suspicion;
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work, checksums, filters, objects};
 use dsau_policy::Section;
@@ -268,6 +270,19 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, sweep: &mut FileCheck<'_>) -> 
 /// Makes an object that does not exist, if the rule says so.
 fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut FileCheck<'_>) -> io::Result<bool> {
     let shown = path.display();
+    let default = if as_dir { 0o755 } else { 0o644 };
+    let change = run
+        .query
+        .value(job, "mode")
+        .map_or(Ok(ModeChange::exactly(default)), |text| ModeChange::parse(&text));
+    // The old mode does not count, because there is none.
+    let mode = change.map_or(default, |change| {
+        change.apply(if change.clear == 0 { default } else { 0 })
+    });
+    let intent = Intent::Create(mode | if as_dir { S_IFDIR } else { S_IFREG });
+    if run.effects.awaits_held(path) || (sweep.act.create && run.effects.is_held(path, intent)) {
+        return Ok(true);
+    }
     if !sweep.act.create && sweep.act.fix && run.may_follow(job, &shown, "mode or owner changed") {
         return Ok(true);
     }
@@ -281,15 +296,6 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
         ));
         return Ok(false);
     }
-    let default = if as_dir { 0o755 } else { 0o644 };
-    let change = run
-        .query
-        .value(job, "mode")
-        .map_or(Ok(ModeChange::exactly(default)), |text| ModeChange::parse(&text));
-    // The old mode does not count, because there is none.
-    let mode = change.map_or(default, |change| {
-        change.apply(if change.clear == 0 { default } else { 0 })
-    });
     let what = if as_dir { "directory" } else { "file" };
     run.effects.say_change(
         format_args!("Creating {what} {shown}, mode = {mode:o}"),
@@ -478,6 +484,9 @@ fn link(
 ) -> io::Result<()> {
     let behind = run.effects.files.look_through(dir, name, path)?;
     if behind.is_none() && sweep.tidy {
+        if run.effects.is_held(path, Intent::Remove) {
+            return Ok(());
+        }
         let shown = path.display();
         sweep.repaired(run);
         run.effects.change(

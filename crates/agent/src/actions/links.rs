@@ -9,6 +9,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::mounts::servers;
 use crate::path_text::{normalize, relative};
 use crate::run::{NewObject, Planned};
+use crate::services::Intent;
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Query, Run, Work, filters, objects};
 use dsau_policy::{Body, Rule, Section};
 use dsau_transfer::fsx::{self, Backup, Meta, Place, any_matches};
@@ -197,6 +198,7 @@ fn link_tree(
 ) -> io::Result<bool> {
     let files = run.effects.files.clone();
     let source = match files.open(to) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && run.effects.awaits_held(to) => return Ok(false),
         Err(error)
             if error.kind() == io::ErrorKind::NotFound && run.may_follow(job, from.display(), "links created") =>
         {
@@ -263,6 +265,11 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         None => None,
     };
     if !there && !options.allow_dangling {
+        let behind = normalize(&from.parent().unwrap_or(Path::new("/")).join(target.as_path()));
+        if run.effects.awaits_held(&behind) {
+            run.effects.is_held(from, Intent::Link(target.as_bstr()));
+            return Ok(false);
+        }
         let old_link = place.as_ref().filter(|_| old.is_some_and(|old| old.is_link()));
         return no_target(run, job, old_link, (from, to, &target), options);
     }
@@ -275,9 +282,14 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         } else if old.is_link() && files.read_link(place)? == target {
             return Ok(false);
         }
-        if !clear_name(run, job, place, old, &target, &arrow, options)? {
-            return Ok(false);
-        }
+    }
+    if (old.is_none() || options.force) && run.effects.is_held(from, Intent::Link(target.as_bstr())) {
+        return Ok(false);
+    }
+    if let (Some(place), Some(old)) = (&place, &old)
+        && (run.effects.awaits_held(from) || !clear_name(run, job, place, old, &target, &arrow, options)?)
+    {
+        return Ok(false);
     }
     if run.query.options.diff {
         let old = match (&place, old) {
@@ -337,6 +349,9 @@ fn no_target(
         None => None,
     };
     if let (true, Some(place), Some(old_target)) = (options.remove_dangling, old_link, &old_target) {
+        if run.effects.is_held(from, Intent::Remove) {
+            return Ok(false);
+        }
         let shown = from.display();
         run.effects.change(
             (&place.dir, place.name(), from),

@@ -6,6 +6,7 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::event::Digest;
+use crate::services::Intent;
 use crate::{Action, Job, Outcome, Promises, Run, Work, diff};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{Place, Wanted, write_whole};
@@ -69,6 +70,12 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
         keep,
     );
     if !generated && old.as_deref() == Some(new.as_slice()) {
+        return Ok(Outcome::Kept);
+    }
+    if run
+        .effects
+        .is_held(&path, Intent::Edit(dsau_base::digest::blake3(&new)))
+    {
         return Ok(Outcome::Kept);
     }
     let shown = path.display().to_string();

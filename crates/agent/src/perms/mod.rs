@@ -13,6 +13,8 @@ use super::mode::ModeChange;
 use super::outcome::Outcome;
 use super::report::Level;
 use super::run::{Effects, Permissions, Run};
+use super::services::Intent;
+use super::undo::Perms;
 use super::{diff, owner};
 use acl::DesiredAcl;
 use dsau_transfer::fsx::{Dir, Meta, Object};
@@ -171,6 +173,24 @@ impl Effects<'_> {
         let (shown, path) = (path.display(), whole.as_path());
         let (mut differs, mut noted) = (false, None);
         let (uid, gid) = (desired.uid_for(meta.uid()), desired.gid_for(meta.gid()));
+        let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
+        // A set-id program of one user must not become one of another, unless the rule says so.
+        let mut lost_bits = 0;
+        if meta.is_file() && uid.is_some() {
+            lost_bits |= 0o4000;
+        }
+        if meta.is_file() && gid.is_some() {
+            lost_bits |= 0o2000;
+        }
+        let wanted = desired.mode_for(meta.mode() & !lost_bits, meta.is_dir());
+        let perms = Perms {
+            mode: if meta.is_link() { meta.mode() } else { wanted },
+            uid: new_uid,
+            gid: new_gid,
+        };
+        if enforcement != Enforcement::Warn && perms != Perms::of(meta) && self.is_held(path, Intent::Perms(perms)) {
+            return Ok(false);
+        }
         if uid.is_some() || gid.is_some() {
             differs = true;
             self.say_owner(path, meta, uid, gid, enforcement);
@@ -187,22 +207,12 @@ impl Effects<'_> {
                 done?;
             }
         }
-        let (new_uid, new_gid) = (uid.unwrap_or(meta.uid()), gid.unwrap_or(meta.gid()));
         if meta.is_link() {
             if differs && enforcement != Enforcement::Warn {
                 self.attributes_changed(path, meta, Permissions(meta.mode(), new_uid, new_gid));
             }
             return Ok(differs);
         }
-        // A set-id program of one user must not become one of another, unless the rule says so.
-        let mut lost_bits = 0;
-        if meta.is_file() && uid.is_some() {
-            lost_bits |= 0o4000;
-        }
-        if meta.is_file() && gid.is_some() {
-            lost_bits |= 0o2000;
-        }
-        let wanted = desired.mode_for(meta.mode() & !lost_bits, meta.is_dir());
         // chown(2) clears the set-id bits, even if the mode was right.
         let lost = differs && enforcement != Enforcement::Warn && wanted & 0o6000 != 0 && meta.is_file();
         if wanted != meta.mode() {

@@ -4,6 +4,7 @@ mod conflicts;
 mod effects;
 mod file_changes;
 mod findings;
+mod held;
 mod listings;
 mod planned;
 mod query;
@@ -244,6 +245,7 @@ impl Run<'_> {
     pub fn record_classes(&mut self, job: &Job, outcome: Outcome) {
         self.effects.report.tally.add(outcome);
         let attribute = match outcome {
+            Outcome::Kept if self.effects.state.services.is_held(job.id) => return,
             Outcome::Kept => "elsedefine",
             Outcome::Repaired => "define",
             Outcome::Failed => return,

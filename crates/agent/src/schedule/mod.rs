@@ -30,6 +30,8 @@ pub struct Schedule {
     pub(super) entry_minutes: EntryMinutes,
     /// Entries of the action sequence that `-j` or `-o` excludes.
     left_out: Vec<BString>,
+    /// Promises that a rejection held, and that run again.
+    released: Vec<(usize, usize)>,
 }
 
 /// The suffixes of the current entry of the action sequence (`copy.IfElapsed60`), in minutes.
@@ -48,6 +50,7 @@ impl Schedule {
             pass: 0,
             entry_minutes: EntryMinutes::default(),
             left_out: Vec::new(),
+            released: Vec::new(),
         }
     }
 
@@ -118,6 +121,7 @@ impl Schedule {
         };
         self.done.retain(|id| !held.contains(id));
         if !held.is_empty() {
+            self.released = held;
             self.passes(run, 2);
         }
         for _ in 0..SERVICE_ROUNDS {
@@ -197,7 +201,7 @@ impl Schedule {
             self.left_out.push(text.clone());
             let report = &mut run.effects.report;
             report.verbose(format_args!("{} is disabled by an option", action.name));
-        } else if self.pass == 1 || !action.once {
+        } else if self.pass == 1 || !action.once || self.has_released(run, action) {
             let before =
                 changes_files(action.section).then(|| (run.effects.report.tally.repaired, run.query.classes()));
             self.visit(run, action);
@@ -214,6 +218,10 @@ impl Schedule {
             run.undefine(class);
         }
         self.entry_minutes = EntryMinutes::default();
+    }
+
+    fn has_released(&self, run: &Run<'_>, action: &Action) -> bool {
+        !self.released.is_empty() && self.jobs(run, action).iter().any(|job| self.released.contains(&job.id))
     }
 
     /// Runs all rules of an action.

@@ -6,10 +6,12 @@
 //! | `spec` | what the rules ask of one service: [`Spec`] |
 //! | `manager`, `systemd`, `script` | the state of a service, and the steps that change it |
 //! | `activate` | validate, start or reload, health check: [`activate()`] |
-//! | `watch` | the journal of watched files, the owed reload, rejected content: [`Watches`] |
+//! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
+//! | `rejection` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
 mod activate;
 mod manager;
+mod rejection;
 mod script;
 mod spec;
 mod systemd;
@@ -17,5 +19,6 @@ mod watch;
 
 pub use activate::{Change, Failure, activate, check_health, manager_of, plan};
 pub use manager::{Status, Step};
+pub use rejection::{Intent, PromiseId};
 pub use spec::{Spec, key_of_name};
 pub use watch::{Attempt, Watch, Watches, dismiss_rejections};

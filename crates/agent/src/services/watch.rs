@@ -1,42 +1,27 @@
 //! What a host remembers of a service, in `services/NAME` of the state directory: the journal of its watched files, which
-//! stays until the service has loaded them, and a record of the owed reload and of rejected content.
+//! stays until the service has loaded them, and a record of the owed reload and of rejected changes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::activate::{Change, Failure};
+use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, key_of_path};
 use super::spec::Spec;
-use crate::undo::{Journal, Perms, Scope, Undo};
+use crate::undo::{Journal, Scope, Undo};
 use dsau_transfer::fsx::{self, Dir};
-use dsau_transfer::state::{Store, key_of};
+use dsau_transfer::state::Store;
 
 const DIR: &str = "services";
 const RECORD: &str = "record";
-/// Objects below the watched paths that count for [`Rejection::baseline`].
-const MAX_BASELINE: usize = 100_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The service may have loaded files that were reverted since.
     pub owed: Option<Change>,
     pub rejection: Option<Rejection>,
-}
-
-/// Changes that were reverted.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Rejection {
-    pub failure: Failure,
-    /// Each path, and what it had become.
-    pub files: BTreeMap<String, String>,
-    /// The lock keys of the promises that made them.
-    pub causes: BTreeSet<String>,
-    /// A digest of the rule and of the watched files after the revert. Once it differs, the changes get another try.
-    pub baseline: String,
 }
 
 /// How the changes of a run relate to the rejected ones.
@@ -52,11 +37,12 @@ pub struct Watch {
     pub journal: Journal,
     pub record: Record,
     /// The promises of the service, once they have been carried out.
-    pub promises: Vec<(usize, usize)>,
+    pub promises: Vec<PromiseId>,
     /// Whether the rejection keeps its changes from being tried in this run.
     is_holding: bool,
-    /// The paths that were not copied because of it, and their promises.
-    held: BTreeMap<String, (usize, usize)>,
+    held: Held,
+    /// The rejected paths that no promise asked for before the held ones were released.
+    missed: BTreeSet<String>,
 }
 
 /// The services that a phase watches, by their keys.
@@ -65,59 +51,8 @@ pub struct Watches {
     pub by_key: BTreeMap<String, Watch>,
     /// The lock keys of promises that were skipped or failed: this run cannot tell what they would change.
     pub unchecked: HashSet<String>,
-}
-
-fn key_of_path(path: &Path) -> String {
-    key_of(path.as_os_str().as_bytes())
-}
-
-fn file_state(perms: Perms, digest: &[u8; 32]) -> String {
-    let digest = blake3::Hash::from_bytes(*digest);
-    format!("{:o} {}:{} {digest}", perms.mode, perms.uid, perms.gid)
-}
-
-/// Type, permissions and content of what has a path now.
-fn state_of(path: &Path) -> String {
-    let Ok(meta) = path.symlink_metadata() else {
-        return "none".into();
-    };
-    let (mode, uid, gid) = (meta.mode() & 0o7777, meta.uid(), meta.gid());
-    let digest = if meta.is_file() {
-        dsau_base::sys::at::open_plain(path).and_then(fsx::digest_of).ok()
-    } else {
-        let target = path.read_link().unwrap_or_default();
-        Some(*blake3::hash(format!("{:o} {target:?}", meta.mode()).as_bytes()).as_bytes())
-    };
-    file_state(Perms { mode, uid, gid }, &digest.unwrap_or_default())
-}
-
-/// See [`Rejection::baseline`].
-fn baseline(spec: &Spec) -> String {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
-    let mut queue: BTreeSet<PathBuf> = spec
-        .watch
-        .iter()
-        .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
-        .collect();
-    for _ in 0..MAX_BASELINE {
-        let Some(path) = queue.pop_first() else { break };
-        let Ok(meta) = path.symlink_metadata() else { continue };
-        if meta.is_dir() {
-            queue.extend(
-                path.read_dir()
-                    .into_iter()
-                    .flatten()
-                    .flatten()
-                    .map(|entry| entry.path()),
-            );
-        } else {
-            // A restored link has a new time.
-            let time = meta.is_file().then(|| (meta.mtime(), meta.mtime_nsec()));
-            hasher.update(format!("{:?}", (&path, meta.mode(), meta.uid(), meta.size(), time)).as_bytes());
-        }
-    }
-    hasher.finalize().to_hex().to_string()
+    /// By path.
+    stated: BTreeMap<String, Stated>,
 }
 
 impl Watch {
@@ -128,7 +63,8 @@ impl Watch {
             record: Record::default(),
             promises: Vec::new(),
             is_holding: false,
-            held: BTreeMap::new(),
+            held: Held::default(),
+            missed: BTreeSet::new(),
         };
         watch.read();
         watch
@@ -164,10 +100,36 @@ impl Watch {
             .map(drop)
     }
 
-    /// Lets the rejection take effect in this run, unless the rule or the watched files have changed since.
-    pub fn hold_rejected(&mut self, spec: &Spec) {
-        let rejection = self.record.rejection.as_ref();
-        self.is_holding = rejection.is_some_and(|rejection| rejection.baseline == baseline(spec));
+    /// Lets the rejection take effect in this run, unless the rules or the watched files have changed since. Does nothing once
+    /// a change has been made or held.
+    pub fn hold_rejected(&mut self, spec: &Spec, rules: impl FnOnce() -> String) {
+        if !self.journal.is_touched() && !self.has_held() {
+            let rejection = self.record.rejection.as_ref();
+            self.is_holding = rejection.is_some_and(|rejection| rejection.baseline == baseline(spec, &rules()));
+        }
+    }
+
+    /// Whether the change is held. `intent` is `None` for a promise that only needs the object.
+    fn hold(&mut self, path: &str, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
+        let Some(rejection) = self.record.rejection.as_ref().filter(|_| self.is_holding) else {
+            return false;
+        };
+        let is_rejected = intent.is_some_and(|intent| rejection.has_intent(path, &intent.text()));
+        if !is_rejected && !self.held.blocks(path) {
+            return false;
+        }
+        let is_known = rejection.files.contains_key(path);
+        // Other intents come from the rules, which the baseline covers.
+        self.held.has_new_change |= match intent {
+            Some(Intent::Copy(..) | Intent::Link(_)) => !is_rejected,
+            Some(_) => !is_known,
+            None => false,
+        };
+        if is_known {
+            *self.held.paths.entry(path.into()).or_default() |= !matches!(intent, Some(Intent::Perms(_)));
+        }
+        self.held.promises.extend(promises);
+        true
     }
 
     /// Compares the changes of this run, made or held, with the rejected ones.
@@ -176,14 +138,11 @@ impl Watch {
             return Attempt::Different;
         };
         let is_incomplete = rejection.causes.iter().any(|cause| unchecked.contains(cause));
-        let is_rejected = |path: &PathBuf| rejection.files.get(&key_of_path(path)) == Some(&state_of(path));
         let is_same = if self.is_holding {
-            let attempted: BTreeSet<String> = changed
-                .iter()
-                .map(|path| key_of_path(path))
-                .chain(self.held.keys().cloned())
-                .collect();
-            changed.iter().all(is_rejected) && (is_incomplete || attempted.len() == rejection.files.len())
+            !self.held.has_new_change
+                && changed.iter().all(|path| rejection.has_state(path))
+                && (is_incomplete
+                    || (self.has_held() || !changed.is_empty()) && rejection.missed(changed, &self.held).is_empty())
         } else {
             changed.is_empty() && is_incomplete
         };
@@ -196,23 +155,38 @@ impl Watch {
     }
 
     pub fn has_held(&self) -> bool {
-        !self.held.is_empty()
+        !self.held.paths.is_empty()
     }
 
-    /// The rejection of the changes as they are now. [`Watch::note_baseline`] completes it after the revert.
-    pub fn rejection(&self, failure: Failure, changed: &BTreeSet<PathBuf>) -> Rejection {
-        Rejection {
-            failure,
-            files: changed.iter().map(|path| (key_of_path(path), state_of(path))).collect(),
-            causes: self.journal.causes(),
-            baseline: String::new(),
+    /// Records the changes as they are now as rejected. [`Watch::note_baseline`] completes that after the revert.
+    pub fn reject(&mut self, failure: Failure, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
+        let mut rejection = Rejection::of(failure, changed, self.journal.causes());
+        // They have changed only after the release.
+        rejection.dependents = std::mem::take(&mut self.missed);
+        if let Some(earlier) = self
+            .record
+            .rejection
+            .as_ref()
+            .filter(|old| old.files == rejection.files)
+        {
+            rejection.dependents.extend(earlier.dependents.iter().cloned());
         }
+        self.update(|record| record.rejection = Some(rejection))
     }
 
-    pub fn note_baseline(&mut self, spec: &Spec) -> io::Result<()> {
+    /// Adds the intents of this run to the rejection, so that the next run holds these changes.
+    pub fn note_intents(&mut self, watches: &Watches, is_triggered: &dyn Fn(PromiseId) -> bool) -> io::Result<()> {
         self.update(|record| {
             if let Some(rejection) = &mut record.rejection {
-                rejection.baseline = baseline(spec);
+                rejection.learn(&watches.stated, is_triggered);
+            }
+        })
+    }
+
+    pub fn note_baseline(&mut self, spec: &Spec, rules: &str) -> io::Result<()> {
+        self.update(|record| {
+            if let Some(rejection) = &mut record.rejection {
+                rejection.baseline = baseline(spec, rules);
             }
         })
     }
@@ -234,33 +208,53 @@ impl Watches {
         self.rejected().any(|path| Path::new(path).starts_with(&top))
     }
 
-    /// Whether a promise must leave a path alone, because a service has rejected this file there.
-    pub fn hold(&mut self, promise: (usize, usize), path: &Path, perms: Perms, digest: &[u8; 32]) -> bool {
-        let mut watches = self.by_key.values_mut().filter(|watch| watch.is_holding);
-        let is_rejected =
-            |rejection: &Rejection| rejection.files.get(&key_of_path(path)) == Some(&file_state(perms, digest));
-        let watch = watches.find(|watch| watch.record.rejection.as_ref().is_some_and(is_rejected));
-        watch
-            .map(|watch| watch.held.insert(key_of_path(path), promise))
-            .is_some()
+    /// Whether promises must leave a path alone, because a service has rejected this change or one that it depends on. Without
+    /// an intent only the latter counts.
+    pub fn hold(&mut self, path: &Path, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
+        let path = key_of_path(path);
+        let mut is_held = false;
+        for watch in self.by_key.values_mut() {
+            is_held |= watch.hold(&path, intent, promises);
+        }
+        if let Some(intent) = intent.filter(|_| !is_held) {
+            let stated = self.stated.entry(path).or_default();
+            stated.intents.insert(intent.text());
+            stated.promises.extend(promises);
+        }
+        is_held
+    }
+
+    /// Whether a change below a directory is held.
+    pub fn has_held_below(&self, dir: &Path) -> bool {
+        let dir = key_of_path(dir);
+        self.by_key.values().any(|watch| watch.held.has_below(&dir))
+    }
+
+    /// Whether a change of the promise is held.
+    pub fn is_held(&self, promise: PromiseId) -> bool {
+        self.by_key.values().any(|watch| watch.held.promises.contains(&promise))
     }
 
     /// The promises that were held although the changes for their service differ from the rejected ones. They must run again,
     /// so that the service is tried with all its new files.
-    pub fn release(&mut self) -> Vec<(usize, usize)> {
+    pub fn release(&mut self) -> Vec<PromiseId> {
         let mut promises = Vec::new();
         for watch in self.by_key.values_mut().filter(|watch| watch.has_held()) {
             let changed = watch.journal.changed().unwrap_or_default();
             if watch.attempt(&changed, &self.unchecked) == Attempt::Different {
                 watch.is_holding = false;
-                promises.extend(std::mem::take(&mut watch.held).into_values());
+                let held = std::mem::take(&mut watch.held);
+                if let Some(rejection) = &watch.record.rejection {
+                    watch.missed = rejection.missed(&changed, &held);
+                }
+                promises.extend(held.promises);
             }
         }
         promises
     }
 
     /// The promises of services whose files have changed again since they were carried out.
-    pub fn unsettled(&self) -> Vec<(usize, usize)> {
+    pub fn unsettled(&self) -> Vec<PromiseId> {
         let touched = self.by_key.values().filter(|watch| watch.journal.is_touched());
         touched.flat_map(|watch| watch.promises.iter().copied()).collect()
     }

@@ -8,10 +8,9 @@ use bstr::{BStr, BString, ByteSlice};
 use super::class_dirs::changed_class;
 use super::context::{CopyContext, Item};
 use super::options::Compare;
-use super::{preview, special};
+use super::{held, preview, special};
 use crate::Run;
 use crate::perms::Enforcement;
-use crate::undo::Perms;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
 /// A file that is to be fetched or linked.
@@ -136,38 +135,6 @@ fn is_dead_link(copy: &CopyContext<'_>, dir: &Dir, name: &BStr, meta: &Meta) -> 
     meta.is_link() && matches!(copy.files.look_through(dir, name, copy.destination.path()), Ok(None))
 }
 
-/// Whether a service has rejected this very file before. Its promise reports that.
-fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, path: &Path) -> bool {
-    let services = &mut run.effects.state.services;
-    let Some(digest) = item.entry.digest.filter(|_| services.has_rejections()) else {
-        return false;
-    };
-    let desired = copy.desired_perms(&item.entry);
-    let perms = Perms {
-        mode: desired.mode_for(item.entry.mode, false),
-        uid: desired
-            .owners
-            .first()
-            .copied()
-            .unwrap_or_else(|| nix::unistd::geteuid().as_raw()),
-        gid: desired
-            .groups
-            .first()
-            .copied()
-            .unwrap_or_else(|| nix::unistd::getegid().as_raw()),
-    };
-    if !services.hold(copy.job.id, path, perms, &digest) {
-        return false;
-    }
-    run.effects.report.verbose(format_args!(
-        "{} was not copied: a service has rejected this content",
-        path.display()
-    ));
-    run.effects.left(copy.job);
-    run.effects.stays_due(copy.job);
-    true
-}
-
 /// In a dry run content is fetched only for its diff, for its digest in an event, for an edit that follows, to be validated, or
 /// as the new policy.
 fn fetch(
@@ -179,7 +146,7 @@ fn fetch(
 ) -> io::Result<Option<Fetch>> {
     let (item, is_update) = (&items[number], old.is_some());
     let path = copy.target_path(item.rel.as_bstr());
-    if is_held(run, copy, item, &path) {
+    if held::is_held(run, copy, item) {
         return Ok(None);
     }
     if !is_update {

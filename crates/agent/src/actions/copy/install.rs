@@ -10,7 +10,7 @@ use super::decide::{Fetch, report_needed};
 use super::install_batch::{InstallBatch, InstallReport};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
-use super::validate;
+use super::{held, validate};
 use crate::event::Digest;
 use crate::perms::acl;
 use crate::undo::ExpectedFile;
@@ -324,15 +324,24 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Ite
         return Ok(());
     };
     let Some(first) = copy.files.look_at(&from)? else {
+        if run.effects.awaits_held(&from.path) {
+            held::pass_over(run, copy, item);
+        }
         return Ok(());
     };
     let old = copy.files.look_at(&to)?;
     if old.is_some_and(|old| old.is_same_file(&first)) {
+        if run.effects.awaits_held(&from.path) {
+            held::pass_over(run, copy, item);
+        }
         copy.record_kept(run);
         return Ok(());
     }
     if old.is_some_and(|old| !old.is_file()) {
         copy.report_type_mismatch(run, item, &to.path);
+        return Ok(());
+    }
+    if held::is_held(run, copy, item) {
         return Ok(());
     }
     if copy.dry {

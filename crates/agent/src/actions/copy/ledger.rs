@@ -13,6 +13,7 @@ use super::context::{CopyContext, Item};
 use super::decide::Fetch;
 use super::taken_paths::TakenPaths;
 use super::{special, templates};
+use crate::services::Intent;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Section;
 use dsau_transfer::fsx::{self, Dir, Kind, Meta, Revision, Select, Source, SourceError};
@@ -198,13 +199,19 @@ impl Ledger {
                     .and_then(|dir| files.names(&dir, &path))
                     .is_ok_and(|names| names.is_empty())
             };
-            if !(entry.created && entry.digests.is_empty() && is_empty()) {
+            if !entry.created || !entry.digests.is_empty() {
                 return Ok(false);
+            }
+            if !is_empty() {
+                return Ok(run.effects.state.services.has_held_below(&path));
             }
         } else if let Some(why) = reason_to_keep(run, (&dir, name, &path), &meta, entry)? {
             let text = format_args!("{shown} is no longer on the master, but was not removed: {why}");
             run.effects.report.say(Level::Silent, text);
             return Ok(false);
+        }
+        if run.effects.is_held(&path, Intent::Remove) {
+            return Ok(true);
         }
         let why = "it is no longer on the master";
         run.effects.say_change(

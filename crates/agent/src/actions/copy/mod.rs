@@ -25,6 +25,7 @@ mod class_dirs;
 mod context;
 mod decide;
 mod destination;
+mod held;
 mod install;
 mod install_batch;
 mod ledger;

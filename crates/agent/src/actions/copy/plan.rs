@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
 use super::decide::{Fetch, decide};
-use super::{preview, special};
+use super::{held, preview, special};
 use crate::Run;
 use crate::perms::Enforcement;
 use dsau_transfer::fsx::{Kind, Node};
@@ -18,6 +18,7 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
     let mut wanted = Vec::new();
     // Directories that cannot be made: what is below them is left out.
     let mut barred: Vec<BString> = Vec::new();
+    let mut held_dirs: Vec<BString> = Vec::new();
     let mut first_names: HashMap<(usize, (u64, u64)), usize> = HashMap::new();
     for (number, item) in items.iter().enumerate() {
         let is_below = |bar: &BString| {
@@ -28,11 +29,15 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
         if barred.iter().any(is_below) || (item.rel.is_empty() && item.entry.kind == Kind::Dir) {
             continue;
         }
+        if held_dirs.iter().any(is_below) {
+            held::pass_over(run, copy, item);
+            continue;
+        }
         let result = match item.entry.kind {
-            Kind::Dir => directory(run, copy, item).map(|entered| {
-                if !entered {
-                    barred.push(item.rel.clone());
-                }
+            Kind::Dir => directory(run, copy, item).map(|state| match state {
+                Directory::Open => {}
+                Directory::Barred => barred.push(item.rel.clone()),
+                Directory::Held => held_dirs.push(item.rel.clone()),
             }),
             Kind::File => {
                 let key = (item.root, item.entry.inode);
@@ -65,17 +70,25 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
     wanted
 }
 
-/// A directory of the tree. False where something of another type is there and may not be replaced.
-fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Result<bool> {
+enum Directory {
+    Open,
+    /// Something of another type is there and may not be replaced.
+    Barred,
+    /// A service has rejected it.
+    Held,
+}
+
+/// A directory of the tree.
+fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Result<Directory> {
     let Some(place) = copy.place_of(item.rel.as_bstr())? else {
         copy.report_missing(run, item, &copy.target_path(item.rel.as_bstr()));
-        return Ok(true);
+        return Ok(Directory::Open);
     };
     let (dir, name) = (&place.dir, place.name());
     let desired = copy.desired_perms(&item.entry);
     match copy.look(item.rel.as_bstr(), dir, name)? {
         // The mode of a directory such as /etc must not be taken from the master.
-        Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(true),
+        Some(meta) if meta.is_dir() && copy.options.class_dirs => Ok(Directory::Open),
         Some(meta) if meta.is_dir() => {
             if (!copy.dry || run.effects.dry)
                 && run
@@ -84,16 +97,19 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Resu
             {
                 copy.record_repaired(run);
             }
-            Ok(true)
+            Ok(Directory::Open)
         }
         Some(_) if copy.options.typecheck && !copy.options.forcedirs => {
             copy.report_type_mismatch(run, item, &place.path);
-            Ok(false)
+            Ok(Directory::Barred)
         }
+        // Another rule may have created it when the change was rejected.
+        None if run.effects.awaits_held(&place.path) => Ok(Directory::Held),
+        _ if held::is_held(run, copy, item) => Ok(Directory::Held),
         other => {
             if copy.dry && !copy.plans(run) {
                 copy.report_missing(run, item, &place.path);
-                return Ok(true);
+                return Ok(Directory::Open);
             }
             if other.is_some() {
                 copy.set_aside(run, &place, false)?;
@@ -105,7 +121,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Resu
             let meta = copy.files.look_at(&place)?.ok_or(io::ErrorKind::NotFound)?;
             run.effects
                 .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?;
-            Ok(true)
+            Ok(Directory::Open)
         }
     }
 }

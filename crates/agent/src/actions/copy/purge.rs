@@ -10,6 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::context::{CopyContext, Item};
 use super::destination::Destination;
 use crate::event::ChangeKind;
+use crate::services::Intent;
 use crate::sources::is_local;
 use crate::{BytesPath, Level, Outcome, Run};
 use dsau_base::sys::unix_sockets;
@@ -138,6 +139,8 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
                 path.display()
             );
             run.effects.report.inform(text);
+            Ok(())
+        } else if !copy.options.warn && run.effects.is_held(&path, Intent::Remove) {
             Ok(())
         } else {
             let shown = path.display();

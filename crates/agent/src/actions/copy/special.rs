@@ -7,10 +7,12 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
+use super::held;
 use super::options::LinkType;
 use crate::path_text::{normalize, relative};
 use crate::perms::Enforcement;
 use crate::run::NewObject;
+use crate::services::Intent;
 use crate::{BytesPath, Outcome, Run};
 use dsau_transfer::fsx::{self, Node};
 
@@ -53,6 +55,9 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
     }
     if old.is_some_and(|old| !old.is_link()) && copy.options.typecheck {
         copy.report_type_mismatch(run, item, &shown);
+        return Ok(());
+    }
+    if !copy.options.warn && run.effects.is_held(&shown, Intent::Link(target)) {
         return Ok(());
     }
     let old_target = old_target.map(|old| format!("old link {old}"));
@@ -118,9 +123,14 @@ pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, node:
             copy.report_type_mismatch(run, item, &shown);
             return Ok(());
         }
+        if held::is_held(run, copy, item) {
+            return Ok(());
+        }
         if !copy.options.warn {
             copy.set_aside(run, &place, false)?;
         }
+    } else if held::is_held(run, copy, item) {
+        return Ok(());
     }
     let source = copy.source_path(item);
     if copy.dry {

@@ -11,7 +11,7 @@ use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
 use super::plan::plan;
 use super::taken_paths::TakenPaths;
-use super::{install, owners, preview, purge, templates};
+use super::{held, install, owners, preview, purge, templates};
 use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
@@ -136,7 +136,7 @@ pub(super) fn copy(
         ));
         return Ok(());
     }
-    if !open_destination(run, &mut copy, top, early)? {
+    if held::is_top_held(run, &copy, &items) || !open_destination(run, &mut copy, top, early)? {
         return Ok(());
     }
     if is_tree && matches!(copy.destination, Destination::Missing(_)) {

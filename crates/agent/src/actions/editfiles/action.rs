@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::save::{self, OnDisk};
-use super::{Block, EditOptions, Edited, edit, warn_missing};
+use super::{Block, EditOptions, Edited, edit, held, warn_missing};
 use crate::action::whole;
 use crate::path_text::is_absolute_or_home;
 use crate::run::{NewObject, Planned, PlannedSource};
@@ -208,6 +208,9 @@ fn try_edit_file(
     blocks: &[Block<'_>],
     options: &EditOptions,
 ) -> Result<Option<Outcome>, String> {
+    if run.effects.awaits_held(path) {
+        return Ok(None);
+    }
     let shown = path.display();
     let files = run.effects.files.clone();
     let missing_dir = path.parent().filter(|dir| files.meta(dir).is_err());
@@ -244,6 +247,9 @@ fn try_edit_file(
                     .verbose(format_args!("File {shown} does not exist, and AutoCreate is not set"));
                 return Ok(None);
             }
+            if held::is_held(run, &place.path, None, blocks, options) {
+                return Ok(None);
+            }
             let mode = 0o644 & !options.umask;
             run.effects.say_change(
                 format_args!("Creating file {shown}, mode {mode:o}"),
@@ -269,6 +275,9 @@ fn try_edit_file(
         return Err(fail(&io::Error::from(io::ErrorKind::NotFound)));
     };
     let content = read(run, &place, &meta, options)?;
+    if !made && held::is_held(run, &place.path, Some(&content), blocks, options) {
+        return Ok(None);
+    }
     let name = save::name_of(&place.path);
     let mut disk = OnDisk {
         place: &place,

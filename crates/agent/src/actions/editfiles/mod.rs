@@ -23,6 +23,7 @@ mod convergence;
 mod delete;
 mod file_text;
 mod flow;
+mod held;
 mod options;
 mod pointer;
 mod replace;

@@ -200,6 +200,10 @@ impl<'a, 'r, 'd> Machine<'a, 'r, 'd> {
         }
     }
 
+    pub fn has(&self, class: &BStr) -> bool {
+        self.run.query.has(class)
+    }
+
     /// `BinaryPaddingChar`, which may be `\0`, `\n` or `\\`.
     pub fn padding(&self) -> u8 {
         let text = self.run.query.get("BinaryPaddingChar").unwrap_or_default();

@@ -28,16 +28,17 @@ pub fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     for (key, spec) in rules::candidates(&run.query) {
         let state = &mut run.effects.state;
-        if let Some(watch) = state.services.by_key.get(&key) {
-            watch.journal.set_scope(spec.scope(paths));
-        } else {
-            let mut watch = Watch::open(&paths.state(), &key, spec.scope(paths));
-            if !run.query.options.pushed {
-                watch.hold_rejected(&spec);
-            }
+        let watch = state.services.by_key.remove(&key);
+        let watch = watch.inspect(|watch| watch.journal.set_scope(spec.scope(paths)));
+        let mut watch = watch.unwrap_or_else(|| {
+            let watch = Watch::open(&paths.state(), &key, spec.scope(paths));
             state.undo().attach(&watch.journal);
-            state.services.by_key.insert(key, watch);
+            watch
+        });
+        if !run.query.options.pushed {
+            watch.hold_rejected(&spec, || rules::digest_of_changers(&run.query, &spec));
         }
+        state.services.by_key.insert(key, watch);
         if let Err(error) = state.trial.watch_service(spec) {
             run.effects.report.error(error);
         }

@@ -1,6 +1,7 @@
 //! Reads the rules of `services:`.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use bstr::{BString, ByteSlice};
 
 use crate::services::{Spec, key_of_name};
 use crate::{BadAttr, BytesPath, Job, Query};
-use dsau_policy::Section;
+use dsau_policy::{Body, Rule, Section};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,4 +105,42 @@ pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
         }
     }
     specs
+}
+
+/// A digest of the rules that may change the watched files of a service. While a change is held, a run cannot see what such a
+/// rule would do to its result.
+pub fn digest_of_changers(query: &Query<'_>, spec: &Spec) -> String {
+    let scope = spec.scope(query.paths);
+    let is_related = |path: &Path| scope.contains(path) || spec.watch.iter().any(|top| top.starts_with(path));
+    let mut hasher = blake3::Hasher::new();
+    for rule in query.all_rules().iter() {
+        let written = match rule.section {
+            Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
+            Section::Directories
+            | Section::Disable
+            | Section::EditFiles
+            | Section::Files
+            | Section::Links
+            | Section::Tidy => Some(&rule.promiser),
+            _ => None,
+        };
+        let paths = written.map(|text| query.iterate(text.as_bstr())).unwrap_or_default();
+        if paths.iter().any(|path| is_related(path.as_path())) {
+            hasher.update(format!("{:?}", (rule.class.text(), expanded(query, rule))).as_bytes());
+        }
+    }
+    hasher.finalize().to_hex().to_string()
+}
+
+/// The names and values of a rule, without their positions.
+fn expanded<'r>(query: &Query<'_>, rule: &'r Rule) -> Vec<(&'r str, BString)> {
+    let mut parts = vec![("", &rule.promiser)];
+    parts.extend(rule.attrs.0.iter().map(|attr| (attr.name, &attr.value)));
+    match &rule.body {
+        Body::Edit(commands) => parts.extend(commands.iter().map(|command| (command.name, &command.arg))),
+        Body::Link { to, force, .. } => parts.push((if *force { "->!" } else { "->" }, to)),
+        _ => {}
+    }
+    let parts = parts.into_iter();
+    parts.map(|(name, text)| (name, query.expand(text.as_bstr()))).collect()
 }

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
+use super::rules;
 use crate::event::ChangeKind;
-use crate::services::{self, Attempt, Change, Failure, Spec, Step, Watch};
-use crate::{Level, Outcome, Run};
+use crate::services::{self, Attempt, Change, Failure, PromiseId, Spec, Step, Watch};
+use crate::{Level, Outcome, Run, owed_commands};
 
 /// Changed paths that a message names.
 const NAMED_PATHS: usize = 3;
@@ -97,10 +98,13 @@ impl Promise<'_, '_> {
 
     fn preview(&mut self) -> io::Result<Option<Outcome>> {
         let changed = self.watch.journal.take_touched();
-        if self.watch.has_held() {
+        let has_held = self.watch.has_held();
+        if has_held && self.watch.attempt(&changed, &self.run.effects.state.services.unchecked) == Attempt::Same {
             return Ok(self.still_rejected());
         }
-        let change = self.change_of(&changed).max(self.owed()?);
+        // A real run would release the held changes.
+        let released = has_held.then_some(Change::Files);
+        let change = self.change_of(&changed).max(self.owed()?).max(released);
         let mut status = match services::manager_of(self.spec, self.run.query.paths).status() {
             Ok(status) => status,
             Err(failed) => return Ok(fail(self.run, self.spec, &Failure::Status(failed))),
@@ -130,6 +134,9 @@ impl Promise<'_, '_> {
         let owed = self.owed()?;
         if self.watch.attempt(&changed, &self.run.effects.state.services.unchecked) == Attempt::Same {
             let outcome = self.still_rejected();
+            if !changed.is_empty() {
+                self.note_intents();
+            }
             self.recover(owed)?;
             return Ok(outcome);
         }
@@ -157,11 +164,21 @@ impl Promise<'_, '_> {
         }
         // After a failed validation the service still runs with its old files.
         let is_untouched = matches!(failure, Failure::Validate(_)) && change != Some(Change::Unit);
-        let rejection = self.watch.rejection(failure, &changed);
         // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
-        let _ = self.watch.update(|record| record.rejection = Some(rejection));
+        let _ = self.watch.reject(failure, &changed);
+        self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         Ok(outcome)
+    }
+
+    fn note_intents(&mut self) {
+        let run = &*self.run;
+        let is_triggered = |(rule, _): PromiseId| {
+            let rule = run.query.all_rules().get(rule);
+            rule.is_some_and(|rule| owed_commands::is_triggered(run, rule))
+        };
+        // An error must not prevent the revert. The next run then makes the changes once more.
+        let _ = self.watch.note_intents(&run.effects.state.services, &is_triggered);
     }
 
     /// Reverts the journal, and has the service run with the old files.
@@ -195,7 +212,8 @@ impl Promise<'_, '_> {
         if reverted.failed.is_empty() {
             self.watch.journal.clear()?;
             if !reverted.restored.is_empty() {
-                self.watch.note_baseline(self.watched)?;
+                let rules = rules::digest_of_changers(&self.run.query, self.watched);
+                self.watch.note_baseline(self.watched, &rules)?;
             }
         }
         if !result.is_err_and(|failure| failure.blames_files()) {

@@ -10,6 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{Clock, Empty, Links, Plan, Size};
 use crate::event::{ChangeKind, program_of};
 use crate::run::Planned;
+use crate::services::Intent;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_base::sys::{at, process, unix_sockets};
 use dsau_transfer::fsx::{Dir, Meta, Wanted, any_matches, matches, write_whole};
@@ -304,6 +305,9 @@ impl Sweep<'_, '_> {
 
     /// Reports a change and makes it, unless this is a dry run.
     fn done(&mut self, what: &str, path: &Path, act: impl FnOnce(&mut Run<'_>) -> io::Result<()>) {
+        if self.run.effects.is_held(path, Intent::Remove) {
+            return;
+        }
         if !self.run.effects.dry
             && let Err(error) = act(self.run)
         {

@@ -1,0 +1,227 @@
+//! Changes that a service has rejected, and how a later run recognizes them before it makes them again.
+//!
+//! Every action states its [`Intent`] before it changes a path. A rejection stores the intents of the reverted changes. In a
+//! later run a change with the same intent is *held*: it is not made. If the run then turns out to want other changes than the
+//! rejected ones, the held promises are released and run again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use bstr::BStr;
+use serde::{Deserialize, Serialize};
+
+use super::activate::Failure;
+use super::spec::Spec;
+use crate::undo::Perms;
+use dsau_transfer::fsx;
+use dsau_transfer::state::key_of;
+
+/// Objects below the watched paths that count for [`Rejection::baseline`].
+const MAX_BASELINE: usize = 100_000;
+/// The state of a path without an object.
+const MISSING: &str = "none";
+
+/// `Job::id`
+pub type PromiseId = (usize, usize);
+
+/// What a promise is about to do to a path.
+#[derive(Clone, Copy, Debug)]
+pub enum Intent<'a> {
+    /// Install a file of a copy, whose listing may lack the digest.
+    Copy(Perms, Option<[u8; 32]>),
+    /// Write content with this digest.
+    Edit([u8; 32]),
+    /// Create a directory, an empty file or a special file with this mode, including its type.
+    Create(u32),
+    /// Link to this target.
+    Link(&'a BStr),
+    Perms(Perms),
+    Remove,
+}
+
+impl Intent<'_> {
+    /// The stored form. That of a copy or a removal equals the resulting [`state_of`].
+    pub(super) fn text(&self) -> String {
+        match self {
+            Intent::Copy(perms, Some(digest)) => file_state(*perms, digest),
+            Intent::Copy(_, None) => "copy".into(),
+            Intent::Edit(digest) => format!("edit {}", blake3::Hash::from_bytes(*digest)),
+            Intent::Create(mode) => format!("create {mode:o}"),
+            Intent::Link(target) => format!("link {}", key_of(target)),
+            Intent::Perms(perms) => format!("perms {:o} {}:{}", perms.mode, perms.uid, perms.gid),
+            Intent::Remove => MISSING.into(),
+        }
+    }
+}
+
+/// The intents of this run for one path, and the promises that stated them.
+#[derive(Debug, Default)]
+pub struct Stated {
+    pub intents: BTreeSet<String>,
+    pub promises: BTreeSet<PromiseId>,
+}
+
+/// Changes that were reverted.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Rejection {
+    pub failure: Failure,
+    /// Each path, and what it had become.
+    pub files: BTreeMap<String, String>,
+    /// The lock keys of the promises that made them.
+    pub causes: BTreeSet<String>,
+    /// A digest of the rules and of the watched files after the revert. Once it differs, the changes get another try.
+    pub baseline: String,
+    /// By path.
+    #[serde(default)]
+    pub intents: BTreeMap<String, BTreeSet<String>>,
+    /// Paths that change only in consequence of other changes. No promise asks for them while those are held.
+    #[serde(default)]
+    pub dependents: BTreeSet<String>,
+}
+
+impl Rejection {
+    /// The rejection of the changes as they are now, without its baseline.
+    pub(super) fn of(failure: Failure, changed: &BTreeSet<PathBuf>, causes: BTreeSet<String>) -> Rejection {
+        Rejection {
+            failure,
+            files: changed.iter().map(|path| (key_of_path(path), state_of(path))).collect(),
+            causes,
+            baseline: String::new(),
+            intents: BTreeMap::new(),
+            dependents: BTreeSet::new(),
+        }
+    }
+
+    /// Adds what the promises of this run have stated for the rejected paths.
+    pub(super) fn learn(&mut self, stated: &BTreeMap<String, Stated>, is_triggered: &dyn Fn(PromiseId) -> bool) {
+        for path in self.files.keys() {
+            let is_dependent = match stated.get(path) {
+                Some(own) => {
+                    let intents = self.intents.entry(path.clone()).or_default();
+                    intents.extend(own.intents.iter().cloned());
+                    own.promises.iter().all(|promise| is_triggered(*promise))
+                }
+                // A new parent directory, or the content of a removed one.
+                None => {
+                    let is_removed = |above: &str| stated.get(above).is_some_and(|own| own.intents.contains(MISSING));
+                    has_below(stated, path) || ancestors(path).any(is_removed)
+                }
+            };
+            if is_dependent {
+                self.dependents.insert(path.clone());
+            }
+        }
+    }
+
+    pub(super) fn has_intent(&self, path: &str, intent: &str) -> bool {
+        self.files.get(path).is_some_and(|state| state == intent)
+            || self.intents.get(path).is_some_and(|known| known.contains(intent))
+    }
+
+    /// Whether a path is again what it was when it was rejected.
+    pub(super) fn has_state(&self, path: &Path) -> bool {
+        self.files.get(&key_of_path(path)) == Some(&state_of(path))
+    }
+
+    /// The rejected paths that this run has neither changed nor held, although it would have if it wanted the same changes.
+    pub(super) fn missed(&self, changed: &BTreeSet<PathBuf>, held: &Held) -> BTreeSet<String> {
+        let changed: BTreeSet<String> = changed.iter().map(|path| key_of_path(path)).collect();
+        let is_covered = |path: &String, state: &String| {
+            changed.contains(path)
+                || held.paths.contains_key(path)
+                || self.dependents.contains(path)
+                // A directory is only removed once it is empty.
+                || (state == MISSING && held.has_below(path))
+        };
+        let missed = self.files.iter().filter(|(path, state)| !is_covered(path, state));
+        missed.map(|(path, _)| path.clone()).collect()
+    }
+}
+
+/// The changes that a rejection has kept from being made in this run.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    /// True where more than mode and owner was held: later promises do not find the object that they expect.
+    pub paths: BTreeMap<String, bool>,
+    pub promises: BTreeSet<PromiseId>,
+    /// One of them is not among the rejected changes, and was held only because its directory is.
+    pub has_new_change: bool,
+}
+
+impl Held {
+    /// Whether the object at a path, or a directory above it, is not what earlier promises would have made it.
+    pub fn blocks(&self, path: &str) -> bool {
+        ancestors(path).any(|above| self.paths.get(above) == Some(&true))
+    }
+
+    pub fn has_below(&self, path: &str) -> bool {
+        has_below(&self.paths, path)
+    }
+}
+
+/// The path itself comes first.
+fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    Path::new(path).ancestors().filter_map(Path::to_str)
+}
+
+fn has_below<T>(by_path: &BTreeMap<String, T>, dir: &str) -> bool {
+    let prefix = format!("{dir}/");
+    let next = by_path.range(prefix.clone()..).next();
+    next.is_some_and(|(path, _)| path.starts_with(&prefix))
+}
+
+pub(super) fn key_of_path(path: &Path) -> String {
+    key_of(path.components().collect::<PathBuf>().as_os_str().as_bytes())
+}
+
+fn file_state(perms: Perms, digest: &[u8; 32]) -> String {
+    let digest = blake3::Hash::from_bytes(*digest);
+    format!("{:o} {}:{} {digest}", perms.mode, perms.uid, perms.gid)
+}
+
+/// Type, permissions and content of what has a path now.
+fn state_of(path: &Path) -> String {
+    let Ok(meta) = path.symlink_metadata() else {
+        return MISSING.into();
+    };
+    let (mode, uid, gid) = (meta.mode() & 0o7777, meta.uid(), meta.gid());
+    let digest = if meta.is_file() {
+        dsau_base::sys::at::open_plain(path).and_then(fsx::digest_of).ok()
+    } else {
+        let target = path.read_link().unwrap_or_default();
+        Some(*blake3::hash(format!("{:o} {target:?}", meta.mode()).as_bytes()).as_bytes())
+    };
+    file_state(Perms { mode, uid, gid }, &digest.unwrap_or_default())
+}
+
+/// See [`Rejection::baseline`]. `rules` is a digest of the rules that change the watched files.
+pub(super) fn baseline(spec: &Spec, rules: &str) -> String {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
+    hasher.update(rules.as_bytes());
+    let mut queue: BTreeSet<PathBuf> = spec
+        .watch
+        .iter()
+        .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
+        .collect();
+    for _ in 0..MAX_BASELINE {
+        let Some(path) = queue.pop_first() else { break };
+        let Ok(meta) = path.symlink_metadata() else { continue };
+        if meta.is_dir() {
+            queue.extend(
+                path.read_dir()
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .map(|entry| entry.path()),
+            );
+        } else {
+            // A restored link has a new time.
+            let time = meta.is_file().then(|| (meta.mtime(), meta.mtime_nsec()));
+            hasher.update(format!("{:?}", (&path, meta.mode(), meta.uid(), meta.size(), time)).as_bytes());
+        }
+    }
+    hasher.finalize().to_hex().to_string()
+}
