@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::rules;
 use crate::event::ChangeKind;
-use crate::services::{self, Attempt, Change, Failure, PromiseId, Spec, Step, Watch};
+use crate::services::{self, AcceptedChecks, Attempt, Change, Failure, Passed, PromiseId, Spec, Step, Watch};
 use crate::{Level, Outcome, Run, owed_commands};
 
 /// Changed paths that a message names.
@@ -63,6 +63,14 @@ fn fail(run: &mut Run<'_>, spec: &Spec, failure: &Failure) -> Option<Outcome> {
     run.effects.report.error(format_args!("Service {name}: {failure}"));
     run.effects.failed(name, failure.cause(), failure.output());
     Some(Outcome::Failed)
+}
+
+fn outcome_of(steps: &[Step]) -> Outcome {
+    if steps.is_empty() {
+        Outcome::Kept
+    } else {
+        Outcome::Repaired
+    }
 }
 
 fn list(paths: &BTreeSet<PathBuf>) -> String {
@@ -141,7 +149,14 @@ impl Promise<'_, '_> {
             return Ok(outcome);
         }
         let change = self.change_of(&changed).max(owed);
-        let failure = match self.activate(change, !changed.is_empty()) {
+        // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
+        let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
+        let spec = if is_withdrawn {
+            self.old_spec()
+        } else {
+            self.spec.clone()
+        };
+        let failure = match self.activate(&spec, change, !changed.is_empty()) {
             Err(failure) if failure.blames_files() => failure,
             // The files wait for the service.
             Err(Failure::NotInstalled) if !self.spec.optional && change != Some(Change::Unit) => {
@@ -151,7 +166,13 @@ impl Promise<'_, '_> {
             result => {
                 self.watch.journal.clear()?;
                 self.watch.update(|record| *record = Default::default())?;
-                return Ok(result.map_or_else(|failure| fail(self.run, self.spec, &failure), Some));
+                return Ok(match result {
+                    Ok(steps) => {
+                        self.note_checks(&spec, &steps, !changed.is_empty());
+                        Some(outcome_of(&steps))
+                    }
+                    Err(failure) => fail(self.run, self.spec, &failure),
+                });
             }
         };
         let outcome = fail(self.run, self.spec, &failure);
@@ -169,6 +190,23 @@ impl Promise<'_, '_> {
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         Ok(outcome)
+    }
+
+    /// The spec for the files that the service had before. Without known checks it only has to run.
+    fn old_spec(&self) -> Spec {
+        let checks = AcceptedChecks::read(self.watch.journal.dir());
+        checks.unwrap_or_default().apply_to(self.spec)
+    }
+
+    fn note_checks(&mut self, spec: &Spec, steps: &[Step], has_new_files: bool) {
+        let passed = Passed {
+            validate: has_new_files,
+            health: steps.iter().any(|step| step.loads()),
+        };
+        if let Err(error) = AcceptedChecks::record(self.watch.journal.dir(), spec, passed) {
+            let text = format_args!("Service {}: cannot record its checks: {error}", spec.name);
+            self.run.effects.report.error(text);
+        }
     }
 
     fn note_intents(&mut self) {
@@ -202,7 +240,7 @@ impl Promise<'_, '_> {
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
         let recorded = self.watch.update(|record| record.owed = owed);
-        let result = self.activate(owed, false);
+        let result = self.activate(&self.old_spec(), owed, false);
         if let Err(failure) = &result {
             let text = format_args!("Service {name} also fails with its previous files: {failure}");
             self.run.effects.report.error(text);
@@ -240,8 +278,9 @@ impl Promise<'_, '_> {
         }
     }
 
-    fn activate(&mut self, change: Option<Change>, has_new_files: bool) -> Result<Outcome, Failure> {
-        let (spec, effects) = (self.spec, &mut self.run.effects);
+    /// Returns the steps that were made.
+    fn activate(&mut self, spec: &Spec, change: Option<Change>, has_new_files: bool) -> Result<Vec<Step>, Failure> {
+        let effects = &mut self.run.effects;
         let mut begin = |status| {
             if let Err(error) = effects.state.trial.note_status(spec, status) {
                 effects.report.error(error);
@@ -255,8 +294,8 @@ impl Promise<'_, '_> {
             &mut begin,
             &mut done,
         );
-        let outcome = self.report_steps(&done);
-        result.map(|()| outcome)
+        self.report_steps(&done);
+        result.map(|()| done)
     }
 
     fn report_steps(&mut self, steps: &[Step]) -> Outcome {
@@ -276,10 +315,6 @@ impl Promise<'_, '_> {
             );
             effects.changed(name, kind, "");
         }
-        if steps.is_empty() {
-            Outcome::Kept
-        } else {
-            Outcome::Repaired
-        }
+        outcome_of(steps)
     }
 }
