@@ -136,3 +136,14 @@ fn corrected_edit_of_a_held_file_is_tried() {
     assert_ran(&run(&client), 0, "Reloaded service app");
     assert_eq!(client.read("etc/new"), "fine\n");
 }
+
+#[test]
+fn corrected_file_is_installed_before_the_commands() {
+    let command = r#"shellcommands: any:: "/bin/cp W/etc/new/file W/seen""#;
+    let client = client(&format!("{COPY}\n{SERVICE}\n{command}"));
+    for content in ["typo\n", "second typo\n"] {
+        client.file("golden/new/file", content, 0o644);
+        assert_ran(&run(&client), 1, "Service app: reverted");
+        assert_eq!(client.read("seen"), content);
+    }
+}

@@ -146,7 +146,7 @@ pub(super) struct Held {
     /// True where more than mode and owner was held: later promises do not find the object that they expect.
     pub paths: BTreeMap<String, bool>,
     pub promises: BTreeSet<PromiseId>,
-    /// One of them is not among the rejected changes, and was held only because its directory is.
+    /// The run wants a change that is not among the rejected ones. From then on only what depends on a held change is held.
     pub has_new_change: bool,
 }
 

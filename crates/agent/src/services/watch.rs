@@ -115,7 +115,7 @@ impl Watch {
             return false;
         };
         let is_rejected = intent.is_some_and(|intent| rejection.has_intent(path, &intent.text()));
-        if !is_rejected && !self.held.blocks(path) {
+        if (!is_rejected || self.held.has_new_change) && !self.held.blocks(path) {
             return false;
         }
         let is_known = rejection.files.contains_key(path);
@@ -222,6 +222,16 @@ impl Watches {
             stated.promises.extend(promises);
         }
         is_held
+    }
+
+    /// Announces a change below a new directory. If it is not among the rejected ones, the directory is not held, so that the
+    /// change is made at its place in the action sequence.
+    pub fn announce_below(&mut self, dir: &Path, path: &Path, intent: Intent<'_>) {
+        let (dir, path, intent) = (key_of_path(dir), key_of_path(path), intent.text());
+        for watch in self.by_key.values_mut().filter(|watch| watch.is_holding) {
+            let is_new = |old: &Rejection| old.files.contains_key(&dir) && !old.has_intent(&path, &intent);
+            watch.held.has_new_change |= watch.record.rejection.as_ref().is_some_and(is_new);
+        }
     }
 
     /// Whether a change below a directory is held.

@@ -1,63 +1,82 @@
 //! Asks whether a service has rejected an object of a copy before.
 
+use std::os::unix::ffi::OsStrExt;
+
 use bstr::ByteSlice;
 use nix::libc::{S_IFDIR, S_IFIFO};
 use nix::unistd::{getegid, geteuid};
 
 use super::context::{CopyContext, Item};
 use super::special;
-use crate::Run;
 use crate::services::Intent;
 use crate::undo::Perms;
-use dsau_transfer::fsx::Kind;
+use crate::{BytesPath, Run};
+use dsau_transfer::fsx::{Kind, any_matches};
 
-/// For an item that would be created or replaced; see `Effects::is_held`.
+/// Calls `ask` with the intent to install an item. `None` for an item that the copy omits.
+fn with_intent<T>(copy: &CopyContext<'_>, item: &Item, ask: impl FnOnce(Intent<'_>) -> T) -> Option<T> {
+    let (entry, desired) = (&item.entry, copy.desired_perms(&item.entry));
+    let mode = desired.mode_for(entry.mode, entry.kind == Kind::Dir);
+    Some(match entry.kind {
+        Kind::File if any_matches(&copy.options.symlink, copy.source_name(item)) => {
+            ask(Intent::Link(copy.source_path(item).as_os_str().as_bytes().as_bstr()))
+        }
+        Kind::File if copy.options.wrong_size(entry.size).is_some() => return None,
+        Kind::File => {
+            let uid = desired.owners.first().copied().unwrap_or_else(|| geteuid().as_raw());
+            let gid = desired.groups.first().copied().unwrap_or_else(|| getegid().as_raw());
+            ask(Intent::Copy(Perms { mode, uid, gid }, entry.digest))
+        }
+        Kind::Link => ask(Intent::Link(special::target(copy, item).as_bstr())),
+        Kind::Dir => ask(Intent::Create(S_IFDIR | mode)),
+        Kind::Socket => return None,
+        Kind::Fifo | Kind::Char(_) | Kind::Block(_) => ask(Intent::Create(S_IFIFO | mode)),
+    })
+}
+
+/// For an item that would be created or replaced; see `Effects::is_held`. Items below a held directory are asked too, so that
+/// the service learns whether they are still the rejected ones.
 pub(super) fn is_held(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> bool {
     if copy.options.warn || run.effects.state.services.by_key.is_empty() {
         return false;
     }
-    let (entry, desired) = (&item.entry, copy.desired_perms(&item.entry));
-    let mode = desired.mode_for(entry.mode, entry.kind == Kind::Dir);
-    let target;
-    let intent = match entry.kind {
-        Kind::File => {
-            let uid = desired.owners.first().copied().unwrap_or_else(|| geteuid().as_raw());
-            let gid = desired.groups.first().copied().unwrap_or_else(|| getegid().as_raw());
-            Intent::Copy(Perms { mode, uid, gid }, entry.digest)
-        }
-        Kind::Link => {
-            target = special::target(copy, item);
-            Intent::Link(target.as_bstr())
-        }
-        Kind::Dir => Intent::Create(S_IFDIR | mode),
-        _ => Intent::Create(S_IFIFO | mode),
-    };
-    run.effects.is_held(&copy.target_path(item.rel.as_bstr()), intent)
+    let path = copy.target_path(item.rel.as_bstr());
+    with_intent(copy, item, |intent| run.effects.is_held(&path, intent)) == Some(true)
 }
 
-/// For an item whose directory is held. The service learns whether it is still the rejected one.
-pub(super) fn pass_over(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) {
-    let is_omitted = match item.entry.kind {
-        Kind::File => copy.options.wrong_size(item.entry.size).is_some(),
-        kind => kind == Kind::Socket,
-    };
-    if !is_omitted {
-        is_held(run, copy, item);
+/// As [`is_held`], for a directory. `later` are the items that follow it in the manifest.
+pub(super) fn is_dir_held(run: &mut Run<'_>, copy: &CopyContext<'_>, dir: &Item, later: &[Item]) -> bool {
+    if !copy.options.warn && run.effects.state.services.has_rejections() {
+        let top = copy.target_path(dir.rel.as_bstr());
+        // Another rule may have created it when the change was rejected.
+        if run.effects.awaits_held(&top) {
+            return true;
+        }
+        let is_below = |item: &&Item| item.rel.as_path().starts_with(dir.rel.as_path());
+        for item in later.iter().take_while(is_below) {
+            let (services, path) = (&mut run.effects.state.services, copy.target_path(item.rel.as_bstr()));
+            with_intent(copy, item, |intent| services.announce_below(&top, &path, intent));
+        }
     }
+    is_held(run, copy, dir)
 }
 
 /// Whether the destination is missing and stays so. To be asked before its parents are created.
 pub(super) fn is_top_held(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> bool {
-    let (Some((top, below)), to) = (items.split_first(), copy.destination.path()) else {
+    let Some((top, below)) = items.split_first() else {
         return false;
     };
-    if run.effects.state.services.by_key.is_empty() || matches!(copy.files.node(to), Ok(Some(_))) {
+    if run.effects.state.services.by_key.is_empty() || matches!(copy.files.node(copy.destination.path()), Ok(Some(_))) {
         return false;
     }
-    // Another rule may have created the directory when the change was rejected.
-    if !(top.entry.kind == Kind::Dir && run.effects.awaits_held(to)) && !is_held(run, copy, top) {
+    if top.entry.kind != Kind::Dir {
+        return is_held(run, copy, top);
+    }
+    if !is_dir_held(run, copy, top, below) {
         return false;
     }
-    below.iter().for_each(|item| pass_over(run, copy, item));
+    for item in below {
+        is_held(run, copy, item);
+    }
     true
 }

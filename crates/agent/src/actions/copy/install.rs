@@ -325,14 +325,14 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Ite
     };
     let Some(first) = copy.files.look_at(&from)? else {
         if run.effects.awaits_held(&from.path) {
-            held::pass_over(run, copy, item);
+            held::is_held(run, copy, item);
         }
         return Ok(());
     };
     let old = copy.files.look_at(&to)?;
     if old.is_some_and(|old| old.is_same_file(&first)) {
         if run.effects.awaits_held(&from.path) {
-            held::pass_over(run, copy, item);
+            held::is_held(run, copy, item);
         }
         copy.record_kept(run);
         return Ok(());

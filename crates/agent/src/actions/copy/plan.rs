@@ -30,11 +30,11 @@ pub(super) fn plan(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) ->
             continue;
         }
         if held_dirs.iter().any(is_below) {
-            held::pass_over(run, copy, item);
+            held::is_held(run, copy, item);
             continue;
         }
         let result = match item.entry.kind {
-            Kind::Dir => directory(run, copy, item).map(|state| match state {
+            Kind::Dir => directory(run, copy, item, &items[number + 1..]).map(|state| match state {
                 Directory::Open => {}
                 Directory::Barred => barred.push(item.rel.clone()),
                 Directory::Held => held_dirs.push(item.rel.clone()),
@@ -78,8 +78,8 @@ enum Directory {
     Held,
 }
 
-/// A directory of the tree.
-fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Result<Directory> {
+/// A directory of the tree. `later` are the items that follow it.
+fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, later: &[Item]) -> io::Result<Directory> {
     let Some(place) = copy.place_of(item.rel.as_bstr())? else {
         copy.report_missing(run, item, &copy.target_path(item.rel.as_bstr()));
         return Ok(Directory::Open);
@@ -103,9 +103,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Resu
             copy.report_type_mismatch(run, item, &place.path);
             Ok(Directory::Barred)
         }
-        // Another rule may have created it when the change was rejected.
-        None if run.effects.awaits_held(&place.path) => Ok(Directory::Held),
-        _ if held::is_held(run, copy, item) => Ok(Directory::Held),
+        _ if held::is_dir_held(run, copy, item, later) => Ok(Directory::Held),
         other => {
             if copy.dry && !copy.plans(run) {
                 copy.report_missing(run, item, &place.path);
