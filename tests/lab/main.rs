@@ -27,6 +27,7 @@ mod overview;
 mod policy;
 mod private_files;
 mod rollout;
+mod rollout_days;
 mod selftest;
 mod services;
 mod sixteen;

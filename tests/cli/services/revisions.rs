@@ -71,6 +71,28 @@ fn is_pending(client: &Client) -> bool {
 }
 
 #[test]
+fn rejected_removal_of_dropped_files_is_held() {
+    let client = staged(r#"services: any:: app watch=W/etc settle=0 validate="/bin/ls W/etc/dir/key""#);
+    let script = SCRIPT.replace("cat etc/* >loaded &&", "");
+    support::write_program(client.root().join("etc/init.d/app"), &script);
+    golden(&client, "master_files/all/dir/key", Some("x\n"));
+    push(&client, None, || assert_ran(&run(&client), 0, "Reloaded"));
+    golden(&client, "master_files/all/dir", None);
+    push(&client, None, || assert_ran(&run(&client), 1, "Service app: reverted"));
+    let ran = run(&client);
+    assert!(ran.status == 1 && !ran.out.contains("Removing"), "{}", ran.out);
+    // Another rule for the service ends the rejection.
+    let rules = client.work().join("inputs/cfagent.conf");
+    fs::write(
+        &rules,
+        fs::read_to_string(&rules).unwrap().replace("/bin/ls", "/bin/echo"),
+    )
+    .unwrap();
+    assert_ran(&run(&client), 0, "Reloaded");
+    assert!(!client.w().join("etc/dir").exists());
+}
+
+#[test]
 fn dropped_files_are_removed_within_the_safeguards() {
     let client = staged("shellcommands: any:: \"/bin/true\"");
     for name in ["job", "edited", "moved", "dir/deep", "template.cftemplate"] {

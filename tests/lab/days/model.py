@@ -1,0 +1,188 @@
+"""What share/doc/rollout.md promises, without I/O: the content of a revision, its effect on a host, and the stacks of revisions."""
+
+import copy
+import random
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+CLIENTS = ["client1", "client2", "client3"]
+# A host can withdraw this many revisions exactly.
+DEPTH = 3
+
+# Every object below these directories comes from a golden file.
+APP, GOLDEN = "/etc/app", "/srv/day/golden"
+# The hosts have files here before the first revision.
+LOCAL = "/srv/day/local"
+# Changes with each revision, so that each concerns every host.
+STAMP = f"{GOLDEN}/stamp"
+FIREWALL = "/etc/day.nft"
+# A service runs while its file NAME.loaded is here.
+SERVICES = "/var/lib/day"
+
+CHANGES = ["edit", "reload", "file", "directory", "link", "mode", "private", "drop", "adopt"]
+CHANGES += ["editfiles", "files", "links", "directories", "tidy", "services", "drop-rule"]
+DEFECTS = ["command", "validate", "health", "update.conf", "incoming", "outgoing"]
+
+
+class Node(NamedTuple):
+    """`kind` is a letter of 'find -type'; `text` is the content or the target."""
+
+    kind: str
+    mode: str = "644"
+    text: str = ""
+
+
+DIRECTORY = Node("d", "755")
+# By path. Names without a leading slash stand for what is not a file below the directories above.
+Disk = dict[str, Node]
+
+
+def file(text: str) -> Node:
+    return Node("f", "644", text + "\n")
+
+
+def link(target: str) -> Node:
+    return Node("l", "777", target)
+
+
+def fact(text: str) -> Node:
+    return Node("fact", "", text)
+
+
+def initial_disk() -> Disk:
+    names = [f"{kind}{number}" for kind in ("adopt", "editfiles", "files", "tidy") for number in range(3)]
+    disk = {f"{LOCAL}/{name}": file(f"local {name}") for name in names}
+    return disk | {LOCAL: DIRECTORY, SERVICES: DIRECTORY, f"{SERVICES}/aux.loaded": Node("f")}
+
+
+@dataclass
+class Tree:
+    """The working tree, or a revision. A larger serial was pushed later."""
+
+    serial: int = 0
+    # By class directory and path.
+    golden: dict[tuple[str, str], Node] = field(default_factory=dict)
+    # The value of each rule, by its section and promiser.
+    rules: dict[tuple[str, str], str] = field(default_factory=dict)
+    defect: str = ""
+
+    @staticmethod
+    def initial() -> "Tree":
+        golden = {APP: DIRECTORY, GOLDEN: DIRECTORY, FIREWALL: file("flush ruleset"), STAMP: file("0")}
+        golden |= {f"{APP}/main": file("main"), f"{GOLDEN}/motd": file("motd"), f"{GOLDEN}/issue": file("issue")}
+        return Tree(golden={("all", path): node for path, node in golden.items()})
+
+    def successor(self, serial: int) -> "Tree":
+        """A copy without the defect."""
+        tree = copy.deepcopy(self)
+        tree.serial, tree.defect = serial, ""
+        tree.golden["all", STAMP] = file(str(serial))
+        return tree
+
+    def change(self, kind: str, rng: random.Random) -> str:
+        """Makes a good change, and returns its description."""
+        number, text = rng.randrange(3), f"{kind} {self.serial}"
+        target = f"{LOCAL}/adopt{rng.randrange(3)}"
+        mode = rng.choice(["600", "640", "755"])
+        parent = rng.choice([APP, GOLDEN])
+        local = f"{LOCAL}/{kind}{number}"
+        golden = {
+            "edit": {f"{GOLDEN}/motd": file(text)},
+            "reload": {f"{APP}/main": file(text)},
+            "file": {f"{parent}/new{number}": file(text)},
+            "directory": {f"{parent}/newdir{number}": DIRECTORY, f"{parent}/newdir{number}/file": file(text)},
+            "link": {f"{parent}/newlink{number}": link(target)},
+            "mode": {f"{GOLDEN}/issue": file("issue")._replace(mode=mode)},
+            "private": {f"{GOLDEN}/{rng.choice(['motd', 'newkey'])}": file(text)._replace(mode="600")},
+            "adopt": {local: file(text)},
+        }
+        values = {"editfiles": text, "files": mode, "links": target, "directories": "750", "tidy": ""}
+        if kind in golden:
+            owner = rng.choice(CLIENTS) if kind == "private" else "all"
+            self.golden |= {(owner, path): node for path, node in golden[kind].items()}
+            return f"{kind} {owner}{min(golden[kind])}"
+        if kind in values:
+            self.rules[kind, local] = values[kind]
+            return f"{kind} {local} {values[kind]}".rstrip()
+        if kind == "services":
+            self.rules[kind, "aux"] = "running" if self.rules.get((kind, "aux")) == "stopped" else "stopped"
+            return f"aux {self.rules[kind, 'aux']}"
+        if kind == "drop-rule" and self.rules:
+            rule = rng.choice(sorted(self.rules))
+            del self.rules[rule]
+            return f"drop the rule {' '.join(rule)}"
+        added = sorted(key for key in self.golden if key[1].rsplit("/", 1)[1].startswith("new"))
+        if kind == "drop" and added:
+            owner, top = rng.choice(added)
+            self.golden = {key: node for key, node in self.golden.items() if key[0] != owner or not key[1].startswith(top)}
+            return f"drop {owner}{top}"
+        return f"nothing to {kind}"
+
+    def applied_to(self, host: str, before: Disk) -> Disk:
+        """The disk after a run. Golden files that were dropped go; what a dropped rule has done stays."""
+        disk = {path: node for path, node in before.items() if not path.startswith((APP, GOLDEN))}
+        for directory in "all", host:
+            disk |= {path: node for (owner, path), node in self.golden.items() if owner == directory}
+        for (section, path), value in self.rules.items():
+            if section == "editfiles" and value not in disk[path].text.splitlines():
+                disk[path] = file(disk[path].text + value)
+            elif section == "files":
+                disk[path] = disk[path]._replace(mode=value)
+            elif section == "links":
+                disk[path] = link(value)
+            elif section == "directories":
+                disk[path] = Node("d", value)
+            elif section == "tidy":
+                disk.pop(path, None)
+            elif section == "services" and value == "running":
+                disk[f"{SERVICES}/aux.loaded"] = Node("f")
+            elif section == "services":
+                disk.pop(f"{SERVICES}/aux.loaded", None)
+        loaded = [node.text for path, node in sorted(disk.items()) if path.startswith(APP) and node.kind == "f"]
+        disk[f"{SERVICES}/app.loaded"] = Node("f", "644", "".join(loaded))
+        disk["enabled"] = fact("app aux" if f"{SERVICES}/aux.loaded" in disk else "app")
+        disk["policy"] = fact(f"# serial {self.serial}")
+        return disk
+
+
+class Host:
+    def __init__(self, name: str, first: Tree) -> None:
+        self.name = name
+        self.is_on = True
+        # The revisions that the master has for it.
+        self.stack = [first]
+        # Those that it has run, each with the disk that it left. They differ from the stack while the host is off.
+        self.snapshots = [(first, first.applied_to(name, initial_disk()))]
+        # How many of the snapshots it can still take back.
+        self.journals = 0
+
+    @property
+    def disk(self) -> Disk:
+        return self.snapshots[-1][1]
+
+    def is_behind(self) -> bool:
+        return self.snapshots[-1][0] is not self.stack[-1]
+
+    def push(self, tree: Tree) -> None:
+        if self.stack[-1] is not tree:
+            self.stack.append(tree)
+
+    def can_withdraw(self) -> bool:
+        """Whether an exact return from the top of the stack is promised."""
+        withdrawn = sum(tree not in self.stack[:-1] for tree, _ in self.snapshots)
+        return len(self.stack) > 1 and withdrawn <= self.journals
+
+    def run(self) -> None:
+        """Its agent runs, if it is on."""
+        if not self.is_on:
+            return
+        while self.snapshots[-1][0] not in self.stack:
+            self.snapshots.pop()
+            self.journals -= 1
+        if self.is_behind():
+            self.snapshots.append((self.stack[-1], self.stack[-1].applied_to(self.name, self.disk)))
+            self.journals = min(self.journals + 1, DEPTH)
+
+
+def newest(trees: list[Tree]) -> Tree:
+    return max(trees, key=lambda tree: tree.serial)
