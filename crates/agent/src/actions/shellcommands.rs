@@ -86,7 +86,9 @@ fn work(run: &mut Run<'_>, job: &Job) {
             .has_repeated(&job.object, &run.effects.state.undo())
         {
             owed_commands::conclude(run, job, None);
-            return conclude(run, job, true);
+            run.effects.mark(job, Outcome::Kept);
+            note_triggers(run, job);
+            return run.define_all(job, "define");
         }
         owed_commands::announce(run, std::slice::from_ref(job));
         if let Err(error) = run.effects.state.trial.note_command(&job.object, &command) {
@@ -163,16 +165,18 @@ fn work(run: &mut Run<'_>, job: &Job) {
     conclude(run, job, success);
 }
 
+/// The classes that a triggered command defines trigger further ones.
+fn note_triggers(run: &mut Run<'_>, job: &Job) {
+    let classes = run.query.class_list(job, "define").into_iter();
+    let triggers = &mut run.effects.state.triggers.classes;
+    triggers.extend(classes.filter(|class| !run.query.has(class)));
+}
+
 /// `define=` for status 0, otherwise `elsedefine=`, and the promise counts as failed.
 fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
     if success {
         if owed_commands::is_triggered(run, &job.rule) {
-            let classes = run.query.class_list(job, "define").into_iter();
-            run.effects
-                .state
-                .triggers
-                .classes
-                .extend(classes.filter(|class| !run.query.has(class)));
+            note_triggers(run, job);
         }
         run.record(job, Outcome::Repaired);
     } else {
