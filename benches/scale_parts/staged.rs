@@ -104,7 +104,10 @@ impl Bench {
         let frozen = staging.freeze().unwrap();
         let log = master.push_log().unwrap();
         let revision = log.revision(log.record(lock.entry(), &frozen).unwrap(), &frozen);
-        staging.assign(&revision.unwrap(), None).unwrap();
+        let revision = revision.unwrap();
+        drop(log);
+        let plan = staging.plan_push((&revision, &frozen), revision.number, None);
+        staging.commit(&plan.unwrap()).unwrap();
         let before = bytes_sent();
         sync(&old);
         let bytes = bytes_sent() - before;

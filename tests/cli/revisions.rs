@@ -2,6 +2,7 @@
 //! client would get. `tests/lab/rollout.rs` has real agents.
 
 mod private;
+mod rollbacks;
 mod rollouts;
 
 use std::fs;
@@ -123,6 +124,7 @@ impl Site {
         let calls = fs::read_to_string(self.clients[client].host.root.path().join("bin/calls")).unwrap_or_default();
         calls
             .lines()
+            .map(|line| line.split("--withdraw=").next().unwrap())
             .map(|line| line.trim_start_matches("--no-splay --inform").trim().into())
             .collect()
     }

@@ -5,6 +5,7 @@ mod commands;
 mod held;
 mod revisions;
 mod validate;
+mod withdrawal;
 
 use std::fs;
 

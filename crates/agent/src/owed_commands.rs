@@ -53,6 +53,15 @@ pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
     !classes.is_empty() && !rule.class.eval(&|name| run.query.has(name) && !classes.contains(name))
 }
 
+/// The classes by which changes of this run have triggered a rule.
+pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
+    let names = is_triggered(run, rule).then(|| rule.class.names()).unwrap_or_default();
+    let names = names
+        .into_iter()
+        .filter(|name| run.effects.state.triggers.classes.contains(*name));
+    names.map(BString::from).collect()
+}
+
 /// A command with `elsedefine=` is a test, whose failure the policy handles.
 fn is_owed(run: &Run<'_>, job: &Job) -> bool {
     is_triggered(run, &job.rule) && job.rule.attrs.get("elsedefine").is_none()

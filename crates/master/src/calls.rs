@@ -98,6 +98,18 @@ pub enum Progress<T> {
 }
 
 impl Run<'_> {
+    /// Calls of other hosts of the same list, without options, classes or new keys.
+    pub fn of_others<'o>(&'o self, hosts: &'o [&'o CfrunHost]) -> Run<'o> {
+        Run {
+            hosts,
+            trusted: Vec::new(),
+            options: Vec::new(),
+            classes: Vec::new(),
+            paths: self.paths.clone(),
+            ..*self
+        }
+    }
+
     /// Does `work` for some hosts in parallel, and hands over each result as it arrives.
     pub fn each<T: Send>(
         &self,

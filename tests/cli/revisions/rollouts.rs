@@ -1,5 +1,10 @@
 //! `cfrun --batch`.
 
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use super::*;
 
 /// An agent that fails once.
@@ -34,7 +39,7 @@ fn bad_batch_returns_the_touched_hosts() {
         .code(1)
         .stdout(contains("bad option"))
         .stderr(contains(
-            "1 host was not touched\n  127.0.0.[2-3]: back on the previous revision",
+            "1 host was not touched\n  127.0.0.2: back on the previous revision, 1\n  127.0.0.3: back on the previous revision, 2",
         ));
     assert_eq!(site.motds(), ["one", "trial", "one"]);
     assert_eq!(site.calls(0), ["", "--confirm 3", ""]);
@@ -45,8 +50,8 @@ fn bad_batch_returns_the_touched_hosts() {
     site.cfrun(&["--rollback"]).success();
     assert_eq!(
         site.motds(),
-        ["one"; 3],
-        "a rollback skips revisions that not all hosts had"
+        ["one", "trial", "one"],
+        "each host returns to its own revision"
     );
 }
 
@@ -83,6 +88,65 @@ fn trial_ends_with_cfrun() {
     assert_eq!(site.motds(), ["two", "one", "one"]);
     site.release(2);
     preview.wait().unwrap();
+}
+
+#[test]
+fn stopped_change_needs_consent() {
+    let site = Site::staged(2);
+    site.write(MOTD, "one\nbad");
+    site.hook(0, FAILS);
+    site.cfrun(&["--batch", "1"]).code(1);
+    site.write(MOTD, "more\none\nbad");
+    site.write("master_files/all/other", "x");
+    let refused = "contains the change of revision 2, whose rollout was stopped";
+    site.cfrun(&[]).code(1).stderr(contains(refused));
+    site.cfrun(&["--preview"]).success().stderr(contains(refused));
+    assert_eq!(site.motds(), ["one", "one"]);
+    site.cfrun(&["--allow-stopped", "127.0.0.2"]).success();
+    site.cfrun(&["127.0.0.2"]).success();
+    site.cfrun(&[]).code(1);
+    site.write(MOTD, "one\ngood");
+    site.cfrun(&[]).success();
+    assert_eq!(site.motds(), ["one\ngood"; 2]);
+}
+
+#[test]
+fn late_failure_stops_the_rollout() {
+    let site = Site::staged(2);
+    site.write(MOTD, "two");
+    site.hook(
+        0,
+        "case $* in *--verify*) echo 'service app: not running'; exit 1; esac",
+    );
+    site.cfrun(&["--batch", "1", "--batch-wait", "1"])
+        .code(1)
+        .stderr(contains(
+            "127.0.0.2 has failed since it got revision 2: service app: not running",
+        ));
+    assert_eq!((site.motds(), site.calls(1).len()), (vec!["one".to_string(); 2], 0));
+}
+
+#[test]
+fn interrupt_names_the_revisions() {
+    let site = Site::staged(3);
+    site.write(MOTD, "two");
+    site.hook(1, "touch held; while [ -e hook ]; do sleep 0.05; done");
+    let mut command = site.command(&["--batch", "1"]);
+    let rollout = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    support::wait_for("the agent", || {
+        site.clients[1].host.root.path().join("bin/held").exists()
+    });
+    kill(Pid::from_raw(rollout.id() as i32), Signal::SIGTERM).unwrap();
+    let said = String::from_utf8(rollout.wait_with_output().unwrap().stderr).unwrap();
+    site.release(1);
+    for line in [
+        "127.0.0.2: revision 2\n",
+        "127.0.0.3: revision 2 is withdrawn",
+        "127.0.0.4: revision 1",
+    ] {
+        assert!(said.contains(line), "{said}");
+    }
+    assert_eq!(site.motds(), ["two", "one", "one"]);
 }
 
 #[test]

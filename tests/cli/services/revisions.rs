@@ -9,13 +9,13 @@ use dsau::sys::Paths;
 
 use super::*;
 
-const TREE: &str = "var/opt/dsau/cfengine_master";
+pub(super) const TREE: &str = "var/opt/dsau/cfengine_master";
 
-fn master(client: &Client) -> Master {
+pub(super) fn master(client: &Client) -> Master {
     Master::single(&Paths::under(client.root()))
 }
 
-fn golden(client: &Client, name: &str, content: Option<&str>) {
+pub(super) fn golden(client: &Client, name: &str, content: Option<&str>) {
     let path = client.root().join(TREE).join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     match content {
@@ -26,7 +26,7 @@ fn golden(client: &Client, name: &str, content: Option<&str>) {
 }
 
 /// A master that copies its class directories to W/etc; a.conf is as it was.
-fn staged(rules: &str) -> Client {
+pub(super) fn staged(rules: &str) -> Client {
     let client = client("");
     let files = client.root().join(TREE).join("master_files");
     policy(
@@ -47,7 +47,7 @@ fn staged(rules: &str) -> Client {
 }
 
 /// Freezes the tree, and runs the agent with it. Returns the number of the revision.
-fn push(client: &Client, trial: Option<Duration>, run: impl FnOnce()) -> String {
+pub(super) fn push(client: &Client, trial: Option<Duration>, run: impl FnOnce()) -> String {
     let master = master(client);
     let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
@@ -56,18 +56,21 @@ fn push(client: &Client, trial: Option<Duration>, run: impl FnOnce()) -> String 
     let revision = log
         .revision(log.record(lock.entry(), &frozen).unwrap(), &frozen)
         .unwrap();
+    drop(log);
+    let plan = staging.plan_push((&revision, &frozen), revision.number, None).unwrap();
     match trial {
-        Some(timeout) => staging
-            .try_out(&revision, &[&HostFacts::detect().full], timeout)
-            .unwrap(),
-        None => staging.assign(&revision, None).unwrap(),
+        Some(timeout) => {
+            staging.begin_rollout(&plan).unwrap();
+            staging.try_out(&plan, &[&HostFacts::detect().full], timeout).unwrap()
+        }
+        None => staging.commit(&plan).unwrap(),
     }
     run();
     revision.number.to_string()
 }
 
-fn is_pending(client: &Client) -> bool {
-    client.work().join("state").join(dsau::agent::confirm::STATE).exists()
+pub(super) fn is_pending(client: &Client) -> bool {
+    dsau::agent::trial::is_pending(&client.work().join("state"))
 }
 
 #[test]
@@ -193,7 +196,14 @@ fn candidate_needs_a_dry_run() {
     let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
     let frozen = staging.freeze().unwrap();
-    let id = staging.offer(&frozen).unwrap();
+    let id = frozen.id();
+    let candidate = dsau::fsx::Revision {
+        id: id.clone(),
+        ..Default::default()
+    };
+    let mut plan = staging.plan_push((&candidate, &frozen), 0, None).unwrap();
+    plan.candidate = Some(frozen);
+    staging.offer(&plan).unwrap();
     assert_ran(&client.run(&["-n", "--diff", "--candidate", &id]), 0, "+draft");
     assert_eq!(client.run(&["-K", "--candidate", &id]).status, 1);
     assert_eq!(client.read("etc/a.conf"), "old\n");

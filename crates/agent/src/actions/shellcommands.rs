@@ -91,7 +91,8 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.define_all(job, "define");
         }
         owed_commands::announce(run, std::slice::from_ref(job));
-        if let Err(error) = run.effects.state.trial.note_command(&job.object, &command) {
+        let triggers = owed_commands::triggers_of(run, &job.rule);
+        if let Err(error) = run.effects.state.trial.note_command(&job.object, &command, &triggers) {
             run.effects.report.error(error);
         }
     }

@@ -201,6 +201,12 @@ impl Effects<'_> {
                 self.show(path, lines);
             }
             if let Some(held) = changed {
+                // chown(2) clears them.
+                if self.state.trial.is_open() && matches!(held.attribute("security.capability"), Ok(Some(_))) {
+                    self.state
+                        .trial
+                        .note_irreversible(|| format!("{shown}: the loss of its capabilities"));
+                }
                 let begun = noted.insert(self.undo().record_perms(meta, path));
                 let done = begun.check().and_then(|()| held.chown(uid, gid));
                 self.undo().finish_perms(begun, held.meta());

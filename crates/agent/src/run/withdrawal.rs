@@ -17,10 +17,24 @@ impl Run<'_> {
     /// Lets the rules react to the files that a withdrawal has restored, as they do to those that they change. To be called before
     /// the first rule of the main phase, or when that phase is the first to reach the master.
     pub fn follow_withdrawal(&mut self) {
+        if !self.query.options.applies_revision() {
+            return;
+        }
         if self.query.options.dry_run {
             return self.plan_withdrawal();
         }
-        let undo = self.effects.state.undo();
+        let (undo, options) = (self.effects.state.undo(), self.query.options);
+        if !self.effects.dry
+            && let Err(error) = self
+                .effects
+                .state
+                .trial
+                .continue_last(&self.query.paths.state(), &undo, options)
+        {
+            self.effects
+                .report
+                .error(format_args!("Cannot record the changes of this revision: {error}"));
+        }
         for class in self.effects.state.trial.begin_main(&undo) {
             self.define(class.as_bstr());
             self.effects.state.triggers.classes.insert(class);

@@ -100,7 +100,7 @@ impl Schedule {
         let effects = &mut run.effects;
         let key = || RunState::key(run.query.phase, action.name, job);
         effects.state.undo().set_cause(key);
-        effects.state.trial.begin_promise(key);
+        effects.state.trial.begin_promise(key, is_routine(job));
         effects.report.forget_heard();
         effects.report.doing(&RunState::shown(action.operator, job));
         let begun = OpenPromise {
@@ -177,8 +177,17 @@ fn note_unchecked(run: &mut Run<'_>, action: &str, job: &Job) {
     }
 }
 
+/// Whether the action of a promise makes changes on any ordinary day.
+fn is_routine(job: &Job) -> bool {
+    use Section::{Alerts, Disable, Methods, Processes, ShellCommands, Tidy};
+    matches!(
+        job.rule.section,
+        Alerts | Disable | Methods | Processes | ShellCommands | Tidy
+    )
+}
+
 fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise) {
-    if run.effects.state.trial.revision().is_none() && begun.objects.failed == 0 {
+    if !run.effects.state.trial.is_open() && begun.objects.failed == 0 {
         return;
     }
     let is_command = job.rule.section == Section::ShellCommands;
@@ -191,7 +200,14 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise) {
         outcome: begun.outcome(),
         // A command that has failed has run, too.
         is_irreversible: !begun.is_reversible && (begun.objects.repaired > 0 || is_command && begun.objects.failed > 0),
-        is_triggered: owed_commands::is_triggered(run, &job.rule),
+        has_changed: begun.objects.repaired > 0 && run.query.phase == Phase::Main,
+        is_routine: is_routine(job),
+        triggers: owed_commands::triggers_of(run, &job.rule),
+        defined: if begun.objects.repaired > 0 {
+            run.query.class_list(job, "define")
+        } else {
+            Vec::new()
+        },
     };
     run.effects.state.trial.end_promise(&end);
 }

@@ -120,6 +120,7 @@ pub fn activate(
     if !status.installed {
         // Its unit file was removed, or reverted.
         if status.running && (change == Some(Change::Unit) || !spec.running) {
+            begin(status);
             manager
                 .perform(Step::Stop)
                 .map_err(|failed| Failure::Step(Step::Stop, failed))?;

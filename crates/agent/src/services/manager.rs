@@ -12,6 +12,8 @@ pub struct Status {
     pub can_reload: bool,
     /// A unit file differs from what systemd has loaded.
     pub is_stale: bool,
+    /// The status is that of a socket, which starts the service on demand.
+    pub is_on_demand: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -69,6 +71,11 @@ pub trait Manager {
 
     /// Reads changed unit files.
     fn reload_units(&mut self) -> Result<(), Failed> {
+        Ok(())
+    }
+
+    /// Removes the links that start a service whose start script no longer exists.
+    fn forget_if_removed(&mut self) -> Result<(), Failed> {
         Ok(())
     }
 

@@ -12,6 +12,8 @@ use dsau_base::sys::Paths;
 pub struct Script {
     /// The name and the path of the script; none if it is not installed.
     script: Option<(String, PathBuf)>,
+    /// As the rule has it.
+    name: String,
     paths: Paths,
     timeout: Duration,
 }
@@ -22,6 +24,7 @@ impl Script {
         let mut scripts = spec.names().into_iter().map(|name| (name.to_string(), dir.join(name)));
         Script {
             script: scripts.find(|(_, path)| path.is_file()),
+            name: spec.name.clone(),
             paths: paths.clone(),
             timeout: spec.timeout,
         }
@@ -78,8 +81,15 @@ impl Manager for Script {
             running,
             enabled: self.is_enabled(name),
             can_reload: true,
-            is_stale: false,
+            ..Status::default()
         })
+    }
+
+    fn forget_if_removed(&mut self) -> Result<(), Failed> {
+        match self.tool("update-rc.d").filter(|_| self.script.is_none()) {
+            Some(tool) => self.call(&tool, &[&self.name, "remove"]),
+            None => Ok(()),
+        }
     }
 
     fn perform(&mut self, step: Step) -> Result<(), Failed> {

@@ -78,6 +78,17 @@ impl Spec {
         self.names().into_iter().flat_map(both).collect()
     }
 
+    /// The same state for each socket that may start it on demand, without checks.
+    pub fn sockets(&self) -> Vec<Spec> {
+        let socket = |name| Spec {
+            name: format!("{name}.socket"),
+            validate: Vec::new(),
+            health: Vec::new(),
+            ..self.clone()
+        };
+        self.names().into_iter().map(socket).collect()
+    }
+
     /// Its unit files and their drop-in directories, which are always watched.
     fn unit_files(&self, paths: &Paths) -> Vec<PathBuf> {
         let mut units = self.units();

@@ -157,6 +157,7 @@ impl Manager for Systemd {
             // On SIGHUP, sshd loses a socket that it got from systemd, and exits.
             can_reload: self.service.can_reload && self.service.is_active() && !(self.is_sshd && has_socket),
             is_stale: self.service.is_stale || unit.is_stale,
+            is_on_demand: self.activating_socket().is_some(),
         })
     }
 

@@ -97,8 +97,14 @@ impl Generations {
             }
         };
         let service = |(key, (spec, before))| {
-            let applies = true;
-            (key, Service { spec, applies, before })
+            (
+                key,
+                Service {
+                    applies: true,
+                    before,
+                    ..Service::of(spec)
+                },
+            )
         };
         let record = Record {
             services: pending.services.into_iter().map(service).collect(),

@@ -8,12 +8,17 @@
 //! | `record` | what a generation has done besides changing files |
 //! | `stack` | the generations on the disk, their lock and their limits |
 //! | `import` | the trial of version 0.3 |
-//! | `session` | a run's part in its generation: [`Trial`] |
+//! | `session` | what a run records in its generation: [`Trial`] |
+//! | `open` | the beginning and the end of that |
 //! | `withdraw` | reverting generations |
+//! | `files`, `goals` | their files; their services |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
 mod confirm;
+mod files;
+mod goals;
 mod import;
+mod open;
 mod record;
 mod session;
 mod stack;
@@ -21,8 +26,9 @@ mod state;
 mod withdraw;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
+pub(crate) use open::resume;
 pub use session::RevisionOutcome;
-pub(crate) use session::{Entered, PromiseEnd, Trial, resume};
+pub(crate) use session::{Entered, PromiseEnd, Trial};
 pub(crate) use stack::has_revision;
 pub use stack::{Leftovers, is_pending};
 pub use withdraw::Withdrawal;

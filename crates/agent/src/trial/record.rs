@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bstr::BString;
+use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
-use crate::services::Spec;
+use crate::event::program_of;
+use crate::services::{Change, Spec};
 use dsau_base::sys::process::{Argv, Command};
 
+/// The objection until a run has ended.
+pub(super) const INTERRUPTED: &str = "its run was interrupted";
 /// The limit of a repeated command that has none of its own.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -22,6 +25,10 @@ pub(super) struct Record {
     pub commands: Vec<SavedCommand>,
     /// The classes that its changes defined, escaped. The run after a revert has them too.
     pub classes: BTreeSet<String>,
+    /// For some of these classes: the files whose changes defined them.
+    pub sources: BTreeMap<String, BTreeSet<PathBuf>>,
+    /// A change has triggered a `processes` rule.
+    pub has_triggered_processes: bool,
     /// What a revert does not take back: `packages nginx`.
     pub irreversible: BTreeSet<String>,
     /// A run has gone through the whole policy.
@@ -42,6 +49,19 @@ pub(super) struct Record {
     pub objection: Option<String>,
     /// The policy files that the update phase of its first run covered.
     pub fetched: BTreeSet<PathBuf>,
+    /// Set once its files are reverted.
+    pub reverted: Option<Reverted>,
+}
+
+/// What is still to be done for a generation whose files are reverted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Reverted {
+    /// One line for each thing that was not undone.
+    pub remains: Vec<String>,
+    /// What has changed for each service.
+    pub services: BTreeMap<String, Change>,
+    /// The classes whose files were restored.
+    pub classes: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,6 +71,9 @@ pub(super) struct Service {
     pub applies: bool,
     /// Whether it was running and enabled before the generation acted on it; `None` if it has not.
     pub before: Option<(bool, Option<bool>)>,
+    /// It was its socket that did.
+    #[serde(default)]
+    pub was_on_demand: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -65,10 +88,13 @@ pub(super) struct SavedCommand {
     chroot: Option<PathBuf>,
     #[serde(default)]
     background: bool,
+    /// The classes that triggered it; empty if they are not known.
+    #[serde(default)]
+    triggers: BTreeSet<String>,
 }
 
 impl SavedCommand {
-    pub fn of(line: &[u8], command: &Command) -> SavedCommand {
+    pub fn of(line: &[u8], command: &Command, triggers: BTreeSet<String>) -> SavedCommand {
         SavedCommand {
             line: line.to_vec(),
             shell: matches!(command.argv, Argv::Shell(_)),
@@ -79,7 +105,16 @@ impl SavedCommand {
             chdir: command.chdir.clone(),
             chroot: command.chroot.clone(),
             background: command.background,
+            triggers,
         }
+    }
+
+    pub fn program(&self) -> String {
+        program_of(&self.line.to_str_lossy()).to_string()
+    }
+
+    pub fn is_triggered(&self, classes: &BTreeSet<String>) -> bool {
+        self.triggers.is_empty() || !self.triggers.is_disjoint(classes)
     }
 
     pub fn command(&self) -> Command {
@@ -99,6 +134,16 @@ impl SavedCommand {
 }
 
 impl Record {
+    pub fn is_interrupted(&self) -> bool {
+        self.objection.as_deref() == Some(INTERRUPTED)
+    }
+
+    /// Its classes without those whose files all stay. A command that set up a new directory, too, must not run again.
+    pub fn classes_restored(&self, staying: &BTreeSet<PathBuf>) -> BTreeSet<String> {
+        let is_restored = |class: &&String| self.sources.get(*class).is_none_or(|files| !files.is_subset(staying));
+        self.classes.iter().filter(is_restored).cloned().collect()
+    }
+
     /// The record with which the next generation begins.
     pub fn successor(&self) -> Record {
         /// Older digests are dropped beyond that.
@@ -108,6 +153,8 @@ impl Record {
         inherited.extend(self.inherited.iter().take(room));
         Record {
             inherited,
+            // A lock may keep one from running.
+            failing: self.failing.clone(),
             failed_before: self.is_applied.then(|| self.failing.clone()),
             ..Record::default()
         }
@@ -115,6 +162,15 @@ impl Record {
 }
 
 impl Service {
+    pub fn of(spec: Spec) -> Service {
+        Service {
+            spec,
+            applies: false,
+            before: None,
+            was_on_demand: false,
+        }
+    }
+
     /// Whether the generation has started or reloaded it.
     pub fn is_loaded(&self) -> bool {
         self.before.is_some() && self.spec.running

@@ -7,27 +7,24 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
-use super::record::{Record, SavedCommand, Service};
-use super::stack::{FollowUp, Generation, Generations, Leftovers, Stack, generation_of, is_pending};
-use super::state::{Event, State};
-use super::withdraw::save_ledgers;
+use super::open::Open;
+use super::record::{SavedCommand, Service};
+use super::stack::{FollowUp, Generations, Leftovers};
 use crate::options::RunOptions;
 use crate::outcome::PromiseOutcome;
 use crate::services::{Spec, Status};
-use crate::undo::{Journal, Undo};
+use crate::undo::Undo;
 use dsau_base::sys::Paths;
-use dsau_base::sys::process::{self, Argv, Command};
+use dsau_base::sys::process::Command;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::key_of;
 
-/// Runs whose changes one journal records.
-const MAX_RUNS: usize = 50;
 /// Promises whose digests a record keeps.
 const MAX_PROMISES: usize = 200_000;
+/// Files that a record names for each promise that defines classes.
+const MAX_SOURCES: usize = 20;
 /// Irreversible changes that a record names.
 const MAX_IRREVERSIBLE: usize = 100;
-/// The files in the inputs directory that have an effect by themselves.
-const EFFECTIVE_POLICY: [&str; 2] = ["update.conf", "cfservd.conf"];
 
 /// What a run may do with the revision that it is served.
 #[derive(Debug)]
@@ -51,7 +48,14 @@ pub struct PromiseEnd<'a> {
     pub outcome: PromiseOutcome,
     /// It has changed something that a revert does not take back.
     pub is_irreversible: bool,
-    pub is_triggered: bool,
+    /// The classes that changes have defined, and without which its rule would not hold.
+    pub triggers: Vec<BString>,
+    /// The classes of `define=`, if it has changed something.
+    pub defined: Vec<BString>,
+    /// It has changed something in the main phase.
+    pub has_changed: bool,
+    /// Its action makes changes on any ordinary day, as `tidy` does.
+    pub is_routine: bool,
 }
 
 /// What the master learns about the generations of a host.
@@ -61,6 +65,8 @@ pub struct RevisionOutcome {
     pub has_effect: bool,
     /// It has started or reloaded services.
     pub has_services: bool,
+    /// A confirmation is refused for any failure that the revision before did not have.
+    pub knows_earlier_failures: bool,
     pub leftovers: Vec<Leftovers>,
 }
 
@@ -70,7 +76,7 @@ pub struct Trial {
     /// The revision of the first staging server of this run.
     revision: Option<Revision>,
     open: Option<Open>,
-    /// The services that were watched before the revision was known.
+    /// The services that are watched, for a generation that begins later.
     watched: Vec<Spec>,
     /// The promises that have failed, with the digest of each.
     failures: Vec<(u64, String)>,
@@ -78,210 +84,36 @@ pub struct Trial {
     fetched: BTreeSet<PathBuf>,
 }
 
-#[derive(Debug)]
-struct Open {
-    generations: Generations,
-    generation: Generation,
-    journal: Journal,
-    record: Record,
-    /// The record as it is on the disk.
-    saved: Record,
-    follow_up: Option<FollowUp>,
-    /// The run holds the lock of the stack.
-    is_locked: bool,
-    /// The master has changed its own settings in the revision. A revert must not bring the old ones back.
-    is_amended: bool,
-    /// The changes of the current promise belong to the revision.
-    is_recording: bool,
-    ran_programs: bool,
-    objection: Option<String>,
-    /// [`Undo::changes`] when the main phase began.
-    changes_before: u64,
-}
-
 fn digest(key: &[u8]) -> u64 {
     let hash = blake3::hash(key);
     hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
-fn start_watchdog(program: &[BString]) -> io::Result<()> {
-    let command = Command {
-        background: true,
-        chdir: Some("/".into()),
-        ..Command::new(Argv::Direct([program, &["--await-confirm".into()]].concat()))
-    };
-    process::run(&command, &mut |_| ()).map(drop)
-}
-
-/// Starts a watchdog if a confirmation is pending. Several of them do no harm.
-pub fn resume(state: &Path, program: &[BString]) -> io::Result<()> {
-    if is_pending(state) {
-        start_watchdog(program)
-    } else {
-        Ok(())
-    }
-}
-
 impl Open {
-    /// `None`: a generation must be withdrawn first.
-    fn begin(state: &Path, revision: &Revision, options: &RunOptions) -> io::Result<Option<Open>> {
-        let generations = Generations::of(state);
-        let mut stack = generations.peek();
-        let is_current = |top: &Generation| {
-            (top.name, top.number, top.state) == (generation_of(revision), revision.number, State::Kept)
-                && top.id == revision.id
-        };
-        let is_settled = stack.generations.last().is_some_and(is_current) && stack.follow_up.is_none();
-        let is_locked = !is_settled || generations.has_old_state();
-        if is_locked {
-            stack = generations.open()?;
+    /// Records which files have defined the classes of a promise: its own, and those behind its triggers.
+    fn note_sources(&mut self, end: &PromiseEnd<'_>) {
+        let (recent, sources) = (self.journal.take_recent(), &mut self.record.sources);
+        if end.defined.is_empty() || recent.is_empty() && end.triggers.is_empty() {
+            return;
         }
-        if stack.clone().mark(&[], Some(revision)) > 0 {
-            return Ok(None);
+        let mut files: BTreeSet<PathBuf> = recent
+            .into_iter()
+            .filter(|path| !path.is_dir())
+            .take(MAX_SOURCES)
+            .collect();
+        for trigger in &end.triggers {
+            // The empty path never stays, so the class is defined again in any case.
+            files.extend(
+                sources
+                    .get(&key_of(trigger))
+                    .cloned()
+                    .unwrap_or_else(|| [PathBuf::new()].into()),
+            );
         }
-        let (before, mut is_amended) = (stack.clone(), false);
-        let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
-            Some(top) => {
-                is_amended = top.id != revision.id;
-                (top.name, top.number, top.id) = (generation_of(revision), revision.number, revision.id.clone());
-                top.state = top.state.after(Event::Served {
-                    timeout: revision.confirm_timeout,
-                    is_pushed: options.pushed,
-                });
-                top.clone()
-            }
-            None => Open::push(&generations, &mut stack, revision, options)?,
-        };
-        if stack != before {
-            generations.save(&stack)?;
+        files.extend((files.len() >= MAX_SOURCES).then(PathBuf::new));
+        for class in &end.defined {
+            sources.entry(key_of(class)).or_default().extend(files.iter().cloned());
         }
-        let (record, journal) = (generations.record(&generation), generations.journal(&generation));
-        if generation.state.is_on_trial() {
-            start_watchdog(&options.program)?;
-        } else {
-            journal.set_optional();
-        }
-        Ok(Some(Open {
-            generations,
-            generation,
-            journal,
-            saved: record.clone(),
-            record,
-            follow_up: stack.follow_up,
-            is_locked,
-            is_amended,
-            is_recording: false,
-            ran_programs: false,
-            objection: None,
-            changes_before: 0,
-        }))
-    }
-
-    fn push(
-        generations: &Generations,
-        stack: &mut Stack,
-        revision: &Revision,
-        options: &RunOptions,
-    ) -> io::Result<Generation> {
-        let name = generation_of(revision);
-        let has_expired = stack.leftovers.last().is_some_and(|last| last.generation == name);
-        if has_expired && revision.confirm_timeout.is_some() && !options.pushed {
-            return Err(io::Error::other("it was not confirmed in time and has been reverted"));
-        }
-        stack.leftovers.retain(|left| left.generation != name);
-        let earlier = stack.generations.last().map(|top| generations.record(top));
-        let generation = Generation {
-            slot: 0,
-            name,
-            number: revision.number,
-            id: revision.id.clone(),
-            state: State::first(revision.confirm_timeout),
-        };
-        let generation = generations.push(stack, generation)?;
-        save_ledgers(&generations.state, &generations.dir_of(&generation))?;
-        let record = Record {
-            objection: Some("its run was interrupted".into()),
-            ..earlier.unwrap_or_default().successor()
-        };
-        generations.save_record(&generation, &record)?;
-        Ok(generation)
-    }
-
-    /// Writes the record, if it has changed.
-    fn save(&mut self) -> io::Result<()> {
-        if self.record != self.saved {
-            let written = self.generations.save_record(&self.generation, &self.record);
-            written.inspect_err(|_| self.generations.set_incomplete(Some(&self.generation)))?;
-            self.saved = self.record.clone();
-        }
-        Ok(())
-    }
-
-    /// Whether the changes of a promise belong to the revision.
-    fn records(&self, promise: u64) -> bool {
-        let record = &self.record;
-        let is_old = record.inherited.contains(&promise) && !record.failing.contains(&promise);
-        !record.is_applied || !(is_old || record.settled.contains(&promise))
-    }
-
-    /// Whether what happens now may be a consequence of the revision.
-    fn is_affected(&self) -> bool {
-        self.is_recording || self.journal.is_touched()
-    }
-
-    fn watch(&mut self, spec: Spec) -> &mut Service {
-        let service = self.record.services.entry(spec.key().to_string());
-        let service = service.or_insert_with(|| Service {
-            spec: spec.clone(),
-            applies: false,
-            before: None,
-        });
-        service.spec = spec;
-        service
-    }
-
-    fn object(&mut self, objection: impl FnOnce() -> String) {
-        self.objection.get_or_insert_with(objection);
-    }
-
-    fn finish(&mut self, paths: &Paths, is_whole: bool, fetched: BTreeSet<PathBuf>) -> io::Result<()> {
-        let journaled = self.journal.finish(self.ran_programs);
-        if journaled.is_err() {
-            self.generations.set_incomplete(Some(&self.generation));
-        }
-        // A file that changes in every run must not fill the disk.
-        if self.journal.is_touched() && !self.is_locked && self.journal.size()?.0 > MAX_RUNS {
-            self.generations.set_incomplete(Some(&self.generation));
-            self.record.is_closed = true;
-        }
-        let (inputs, record) = (paths.inputs(), &mut self.record);
-        record.has_effect |= self.journal.has_touched(|path| match path.strip_prefix(&inputs) {
-            Ok(name) => EFFECTIVE_POLICY.iter().any(|effective| name == Path::new(effective)),
-            Err(_) => true,
-        });
-        record.is_applied |= is_whole;
-        record.objection = self.objection.take();
-        if record.fetched.is_empty() {
-            record.fetched = fetched;
-        }
-        let saved = self.save();
-        if self.is_locked {
-            let before = self.generations.lock()?;
-            let mut stack = before.clone();
-            if let Some(top) = stack
-                .generations
-                .last_mut()
-                .filter(|top| matches!(top.state, State::Running { .. }))
-            {
-                top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
-            }
-            stack.follow_up.take_if(|_| is_whole);
-            self.generations.trim(&mut stack)?;
-            if stack != before {
-                self.generations.save(&stack)?;
-            }
-        }
-        journaled.and(saved)
     }
 }
 
@@ -298,7 +130,7 @@ impl Trial {
     /// To be called before anything is copied from a revision; after an error nothing may be.
     pub fn enter(
         &mut self,
-        state: &Path,
+        paths: &Paths,
         revision: &Revision,
         undo: &Undo,
         options: &RunOptions,
@@ -306,17 +138,13 @@ impl Trial {
         if self.revision.is_some() {
             return Ok(Entered::Apply);
         }
+        // The server may name another generation than the one that the run has continued. An error has marked that as incomplete.
+        let _ = self.finish(paths, undo, false);
+        self.open = None;
+        let state = &paths.state();
         let entered = match Open::begin(state, revision, options) {
-            Ok(Some(mut open)) => {
-                for spec in self.watched.drain(..) {
-                    open.watch(spec);
-                }
-                open.is_recording = !open.record.is_applied;
-                open.journal.set_only_known(!open.is_recording);
-                if !open.is_amended && !open.record.is_closed {
-                    undo.attach(&open.journal);
-                }
-                self.open = Some(open);
+            Ok(Some(open)) => {
+                self.attach(open, undo);
                 Entered::Apply
             }
             Ok(None) => Entered::WithdrawFirst,
@@ -329,6 +157,34 @@ impl Trial {
         };
         self.revision = Some(revision.clone());
         Ok(entered)
+    }
+
+    fn attach(&mut self, mut open: Open, undo: &Undo) {
+        for spec in &self.watched {
+            open.watch(spec.clone());
+        }
+        open.is_recording = !open.record.is_applied;
+        open.journal.set_only_known(!open.is_recording);
+        if !open.is_amended && !open.record.is_closed {
+            undo.attach(&open.journal);
+        }
+        self.open = Some(open);
+    }
+
+    /// For a main phase that has not reached the master: its policy is that of the last generation.
+    pub fn continue_last(&mut self, state: &Path, undo: &Undo, options: &RunOptions) -> io::Result<()> {
+        if self.revision.is_none()
+            && let Some(last) = Generations::of(state).peek().generations.last()
+            && let Some(open) = Open::begin(state, &last.revision(), options)?
+        {
+            self.attach(open, undo);
+        }
+        Ok(())
+    }
+
+    /// Whether the run has a generation.
+    pub fn is_open(&self) -> bool {
+        self.open.is_some()
     }
 
     /// When the main phase begins. Returns the classes that the changes of a reverted generation had defined.
@@ -357,9 +213,10 @@ impl Trial {
     }
 
     /// Sets the promise that is carried out from now on, by its lock key.
-    pub fn begin_promise(&mut self, key: impl FnOnce() -> String) {
+    pub fn begin_promise(&mut self, key: impl FnOnce() -> String, is_routine: bool) {
         if let Some(open) = &mut self.open {
-            open.is_recording = open.records(digest(key().as_bytes()));
+            open.is_recording = open.records(digest(key().as_bytes()), is_routine);
+            open.journal.take_recent();
             open.journal.set_only_known(!open.is_recording);
         }
     }
@@ -370,14 +227,20 @@ impl Trial {
             self.failures.push((promise, title()));
         }
         let Some(open) = &mut self.open else { return };
-        let is_new = !open.record.inherited.contains(&promise);
-        if end.is_irreversible && (open.records(promise) || end.is_triggered && open.is_affected()) {
+        let (is_new, is_triggered) = (!open.record.inherited.contains(&promise), !end.triggers.is_empty());
+        open.note_sources(end);
+        open.record.has_effect |=
+            end.has_changed && open.records(promise, end.is_routine) && (is_new || !end.is_routine);
+        if end.is_irreversible && (open.records(promise, end.is_routine) || is_triggered && open.is_affected()) {
             open.ran_programs = true;
-            open.record.has_effect |= is_new || end.action != "shellcommands";
-            // A triggered command runs again after a revert.
-            let is_repeated = end.is_triggered && end.action == "shellcommands";
+            open.record.has_triggered_processes |= is_triggered && end.action == "processes";
+            // A reload that the earlier revision has, too, is undone by running it again.
+            let is_repeated = is_triggered && !is_new && end.action == "shellcommands";
             if !is_repeated && open.record.irreversible.len() < MAX_IRREVERSIBLE {
-                open.record.irreversible.insert(title());
+                // In case the run is killed. An error marks the generation as incomplete.
+                if open.record.irreversible.insert(title()) {
+                    let _ = open.save();
+                }
             }
         }
         match end.outcome {
@@ -397,7 +260,7 @@ impl Trial {
                     .is_some_and(|before| !before.contains(&promise))
                 {
                     open.object(|| format!("{} fails, and did not before", title()));
-                } else if end.is_triggered || open.journal.has_touched(names) {
+                } else if is_triggered || open.journal.has_touched(names) {
                     open.object(|| format!("{} fails after a change", title()));
                 }
             }
@@ -429,7 +292,6 @@ impl Trial {
     /// For a change that the journal does not have, although its action is reversible.
     pub fn note_irreversible(&mut self, what: impl FnOnce() -> String) {
         if let Some(open) = self.open.as_mut().filter(|open| open.is_recording) {
-            open.record.has_effect = true;
             if open.record.irreversible.len() < MAX_IRREVERSIBLE {
                 open.record.irreversible.insert(what());
             }
@@ -453,13 +315,10 @@ impl Trial {
 
     /// Before the files of a service change.
     pub fn watch_service(&mut self, spec: Spec) -> io::Result<()> {
-        match &mut self.open {
-            Some(open) => {
-                open.watch(spec);
-                open.save()
-            }
-            None => Ok(self.watched.push(spec)),
-        }
+        self.watched.push(spec.clone());
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.watch(spec);
+        open.save()
     }
 
     /// The rules of a service hold on this host.
@@ -477,7 +336,10 @@ impl Trial {
         open.record.has_effect = true;
         let service = open.watch(spec.clone());
         service.applies = true;
-        service.before.get_or_insert((status.running, status.enabled));
+        if service.before.is_none() {
+            service.before = Some((status.running, status.enabled));
+            service.was_on_demand = status.is_on_demand;
+        }
         open.save()
     }
 
@@ -489,11 +351,12 @@ impl Trial {
     }
 
     /// Before a command runs that a changed file has triggered.
-    pub fn note_command(&mut self, line: &[u8], command: &Command) -> io::Result<()> {
+    pub fn note_command(&mut self, line: &[u8], command: &Command, triggers: &[BString]) -> io::Result<()> {
         let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) else {
             return Ok(());
         };
-        let saved = SavedCommand::of(line, command);
+        let saved = SavedCommand::of(line, command, triggers.iter().map(|class| key_of(class)).collect());
+        open.record.classes.extend(triggers.iter().map(|class| key_of(class)));
         if !open.record.commands.contains(&saved) {
             open.record.commands.push(saved);
         }
@@ -537,6 +400,7 @@ impl Trial {
         Some(RevisionOutcome {
             has_effect: record.has_effect,
             has_services: record.services.values().any(Service::is_loaded),
+            knows_earlier_failures: record.failed_before.is_some(),
             leftovers,
         })
     }

@@ -81,6 +81,17 @@ pub(super) fn generation_of(revision: &Revision) -> u64 {
 }
 
 impl Generation {
+    /// As the master has served it.
+    pub fn revision(&self) -> Revision {
+        Revision {
+            number: self.number,
+            id: self.id.clone(),
+            confirm_timeout: self.state.timeout(),
+            generation: self.name,
+            withdrawn: Vec::new(),
+        }
+    }
+
     pub fn is(&self, revision: &Revision) -> bool {
         self.name == generation_of(revision) && (revision.generation != 0 || self.id == revision.id)
             || (self.number, &self.id) == (revision.number, &revision.id)
@@ -88,18 +99,18 @@ impl Generation {
 }
 
 impl Stack {
-    /// Marks the generations to revert: the withdrawn ones, those above the one that is served, and all above any of these. Returns
-    /// their number.
+    /// Marks the generations to revert: the withdrawn ones, one on trial that is no longer served, and all above these. Returns
+    /// their number. An older revision alone withdraws nothing: a host that the master fails to recognize is served one.
     pub fn mark(&mut self, withdrawn: &[u64], served: Option<&Revision>) -> usize {
         let withdrawn = [withdrawn, served.map_or(&[], |served| &served.withdrawn)].concat();
-        let (mut is_above, is_served) = (false, |one: &Generation| served.is_some_and(|served| one.is(served)));
+        let mut is_above = false;
         for generation in &mut self.generations {
             if is_above || withdrawn.contains(&generation.name) {
                 generation.state = generation.state.after(Event::Withdrawn);
-            } else if served.is_some() && !is_served(generation) {
+            } else if served.is_some_and(|served| !generation.is(served)) {
                 generation.state = generation.state.after(Event::Replaced);
             }
-            is_above = generation.state == State::Reverting || is_served(generation);
+            is_above = generation.state == State::Reverting;
         }
         let marked = self.generations.iter().filter(|one| one.state == State::Reverting);
         marked.count()
@@ -276,11 +287,7 @@ mod tests {
             1,
             "withdrawn and pushed again"
         );
-        assert_eq!(
-            marked(State::Kept, &[], Some((1, 0))),
-            2,
-            "a master without generations"
-        );
+        assert_eq!(marked(State::Kept, &[], Some((1, 10))), 0, "an older revision");
         assert_eq!(marked(trial, &[], Some((4, 40))), 1, "silence means revert");
         assert_eq!(marked(trial, &[], None), 0);
     }

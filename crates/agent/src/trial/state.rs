@@ -64,8 +64,16 @@ impl State {
         }
     }
 
+    /// `None` unless it is on trial.
+    pub fn timeout(self) -> Option<Duration> {
+        match self {
+            State::Running { timeout } | State::Waiting { timeout, .. } => Some(timeout),
+            State::Kept | State::Reverting => None,
+        }
+    }
+
     pub fn is_on_trial(self) -> bool {
-        matches!(self, State::Running { .. } | State::Waiting { .. })
+        self.timeout().is_some()
     }
 }
 

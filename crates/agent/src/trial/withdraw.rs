@@ -6,15 +6,15 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use bstr::ByteSlice;
-
-use super::record::{Record, SavedCommand, Service};
+use super::files::{RevertedFiles, is_shown, obstacle};
+use super::goals::{Goal, changes_for, goals};
+use super::record::{Record, Reverted, SavedCommand};
 use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::check;
-use crate::event::{ChangeKind, program_of};
+use crate::event::ChangeKind;
 use crate::services::{self, Change, Spec, Step, Watch};
-use crate::undo::{NetChange, ObjectState, Restored, Undo, Verdict};
+use crate::undo::{NetChange, Undo, Verdict};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
 
@@ -36,6 +36,8 @@ pub struct Withdrawal {
     pub remains: Vec<String>,
     /// Commands and services that fail with the restored files, each with the cause.
     pub failures: Vec<(String, String)>,
+    /// A daemon gets the restored files only by a `processes` rule, in a run of the earlier policy.
+    pub needs_run: bool,
 }
 
 /// Keeps the ledgers as they are before a generation. They are replaced, never written to, so a link is a copy.
@@ -71,106 +73,84 @@ pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&R
     revert_marked(paths, undo, &generations, stack)
 }
 
-/// The marked generations, the latest first, with what stays below them.
+/// The marked generations, the latest first, and their services.
 struct Marked {
     generations: Vec<(Generation, Record)>,
-    /// The record of the generation that the host returns to.
-    earlier: Record,
+    goals: BTreeMap<String, Goal>,
 }
 
 impl Marked {
     fn of(generations: &Generations, stack: &Stack) -> Marked {
         let (marked, kept): (Vec<_>, Vec<_>) = stack.generations.iter().partition(|one| one.state == State::Reverting);
         let with_record = |generation: &Generation| (generation.clone(), generations.record(generation));
+        let marked: Vec<_> = marked.into_iter().rev().map(with_record).collect();
+        let earlier = kept
+            .last()
+            .filter(|_| !marked.is_empty())
+            .map(|top| generations.record(top));
         Marked {
-            generations: marked.into_iter().rev().map(with_record).collect(),
-            earlier: kept.last().map(|top| generations.record(top)).unwrap_or_default(),
+            goals: goals(marked.iter().map(|(_, record)| record), &earlier.unwrap_or_default()),
+            generations: marked,
         }
     }
 
-    /// Each service with its latest rule and its earliest status.
-    fn services(&self) -> BTreeMap<&String, Service> {
-        let mut services = BTreeMap::<&String, Service>::new();
-        for (key, service) in self.generations.iter().flat_map(|(_, record)| &record.services) {
-            let known = services.entry(key).or_insert_with(|| service.clone());
-            known.before = service.before.or(known.before);
-        }
-        services
+    fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
+        let records = self.generations.iter().map(|(_, record)| record);
+        records.filter_map(|record| Some((record, record.reverted.as_ref()?)))
     }
 
+    /// The commands that a restored file triggers, each once.
     fn commands(&self) -> Vec<&SavedCommand> {
-        let mut commands = Vec::new();
-        for command in self.generations.iter().flat_map(|(_, record)| &record.commands) {
-            if !commands.contains(&command) {
-                commands.push(command);
+        let mut commands = Vec::<&SavedCommand>::new();
+        for (record, reverted) in self.reverted() {
+            for command in record
+                .commands
+                .iter()
+                .filter(|command| command.is_triggered(&reverted.classes))
+            {
+                if commands.iter().all(|known| known.line != command.line) {
+                    commands.push(command);
+                }
             }
         }
         commands
     }
 
-    /// What a service returns to: the state and the checks of its earlier rule, else the state that it had. The checks of a
-    /// withdrawn rule say nothing about the old files.
-    fn goal(&self, paths: &Paths, key: &str, service: &Service) -> Spec {
-        let mut spec = service.spec.clone();
-        (spec.validate, spec.health) = Default::default();
-        let earlier = self.earlier.services.get(key).filter(|earlier| earlier.applies);
-        let status = || services::manager_of(&spec, paths).status().ok();
-        let state = match (service.before, earlier) {
-            (Some(_), Some(earlier)) => Some((earlier.spec.running, Some(earlier.spec.enabled))),
-            (Some(before), None) => Some(before),
-            (None, _) => status().map(|status| (status.running, status.enabled)),
-        };
-        if let Some((running, enabled)) = state {
-            (spec.running, spec.enabled) = (running, enabled.unwrap_or(spec.enabled));
-        }
-        if let Some(Service { spec: earlier, .. }) = earlier {
-            (spec.validate, spec.health) = (earlier.validate.clone(), earlier.health.clone());
-            (spec.health_timeout, spec.settle) = (earlier.health_timeout, earlier.settle);
-            spec.restart |= earlier.restart;
-        }
-        spec
+    /// The services that need a step or a reload.
+    fn services(&self) -> impl Iterator<Item = (&Goal, Option<Change>)> {
+        self.goals.iter().filter_map(|(key, goal)| {
+            let change = self
+                .reverted()
+                .filter_map(|(_, reverted)| reverted.services.get(key))
+                .max();
+            (change.is_some() || goal.service.before.is_some()).then_some((goal, change.copied()))
+        })
     }
 }
 
-/// What a generation leaves whatever its files do.
-fn irreversible(generations: &Generations, generation: &Generation, record: &Record) -> Vec<String> {
-    let gap = format!(
-        "what revision {} added may remain: its journal is missing or incomplete",
-        generation.number
-    );
-    let gap = generations.is_incomplete(generation).then_some(gap);
-    gap.into_iter().chain(record.irreversible.iter().cloned()).collect()
-}
-
-/// Sorts the changes of a journal into those to revert, and the lines about those that stay. The backup of a file that stays is
-/// kept, because it has the old content.
-fn sort_out(paths: &Paths, changes: Vec<NetChange>, remains: &mut Vec<String>) -> Vec<NetChange> {
-    let (mut revertible, mut staying) = (Vec::new(), Vec::new());
-    for change in changes {
-        match change.verdict() {
-            // An object may still be moved by the revert of another one.
-            Ok(Verdict::Can | Verdict::Already) | Err(_) => revertible.push(change),
-            Ok(Verdict::Changed(why) | Verdict::Lost(why)) => {
-                if is_shown(paths, &change) {
-                    remains.push(format!("{}: {why}", change.path().display()));
-                }
-                staying.push(change);
-            }
+impl Reverted {
+    /// `staying` are the paths that are not restored, and `remains` the lines about them.
+    fn of(record: &Record, incomplete: Option<u64>, staying: &BTreeSet<PathBuf>, remains: Vec<String>) -> Reverted {
+        let classes = record.classes_restored(staying);
+        let gap = |number| format!("what revision {number} added may remain: its journal is missing or incomplete");
+        let killed = record
+            .is_interrupted()
+            .then(|| "the command or package at which its run was killed, if any".to_string());
+        let unrepeated = record.commands.iter().filter(|command| !command.is_triggered(&classes));
+        let mut programs = record.irreversible.clone();
+        programs.extend(unrepeated.map(|command| format!("shellcommands {}", command.program())));
+        Reverted {
+            remains: incomplete
+                .map(gap)
+                .into_iter()
+                .chain(killed)
+                .chain(programs)
+                .chain(remains)
+                .collect(),
+            services: BTreeMap::new(),
+            classes,
         }
     }
-    revertible.retain(|change| !(change.is_backup() && staying.iter().any(|stays| change.is_backup_of(stays))));
-    revertible
-}
-
-/// The next update phase fetches the policy in any case.
-fn is_shown(paths: &Paths, change: &NetChange) -> bool {
-    !change.is_backup() && !change.path().starts_with(paths.inputs())
-}
-
-/// Whether an attempt in the next run may succeed.
-fn is_transient(error: &io::Error) -> bool {
-    use io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-    matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem)
 }
 
 fn step_changes(spec: &Spec, steps: &[Step]) -> Vec<(String, ChangeKind)> {
@@ -181,26 +161,6 @@ fn step_changes(spec: &Spec, steps: &[Step]) -> Vec<(String, ChangeKind)> {
 }
 
 impl Withdrawal {
-    fn revert_files(&mut self, paths: &Paths, changes: Vec<NetChange>, remains: &mut Vec<String>) -> io::Result<()> {
-        for change in sort_out(paths, changes, remains) {
-            let path = change.path().display().to_string();
-            match change.revert() {
-                Err(error) if is_transient(&error) => {
-                    return Err(io::Error::new(error.kind(), format!("cannot revert {path}: {error}")));
-                }
-                _ if !is_shown(paths, &change) => {}
-                Ok(Restored::Already) => {}
-                Ok(Restored::Back) if *change.was() == ObjectState::Nothing => {
-                    self.changes.push((path, ChangeKind::Removed))
-                }
-                Ok(Restored::Back) => self.changes.push((path, ChangeKind::Reverted)),
-                Ok(Restored::Stays) => remains.push(format!("{path}: the directory is not empty")),
-                Err(error) => remains.push(format!("{path}: {error}")),
-            }
-        }
-        Ok(())
-    }
-
     /// A reload that fails stays owed.
     fn activate(&mut self, paths: &Paths, spec: &Spec, change: Option<Change>) -> io::Result<()> {
         let mut done = Vec::new();
@@ -212,16 +172,95 @@ impl Withdrawal {
         watch.lock()?;
         watch.update(|record| record.owed = record.owed.max(change))
     }
-}
 
-/// What has changed for a service. One that has loaded nothing of a generation needs no reload, unless a run was interrupted.
-fn change_for(paths: &Paths, service: &Service, journaled: &BTreeSet<PathBuf>) -> Option<Change> {
-    let scope = service.spec.scope(paths);
-    if service.spec.has_unit_file(paths, journaled) {
-        return Some(Change::Unit);
+    fn restore_service(&mut self, paths: &Paths, goal: &Goal, change: Option<Change>) -> io::Result<()> {
+        let spec = goal.spec(paths);
+        if goal.service.was_on_demand && spec.running {
+            let is_installed = |socket: &Spec| {
+                services::manager_of(socket, paths)
+                    .status()
+                    .is_ok_and(|status| status.installed)
+            };
+            if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
+                self.activate(paths, &socket, None)?;
+            }
+        }
+        self.activate(paths, &spec, change)?;
+        if goal.service.before.is_some()
+            && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
+        {
+            self.failures
+                .push((spec.name, format!("cannot remove its links {failed}")));
+        }
+        Ok(())
     }
-    let is_changed = service.before.is_some() && journaled.iter().any(|path| scope.contains(path));
-    is_changed.then_some(Change::Files)
+
+    /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
+    fn revert_files(
+        &mut self,
+        paths: &Paths,
+        undo: &Undo,
+        generations: &Generations,
+        marked: &mut Marked,
+    ) -> io::Result<()> {
+        for (generation, record) in marked
+            .generations
+            .iter_mut()
+            .filter(|(_, record)| record.reverted.is_none())
+        {
+            let changes = generations.journal(generation).net_changes(undo).unwrap_or_else(|_| {
+                generations.set_incomplete(Some(generation));
+                Vec::new()
+            });
+            let services = changes_for(paths, &marked.goals, &changes);
+            let files = RevertedFiles::of(paths, changes)?;
+            self.changes.extend(files.changes);
+            restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
+            let incomplete = generations.is_incomplete(generation).then_some(generation.number);
+            let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
+            record.reverted = Some(Reverted { services, ..reverted });
+            // Without room for this, the services are still restored.
+            let _ = generations.save_record(generation, record);
+        }
+        Ok(())
+    }
+
+    /// Takes the generations off the stack, and keeps what is left of each.
+    fn conclude(&mut self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
+        let failures = self
+            .failures
+            .iter()
+            .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
+        let (mut failures, at): (Vec<String>, _) = (failures.collect(), stack.leftovers.len());
+        for (generation, record) in marked.generations {
+            let mut remains = record.reverted.unwrap_or_default().remains;
+            self.revisions.push(generation.number);
+            self.remains.extend(remains.iter().cloned());
+            self.needs_run |= record.has_triggered_processes;
+            remains.splice(0..0, std::mem::take(&mut failures));
+            if remains.len() > MAX_REMAINS {
+                let more = remains.drain(MAX_REMAINS - 1..).count();
+                remains.push(format!("and {more} more"));
+            }
+            let leftovers = Leftovers {
+                generation: generation.name,
+                number: generation.number,
+                remains,
+                is_reported: false,
+            };
+            stack.leftovers.insert(at, leftovers);
+        }
+        stack
+            .leftovers
+            .drain(..stack.leftovers.len().saturating_sub(MAX_LEFTOVERS));
+        // What is left of an older revision cannot be told from the host's own files.
+        let first = stack.generations.first();
+        if first.is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first)) {
+            generations.set_incomplete(None);
+        }
+        stack.generations.retain(|one| one.state != State::Reverting);
+        generations.save(&stack)
+    }
 }
 
 pub(super) fn revert_marked(
@@ -230,88 +269,38 @@ pub(super) fn revert_marked(
     generations: &Generations,
     mut stack: Stack,
 ) -> io::Result<Withdrawal> {
-    let (marked, mut withdrawal) = (Marked::of(generations, &stack), Withdrawal::default());
+    let (mut marked, mut withdrawal) = (Marked::of(generations, &stack), Withdrawal::default());
     if marked.generations.is_empty() {
         return Ok(withdrawal);
     }
     // On a full disk the files are still reverted, which may free it.
     let _ = generations.save(&stack);
-    let services = marked.services();
-    let goals: Vec<(&Service, Spec)> = services
-        .iter()
-        .map(|(key, service)| (service, marked.goal(paths, key, service)))
-        .collect();
     // The revert may remove the start script or unit that is needed to stop a service.
-    for (_, goal) in goals
-        .iter()
-        .filter(|(service, goal)| service.before.is_some() && !goal.running)
-    {
-        withdrawal.activate(paths, goal, None)?;
+    let acted_on = marked.goals.values().filter(|goal| goal.service.before.is_some());
+    for spec in acted_on.map(|goal| goal.spec(paths)).filter(|spec| !spec.running) {
+        withdrawal.activate(paths, &spec, None)?;
     }
-    let (mut journaled, mut leftovers) = (BTreeSet::new(), Vec::new());
-    for (generation, record) in &marked.generations {
-        let changes = generations.journal(generation).net_changes(undo).unwrap_or_else(|_| {
-            generations.set_incomplete(Some(generation));
-            Vec::new()
-        });
-        journaled.extend(changes.iter().map(NetChange::path));
-        let mut remains = irreversible(generations, generation, record);
-        withdrawal.revert_files(paths, changes, &mut remains)?;
-        restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
-        withdrawal.revisions.push(generation.number);
-        withdrawal.remains.extend(remains.iter().cloned());
-        leftovers.push((generation, remains));
-    }
+    withdrawal.revert_files(paths, undo, generations, &mut marked)?;
     let follow_up = stack.follow_up.get_or_insert_default();
     follow_up.commands.clear();
-    for (_, record) in &marked.generations {
-        follow_up.classes.extend(record.classes.iter().cloned());
-    }
+    follow_up.classes.extend(
+        marked
+            .reverted()
+            .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
+    );
     for saved in marked.commands() {
-        let program = program_of(&saved.line.to_str_lossy()).to_string();
         match check::run(&saved.command()) {
             Ok(_) => {
                 follow_up.commands.insert(saved.line.clone());
-                withdrawal.changes.push((program, ChangeKind::Executed));
+                withdrawal.changes.push((saved.program(), ChangeKind::Executed));
             }
-            Err(failed) => withdrawal.failures.push((program, format!("failed {failed}"))),
+            Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
         }
     }
-    for (service, goal) in &goals {
-        let change = change_for(paths, service, &journaled);
-        if change.is_some() || service.before.is_some() {
-            withdrawal.activate(paths, goal, change)?;
-        }
+    for (goal, change) in marked.services() {
+        withdrawal.restore_service(paths, goal, change)?;
     }
-    if let Some((_, remains)) = leftovers.first_mut() {
-        let failures = withdrawal.failures.iter();
-        remains.extend(failures.map(|(object, cause)| format!("{object}, with the previous files: {cause}")));
-    }
-    for (generation, mut remains) in leftovers.into_iter().rev() {
-        if remains.len() > MAX_REMAINS {
-            let more = remains.drain(MAX_REMAINS - 1..).count();
-            remains.push(format!("and {more} more"));
-        }
-        stack.leftovers.push(Leftovers {
-            generation: generation.name,
-            number: generation.number,
-            remains,
-            is_reported: false,
-        });
-    }
-    stack
-        .leftovers
-        .drain(..stack.leftovers.len().saturating_sub(MAX_LEFTOVERS));
-    // What is left of an older revision cannot be told from the host's own files.
-    if stack
-        .generations
-        .first()
-        .is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first))
-    {
-        generations.set_incomplete(None);
-    }
-    stack.generations.retain(|one| one.state != State::Reverting);
-    generations.save(&stack)?;
+    withdrawal.conclude(generations, marked, stack)?;
     Ok(withdrawal)
 }
 
@@ -320,37 +309,42 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
     let generations = Generations::of(&paths.state());
     let mut stack = generations.peek();
     stack.mark(withdrawn, served);
-    let (marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
-    let (mut files, mut journaled) = (Vec::new(), BTreeSet::new());
-    for (generation, record) in &marked.generations {
-        let changes = generations.journal(generation).net_changes(&Undo::default());
-        // A file that a later generation has changed too is as that one found it by the time it is reverted.
-        let changes = changes.unwrap_or_default().into_iter();
-        let (again, first): (Vec<_>, Vec<_>) = changes.partition(|change| journaled.contains(&change.path()));
-        journaled.extend(first.iter().map(NetChange::path));
+    let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
+    let (mut files, mut restored) = (Vec::new(), BTreeSet::new());
+    for (generation, record) in &mut marked.generations {
+        let changes = generations
+            .journal(generation)
+            .net_changes(&Undo::default())
+            .unwrap_or_default();
+        let services = changes_for(paths, &marked.goals, &changes);
+        let (mut staying, mut remains) = (BTreeSet::new(), Vec::new());
+        for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
+            // What a later generation has changed too is as that one found it by the time it is reverted.
+            let is_again = restored.contains(&change.path());
+            if let Some(why) = obstacle(&change).filter(|_| !is_again) {
+                remains.push(format!("{}: {why}", change.path().display()));
+                staying.insert(change.path());
+            } else if is_again || !matches!(change.verdict(), Ok(Verdict::Already)) {
+                restored.insert(change.path());
+                files.push(change);
+            }
+        }
+        let incomplete = generations.is_incomplete(generation).then_some(generation.number);
+        let reverted = Reverted::of(record, incomplete, &staying, remains);
         withdrawal.revisions.push(generation.number);
-        withdrawal
-            .remains
-            .extend(irreversible(&generations, generation, record));
-        let mut first = sort_out(paths, first, &mut withdrawal.remains);
-        first.retain(|change| !matches!(change.verdict(), Ok(Verdict::Already)));
-        files.extend(again.into_iter().chain(first).filter(|change| is_shown(paths, change)));
+        withdrawal.remains.extend(reverted.remains.iter().cloned());
+        record.reverted = Some(Reverted { services, ..reverted });
     }
-    for saved in marked.commands() {
-        let program = program_of(&saved.line.to_str_lossy()).to_string();
-        withdrawal.changes.push((program, ChangeKind::Executed));
-    }
-    for (key, service) in marked.services() {
-        let (goal, change) = (
-            marked.goal(paths, key, &service),
-            change_for(paths, &service, &journaled),
-        );
-        if (change.is_some() || service.before.is_some())
-            && let Ok(status) = services::manager_of(&goal, paths).status()
-        {
+    let programs = marked.commands().into_iter().map(SavedCommand::program);
+    withdrawal
+        .changes
+        .extend(programs.map(|program| (program, ChangeKind::Executed)));
+    for (goal, change) in marked.services() {
+        let spec = goal.spec(paths);
+        if let Ok(status) = services::manager_of(&spec, paths).status() {
             withdrawal
                 .changes
-                .extend(step_changes(&goal, &services::plan(&goal, status, change)));
+                .extend(step_changes(&spec, &services::plan(&spec, status, change)));
         }
     }
     (withdrawal, files)

@@ -83,6 +83,8 @@ struct State {
     lock: Option<File>,
     /// The paths that this run changed, or would change in a dry run.
     touched: BTreeSet<PathBuf>,
+    /// Those of a revision since [`Journal::take_recent`].
+    recent: Vec<PathBuf>,
     /// The lock keys of the promises that changed them.
     causes: BTreeSet<String>,
     is_reverting: bool,
@@ -155,6 +157,13 @@ impl Journal {
         }
     }
 
+    /// The paths that the journal of a revision has recorded since the last call, without backups.
+    pub fn take_recent(&self) -> Vec<PathBuf> {
+        let mut recent = std::mem::take(&mut self.0.state.borrow_mut().recent);
+        recent.retain(|path| path.extension().is_none_or(|extension| extension != "cfsaved"));
+        recent
+    }
+
     /// Whether this run has changed a path for which `test` holds.
     pub fn has_touched(&self, test: impl Fn(&Path) -> bool) -> bool {
         self.0.state.borrow().touched.iter().any(|path| test(path))
@@ -199,6 +208,9 @@ impl Journal {
         let locked = self.lock();
         let mut state = self.0.state.borrow_mut();
         state.causes.insert(cause.to_string());
+        if matches!(*self.scope(), Scope::Everything) {
+            state.recent.push(path.to_path_buf());
+        }
         let (is_for_revision, is_optional) = (matches!(*self.scope(), Scope::Everything), state.is_optional);
         let log = state
             .log

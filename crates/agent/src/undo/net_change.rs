@@ -1,26 +1,30 @@
 //! The net effect of a journal on each object: its state before the first change, and after the last one. A revision is
 //! reverted by these, so that no state in between appears again, and an object that somebody has changed since stays.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use bstr::{BString, ByteSlice};
+use bstr::BString;
 
 use super::compare::differs;
-use super::record::{After, LogLine, ObjectChange, ObjectState, OldContent, RunRecord};
+use super::record::{After, FileState, LogLine, ObjectChange, ObjectState, OldContent, Perms, RunRecord};
 use super::{Journal, Restore, Restored, Undo, Verdict, hex, path_of};
 use dsau_transfer::fsx::{Place, digest_of};
 
 const BACKUP_SUFFIX: &[u8] = b".cfsaved";
+/// The largest file that is read only because its owner has changed.
+const MAX_OWNED: u64 = 1 << 20;
 
 /// What all runs in a journal have done to one object.
 pub struct NetChange {
     change: ObjectChange,
     /// The log that has the old content.
     log: Rc<Restore>,
+    /// Somebody has changed the file between two runs, and the later one has built on that.
+    has_foreign_content: bool,
 }
 
 impl NetChange {
@@ -47,23 +51,71 @@ impl NetChange {
         self.change.path.ends_with(BACKUP_SUFFIX) && self.change.after == After::Unknown
     }
 
-    /// Whether it is a backup of another object.
-    pub fn is_backup_of(&self, other: &NetChange) -> bool {
-        let rest = self.change.path.strip_prefix(other.change.path.as_bytes());
-        self.is_backup()
-            && rest.is_some_and(|rest| rest == BACKUP_SUFFIX || rest.starts_with(b"_") && !rest.contains(&b'/'))
+    /// Whether the object is a backup, or had no name before.
+    pub fn is_new_name(&self) -> bool {
+        self.is_backup() || self.change.was == ObjectState::Nothing
     }
 
-    /// A change whose end is not in the log is the agent's own.
+    /// Size and digest of the old content, unless it is empty.
+    pub fn old_identity(&self) -> Option<(u64, String)> {
+        let content = self.old_content()?;
+        let size = content.metadata().ok()?.len();
+        (size > 0).then_some((size, hex(&digest_of(content).ok()?)))
+    }
+
+    /// Whether the object is now a file with one of these contents.
+    pub fn holds_any(&self, contents: &BTreeSet<(u64, String)>) -> bool {
+        let is_of_size = |size: &u64| contents.iter().any(|(known, _)| known == size);
+        let size = (!contents.is_empty())
+            .then(|| self.path().symlink_metadata().ok())
+            .flatten();
+        let size = size.map(|meta| meta.len()).filter(is_of_size);
+        size.and_then(|size| Some((size, self.digest_now()?)))
+            .is_some_and(|now| contents.contains(&now))
+    }
+
+    fn digest_now(&self) -> Option<String> {
+        let place = Place::of(&self.path()).ok()?;
+        Some(hex(&digest_of(place.dir.read(place.name()).ok()?).ok()?))
+    }
+
+    /// Whether a difference from what the log has is the agent's own: the end of the change is not in the log, or the revert of a
+    /// later revision has put the same file there anew.
+    fn is_own_difference(&self) -> bool {
+        let After::Is(ObjectState::File(left)) = &self.change.after else {
+            return self.change.after == After::Unknown;
+        };
+        let now = || Place::of(&self.path()).and_then(|place| place.look()).ok().flatten();
+        self.change.rights
+            && self.change.was.rights().is_some_and(|was| was.mode & 0o6000 == 0)
+            && now().is_some_and(|now| Perms::of(&now) == left.rights)
+            && left.digest.is_some()
+            && left.digest == self.digest_now()
+    }
+
     pub fn verdict(&self) -> io::Result<Verdict> {
         Ok(match self.log.look(&self.change)? {
-            Verdict::Changed(_) if self.change.after == After::Unknown => Verdict::Can,
+            Verdict::Changed(_) if self.is_own_difference() => Verdict::Can,
+            Verdict::Can if self.has_foreign_content => Verdict::Changed("its content was changed".into()),
             verdict => verdict,
         })
     }
 
     pub fn revert(&self) -> io::Result<Restored> {
-        self.log.put(&self.change, self.change.after == After::Unknown)
+        self.log.put(&self.change, self.is_own_difference())
+    }
+
+    /// Adds the change of a later run. What somebody wrote to the file between the two may still be in it, unless that run has
+    /// restored the content that the earlier one left.
+    fn follow(&mut self, later: ObjectChange, log: &Rc<Restore>) {
+        if self.change.rights && !later.rights {
+            self.log = Rc::clone(log);
+        } else if !later.rights && !self.is_backup() && matches!(later.was, ObjectState::File(_)) {
+            let left = self.change.after.digest();
+            let found = || Some(hex(&digest_of(log.old_content(&later)?).ok()?));
+            self.has_foreign_content |= left.is_some() && left != later.after.digest() && left != found().as_deref();
+        }
+        self.change.followed_by(later);
     }
 }
 
@@ -79,13 +131,14 @@ impl Journal {
                 let at = *places.entry(change.path.clone()).or_insert(all.len());
                 let Some(net) = all.get_mut(at) else {
                     let log = Rc::clone(&log);
-                    all.push(NetChange { change, log });
+                    all.push(NetChange {
+                        change,
+                        log,
+                        has_foreign_content: false,
+                    });
                     continue;
                 };
-                if net.change.rights && !change.rights {
-                    net.log = Rc::clone(&log);
-                }
-                net.change.followed_by(change);
+                net.follow(change, &log);
             }
         }
         all.reverse();
@@ -103,7 +156,13 @@ impl Journal {
                 continue;
             };
             log.write(false, |open| {
-                let n = open.was(&path_of(&change.path), false, is.clone(), OldContent::Whole, None);
+                let n = open.was(
+                    &path_of(&change.path),
+                    change.rights,
+                    is.clone(),
+                    OldContent::Whole,
+                    None,
+                );
                 open.line(&LogLine::Is { n, is });
                 Ok(n)
             });
@@ -116,7 +175,10 @@ impl Journal {
 /// The state of an object, unless the log has it already.
 fn final_state(change: &ObjectChange, may_differ: bool) -> io::Result<Option<ObjectState>> {
     let lacks_digest = matches!(&change.after, After::Is(ObjectState::File(file)) if file.digest.is_none());
-    if change.rights || change.after == After::Unknown || !(lacks_digest || may_differ) {
+    if change.rights {
+        return with_digest(change);
+    }
+    if change.after == After::Unknown || !(lacks_digest || may_differ) {
         return Ok(None);
     }
     let place = Place::of(&path_of(&change.path))?;
@@ -133,4 +195,18 @@ fn final_state(change: &ObjectChange, may_differ: bool) -> io::Result<Option<Obj
         file.digest = Some(hex(&digest_of(place.dir.read(place.name())?)?));
     }
     Ok(Some(state))
+}
+
+/// For a new owner: the old one gets the file back only with this content.
+fn with_digest(change: &ObjectChange) -> io::Result<Option<ObjectState>> {
+    let (ObjectState::File(was), After::Is(ObjectState::File(left))) = (&change.was, &change.after) else {
+        return Ok(None);
+    };
+    if (was.rights.uid, was.rights.gid) == (left.rights.uid, left.rights.gid) || left.size > MAX_OWNED {
+        return Ok(None);
+    }
+    let place = Place::of(&path_of(&change.path))?;
+    let digest = Some(hex(&digest_of(place.dir.read(place.name())?)?));
+    let is_unchanged = place.look()?.is_some_and(|now| FileState::of(&now).stamp == left.stamp);
+    Ok(is_unchanged.then(|| ObjectState::File(FileState { digest, ..left.clone() })))
 }

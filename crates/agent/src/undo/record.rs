@@ -44,6 +44,9 @@ pub struct FileState {
     /// blake3 of the content, where it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// It has other names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_linked: bool,
 }
 
 /// What has a name.
@@ -159,6 +162,7 @@ impl FileState {
             size: meta.size(),
             stamp: (device, inode, short(meta.mtime()), short(meta.ctime())),
             digest: None,
+            is_linked: meta.nlink() > 1,
         }
     }
 
@@ -271,12 +275,35 @@ impl RunRecord {
     }
 }
 
+impl After {
+    /// That of the content of a file, where it is known.
+    pub(super) fn digest(&self) -> Option<&str> {
+        match self {
+            After::Is(ObjectState::File(file)) => file.digest.as_deref(),
+            After::Expected(will) => Some(&will.digest),
+            After::Is(_) | After::Unknown => None,
+        }
+    }
+}
+
 impl ObjectChange {
-    /// Adds a change of a later run.
+    /// Adds a change of a later run. One of mode or owner says nothing about the content, which somebody may have changed between.
     pub(super) fn followed_by(&mut self, later: ObjectChange) {
-        self.again(later.rights, later.was, later.keep, later.after.clone());
-        if let After::Is(is) = later.after {
-            self.became(is);
+        let rights = match &later.after {
+            After::Is(is) => is.rights().filter(|_| later.rights),
+            _ => None,
+        };
+        match (&mut self.after, rights) {
+            (After::Is(ObjectState::File(file)), Some(rights)) if !self.rights => file.rights = rights,
+            (After::Expected(will), Some(Perms { mode, uid, gid })) => {
+                (will.mode, will.uid, will.gid) = (Some(mode), Some(uid), Some(gid))
+            }
+            _ => {
+                self.again(later.rights, later.was, later.keep, later.after.clone());
+                if let After::Is(_) = later.after {
+                    self.after = later.after;
+                }
+            }
         }
     }
 
@@ -286,8 +313,14 @@ impl ObjectChange {
             let own = self.was.rights();
             self.was = was;
             self.keep = keep;
-            if let (ObjectState::File(plain), Some(own)) = (&mut self.was, own) {
-                plain.rights = own;
+            if let (
+                ObjectState::File(FileState { rights, .. })
+                | ObjectState::Dir(rights)
+                | ObjectState::Link { rights, .. },
+                Some(own),
+            ) = (&mut self.was, own)
+            {
+                *rights = own;
             }
         }
         self.rights &= rights;

@@ -132,6 +132,12 @@ impl Restore {
     fn put_object(&self, change: &ObjectChange, place: &Place, now: Option<&Meta>) -> io::Result<Restored> {
         let (dir, name) = (&place.dir, place.name());
         let in_the_way = now.is_some_and(Meta::is_dir);
+        let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
+            || matches!(change.keep, OldContent::Moved(_));
+        if in_the_way && needs_name {
+            dir.rmdir(name)
+                .map_err(|_| io::Error::other("a directory is in the way"))?;
+        }
         match &change.was {
             ObjectState::Nothing => match now {
                 None => return Ok(Restored::Already),
@@ -147,17 +153,17 @@ impl Restore {
                 };
                 content::fresh(&self.dir, number, plain, dir)?.commit(name, &content::wanted(plain), None)?;
             }
-            ObjectState::Link { .. } if in_the_way => return Err(io::Error::other("a directory is in the way")),
             ObjectState::Link { target, rights } => {
                 place_symlink(dir, name, bytes(target).as_bstr())?;
                 restore_owner(dir, name, *rights)?;
             }
             ObjectState::Dir(rights) => {
                 if let OldContent::Moved(to) = &change.keep {
-                    if now.is_some() {
+                    if now.is_some() && !in_the_way {
                         dir.unlink(name)?;
                     }
-                    return self.move_back(place, &bytes(to));
+                    self.move_back(place, &bytes(to))?;
+                    return restore_owner(dir, name, *rights).map(|()| Restored::Back);
                 }
                 if !in_the_way {
                     if now.is_some() {
@@ -173,7 +179,7 @@ impl Restore {
     }
 
     /// A directory that was renamed gets its old name back.
-    fn move_back(&self, place: &Place, from: &BString) -> io::Result<Restored> {
+    fn move_back(&self, place: &Place, from: &BString) -> io::Result<()> {
         let from = Place::of(&path_of(from))?;
         let begun = self.undo.record_move(&from.dir, from.name(), &from.path, &place.path);
         let moved = from.dir.rename(from.name(), &place.dir, place.name());
@@ -181,8 +187,7 @@ impl Restore {
         moved?;
         let old = BString::from(from.path.as_os_str().as_encoded_bytes());
         self.moved.borrow_mut().insert(old);
-        from.dir.sync()?;
-        Ok(Restored::Back)
+        from.dir.sync()
     }
 
     fn put_rights(&self, change: &ObjectChange, place: &Place, force: bool) -> io::Result<Restored> {

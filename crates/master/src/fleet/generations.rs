@@ -15,6 +15,8 @@ pub struct GenerationsReport {
     pub has_effect: bool,
     /// It has started or reloaded services.
     pub has_services: bool,
+    /// The agent refuses a confirmation for any failure that the revision before did not have.
+    pub knows_earlier_failures: bool,
     /// The oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<Withdrawn>,

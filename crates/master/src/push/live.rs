@@ -12,7 +12,7 @@ impl Prepared<'_> {
             Kind::Rollback(to) => self.restore_live(to, request, operator)?,
             Kind::Push | Kind::Rerun => 0,
         };
-        if !(operator.check_policy() || request.is_dry && restores > 0) {
+        if !(request.is_dry && restores > 0 || operator.check_policy()) {
             return Err(PushError::Policy);
         }
         if !request.is_dry

@@ -123,7 +123,9 @@ pub struct Prepared<'a> {
 
 impl Drop for Prepared<'_> {
     fn drop(&mut self) {
-        if let (Some(before), Ok(log)) = (&self.contents, self.master.push_log()) {
+        if let Some(before) = &self.contents
+            && let Ok(log) = self.master.push_log()
+        {
             log.drop_contents_since(before);
         }
     }
@@ -178,7 +180,7 @@ impl<'a> Prepared<'a> {
     pub fn call(
         &mut self,
         run: &Run<'_>,
-        batches: Option<&Batches>,
+        batches: Option<&Batches<'_>>,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         if let (Some(batches), Some(plan), Some(staging)) = (batches, &self.plan, &mut self.staging) {
@@ -198,7 +200,11 @@ impl<'a> Prepared<'a> {
     /// Records the outcome, and drops what the history no longer needs.
     pub fn conclude(&mut self, outcome: &str, is_stopped: bool) -> Result<(), StagingError> {
         let Some(number) = self.number else { return Ok(()) };
-        let ended = self.staging.as_mut().map_or(Ok(()), Staging::end_rollback);
+        let ended = self
+            .staging
+            .as_mut()
+            .filter(|_| !is_stopped)
+            .map_or(Ok(()), Staging::end_rollback);
         let in_use = self.staging.as_ref().map(|staging| staging.targets().in_use());
         let log = self.master.push_log()?;
         log.conclude(number, outcome, is_stopped)?;

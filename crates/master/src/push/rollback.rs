@@ -36,6 +36,9 @@ impl Prepared<'_> {
             .map(|((from, to), hosts)| Move { hosts, from, to })
             .collect();
         operator.tell(Notice::RollingBack(&moves));
+        if is_new {
+            request.check_stopped(staging, &tree, operator)?;
+        }
         self.restore(restores, &tree, request, operator)?;
         if !request.is_dry {
             // What hosts have had needs no second check. A tree that is new to some may be a draft.
@@ -47,7 +50,7 @@ impl Prepared<'_> {
             self.record(restores, &frozen, request, operator)
                 .map_err(StagingError::from)?;
         }
-        Ok(self.start(staging, plan, None, request)?)
+        Ok(self.start(staging, plan, request)?)
     }
 
     /// Without staging; returns the number of the push that is restored.
@@ -90,7 +93,7 @@ impl Prepared<'_> {
                 operator.tell(Notice::Restored(number, &changed));
                 return Ok(());
             }
-            if log.unpushed()?.is_some_and(|changes| !changes.is_empty()) {
+            if log.has_unpushed_edits()? {
                 let draft = Push {
                     outcome: DRAFT.into(),
                     ..self.lock.entry()

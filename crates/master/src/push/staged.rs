@@ -11,6 +11,21 @@ impl Request<'_> {
         Some(self.hosts).filter(|_| !self.is_for_all)
     }
 
+    /// Only a rollout may try the change of a stopped one without a question.
+    pub(super) fn check_stopped(
+        &self,
+        staging: &Staging<'_>,
+        tree: &TreeState,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        match staging.stopped_change(tree, self.hosts)?.filter(|_| !self.is_rollout) {
+            Some(stopped) if stopped.is_whole => self.settle(Doubt::Stopped(stopped), operator)?,
+            Some(part) => operator.tell(Notice::Doubt(&Doubt::Stopped(part))),
+            None => {}
+        }
+        Ok(())
+    }
+
     /// A dry run only reports a doubt.
     fn settle(&self, doubt: Doubt, operator: &mut dyn Operator) -> Result<(), PushError> {
         if self.is_dry {
@@ -44,14 +59,7 @@ impl Prepared<'_> {
             return self.prepare_rollback(staging, to, request, operator);
         }
         let frozen = self.freeze(staging, request, operator)?;
-        match staging
-            .stopped_change(&frozen, request.hosts)?
-            .filter(|_| !request.is_rollout)
-        {
-            Some(stopped) if stopped.is_whole => request.settle(Doubt::Stopped(stopped), operator)?,
-            Some(part) => operator.tell(Notice::Doubt(&Doubt::Stopped(part))),
-            None => {}
-        }
+        request.check_stopped(staging, &frozen, operator)?;
         let revision = if request.is_dry {
             self.candidate(&frozen).map_err(PushError::History)?
         } else {
@@ -61,7 +69,8 @@ impl Prepared<'_> {
         if !request.is_partial {
             staging.forgive(&mut plan, &frozen)?;
         }
-        self.start(staging, plan, Some(&frozen).filter(|_| revision.number == 0), request)?;
+        plan.candidate = Some(frozen).filter(|_| revision.number == 0);
+        self.start(staging, plan, request)?;
         if !request.is_dry {
             operator.tell(Notice::Pushing(revision.number));
         }
@@ -111,12 +120,13 @@ impl Prepared<'_> {
         &mut self,
         staging: &mut Staging<'_>,
         plan: Plan,
-        candidate: Option<&TreeState>,
         request: &Request<'_>,
     ) -> Result<(), StagingError> {
         if request.is_dry {
-            staging.offer(&plan, candidate)?;
-        } else if !request.is_rollout {
+            staging.offer(&plan)?;
+        } else if request.is_rollout {
+            staging.begin_rollout(&plan)?;
+        } else {
             staging.commit(&plan)?;
         }
         self.plan = Some(plan);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use super::diff::diff;
 use super::restore::{keep_site, restore};
-use super::tree::{CLIENTS, Change, TreeState};
+use super::tree::{CLIENTS, TreeState};
 use crate::groups::outline_in;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
@@ -121,14 +121,18 @@ impl PushLog {
         Ok(last.and_then(|tree| self.tree(tree).ok().flatten()).unwrap_or_default())
     }
 
-    /// What has changed in the tree since the last push. `None` before the first one.
-    pub fn unpushed(&self) -> io::Result<Option<Vec<(BString, Change)>>> {
-        if self.pushes()?.is_empty() {
-            return Ok(None);
-        }
-        let before = self.newest()?;
-        let now = TreeState::read(&self.tree, &before)?;
-        Ok(Some(before.changes(&now)))
+    /// Whether the working tree has edits that are in neither the last push nor the wizard's entries since. The list of clients
+    /// does not count.
+    pub fn has_unpushed_edits(&self) -> io::Result<bool> {
+        let pushes = self.pushes()?;
+        let Some(last) = pushes.iter().rposition(|push| !push.outcome.starts_with(AMENDED)) else {
+            return Ok(!pushes.is_empty());
+        };
+        let now = TreeState::read(&self.tree, &self.newest()?)?;
+        let mut trees = pushes[last..]
+            .iter()
+            .filter_map(|push| self.tree(push.tree).ok().flatten());
+        Ok(!trees.any(|tree| tree.differs_only_in_clients(&now)))
     }
 
     /// Stores the contents of the working tree as it is now.

@@ -24,7 +24,7 @@ fn earlier_tree_is_restored() {
     site.write("inputs/cf.main", "two\n");
     fs::remove_file(tree.join("motd")).unwrap();
     site.write("new/file", "new\n");
-    assert_eq!(log().unpushed().unwrap().unwrap().len(), 4);
+    assert!(log().has_unpushed_edits().unwrap());
     assert_eq!(site.record(), 2);
     // A push without a change is not a step of its own.
     assert_eq!(site.record(), 3);
@@ -106,7 +106,8 @@ fn work_files_are_not_recorded() {
     ] {
         site.write(name, "x");
     }
-    let unpushed = site.master.push_log().unwrap().unpushed().unwrap().unwrap();
+    let pushed = site.master.push_log().unwrap().newest().unwrap();
+    let unpushed = pushed.changes(&TreeState::read(site.master.tree(), &pushed).unwrap());
     assert_eq!(unpushed, [(".profile".into(), Change::Added)]);
 }
 

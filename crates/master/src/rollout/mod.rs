@@ -7,11 +7,13 @@
 //! |---|---|
 //! | `batches` | the sizes of the batches |
 //! | `proof` | when a host is good |
+//! | `witnesses` | whether the master still serves its clients |
 //! | `stop` | the way back |
 
 mod batches;
 mod proof;
 mod stop;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,20 +49,21 @@ pub enum Event<'a> {
 }
 
 /// The options of a rollout.
-#[derive(Clone, Debug)]
-pub struct Batches {
+pub struct Batches<'a> {
     pub sizes: BatchSizes,
     pub confirm_timeout: Duration,
     /// The time between a batch and the check of all hosts so far.
     pub wait: Duration,
     /// The master, which goes last and alone.
     pub master: Option<usize>,
+    /// All clients, also those that the rollout does not name. The master must go on serving them.
+    pub clients: &'a Run<'a>,
 }
 
 pub(crate) struct Rollout<'a> {
     pub run: &'a Run<'a>,
     pub plan: &'a Plan,
-    pub batches: &'a Batches,
+    pub batches: &'a Batches<'a>,
 }
 
 /// Why a rollout could not go on.
@@ -105,7 +108,7 @@ impl Rollout<'_> {
             }
             if !bad.is_empty() {
                 observe(Event::Stopping(&bad));
-                return Ok(Some(self.take_back(staging, &touched, observe)?));
+                return Ok(Some(self.take_back(staging, &touched, &bad, observe)?));
             }
             staging.keep(&self.names(batch))?;
             if index == 0 && !is_tested && rest.iter().any(|host| self.moves(*host)) {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 
+use super::witnesses::Witnesses;
 use super::{Event, Rollout};
 use crate::Master;
 use crate::calls::{CallResult, FailureKind, Progress};
@@ -16,7 +17,8 @@ pub(super) struct Proofs<'a> {
     rollout: &'a Rollout<'a>,
     master: Master,
     trees: Mutex<Revisions>,
-    /// The last reports of the hosts that failed with another revision. A failure with the new one is never excused.
+    /// The last reports of the hosts that failed before. A failure with the new revision is excused only by an agent that knows the
+    /// failures of the one before.
     failing_before: HashMap<usize, RunReport>,
     good: BTreeMap<usize, Good>,
 }
@@ -25,8 +27,6 @@ struct Good {
     /// The revision has changed something on it.
     has_effect: bool,
     has_services: bool,
-    /// The promises that fail on it in any case.
-    excused: BTreeSet<String>,
 }
 
 impl Good {
@@ -35,11 +35,9 @@ impl Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
         let has_changed = || report.is_none_or(RunReport::has_changed);
-        let failures = report.into_iter().flat_map(|report| &report.failures);
         Good {
             has_effect: generations.map_or_else(has_changed, |generations| generations.has_effect),
             has_services: generations.is_some_and(|generations| generations.has_services),
-            excused: failures.map(|note| note.promise.clone()).collect(),
         }
     }
 }
@@ -53,7 +51,12 @@ impl<'a> Proofs<'a> {
             let wanted = rollout.plan.revision_of(&host.name);
             let has_revision =
                 !rollout.moves(number) || report.revision.as_ref().is_some_and(|had| had.id == wanted.id);
-            (report.has_failed() && !has_revision).then(|| (number, report.clone()))
+            let can_judge = report.owed.is_empty()
+                && report
+                    .generations
+                    .as_ref()
+                    .is_some_and(|said| said.knows_earlier_failures);
+            (report.has_failed() && (can_judge || !has_revision)).then(|| (number, report.clone()))
         });
         Proofs {
             rollout,
@@ -91,14 +94,15 @@ impl<'a> Proofs<'a> {
 
     fn prove(&self, host: usize) -> (bool, CallResult) {
         let (run, revision) = (self.rollout.run, self.rollout.plan.revision_of(self.rollout.name(host)));
+        let is_master = Some(host) == self.rollout.batches.master && self.rollout.moves(host);
+        let witnesses =
+            is_master.then(|| Witnesses::find(self.rollout, &self.master, host, self.good.keys().next().copied()));
         let mut result = run.call(host, Some(&revision)).expecting(run.hosts[host], &revision);
         if result.failure.is_some() || has_new_failure(&result, self.failing_before.get(&host)) {
             return (false, result);
         }
         result.failure = self.stale_policy(host, revision.number, &result);
-        if result.failure.is_none() && Some(host) == self.rollout.batches.master {
-            result.failure = self.unserved_client(host);
-        }
+        result.failure = result.failure.or_else(|| witnesses?.failure());
         result.failure = result.failure.or_else(|| run.confirm(host, revision.number));
         (result.failure.is_none(), result)
     }
@@ -117,48 +121,6 @@ impl<'a> Proofs<'a> {
             FailureKind::Failed,
             format!("{name} did not run revision {revision}: {why}"),
         ))
-    }
-
-    /// Has clients fetch all they need in a dry run, now that the master has the revision: one, or all if its access rules differ.
-    fn unserved_client(&self, master: usize) -> Option<Failure> {
-        let (rollout, name) = (self.rollout, self.rollout.name(master));
-        let rules = |number: u64| {
-            let tree = self.master.push_log().ok()?.tree(number).ok()??;
-            Some(tree.get(b"inputs/cfservd.conf")?.digest.clone())
-        };
-        let [old, new] =
-            [rollout.plan.revision_before(name), rollout.plan.revision_of(name)].map(|revision| rules(revision.number));
-        let clients: Vec<usize> = self
-            .good
-            .keys()
-            .copied()
-            .take(if old == new { 1 } else { usize::MAX })
-            .collect();
-        let mut failures = BTreeMap::new();
-        rollout
-            .run
-            .each(&clients, &|client| rollout.run.rehearse(client), &mut |progress| {
-                let Progress::Ended(client, result) = progress else {
-                    return;
-                };
-                let is_excused = |promise: &String| {
-                    self.good
-                        .get(&client)
-                        .is_some_and(|good| good.excused.contains(promise))
-                };
-                let mut notes = result.report.iter().flat_map(|report| &report.failures);
-                let copy = notes.find(|note| note.promise.starts_with("copy ") && !is_excused(&note.promise));
-                let why = copy
-                    .map(|note| dsau_base::log::clean(&note.text))
-                    .or(result.failure.map(|(_, why)| why));
-                failures.extend(why.map(|why| (client, why)));
-            });
-        let (client, why) = failures.pop_first()?;
-        let text = format!(
-            "with this revision, {name} no longer serves {}: {why}",
-            rollout.name(client)
-        );
-        Some((FailureKind::Failed, text))
     }
 
     /// Checks the services of hosts that were good; returns those that no longer are.

@@ -45,6 +45,7 @@ impl Rollout<'_> {
         &self,
         staging: &mut Staging<'_>,
         touched: &[usize],
+        failed: &[usize],
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Stopped, StagingError> {
         let all = 0..self.run.hosts.len();
@@ -53,7 +54,7 @@ impl Rollout<'_> {
             untouched: all.len() - touched.len(),
             ..Stopped::default()
         };
-        staging.take_back(self.plan, &self.names(touched))?;
+        staging.take_back(self.plan, &self.names(touched), &self.names(failed))?;
         // The master goes first: with the revision it may not serve the others.
         let moved = touched.iter().filter(|host| self.moves(**host));
         let (master, clients): (Vec<usize>, _) = moved.partition(|host| Some(**host) == self.batches.master);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::stack::Entry;
+use super::stack::{Entry, Target};
 use super::targets::Targets;
 use super::{Staging, StagingError};
 use crate::pushes::TreeState;
@@ -11,8 +11,10 @@ use dsau_transfer::fsx::Revision;
 pub struct Plan {
     pub(super) before: Targets,
     pub(super) wanted: Targets,
-    /// The revision of a push; `None` for a rollback.
+    /// The origin of the revision that a push gives to some host; `None` if all have it, and for a rollback.
     pub(super) pushed: Option<u64>,
+    /// In a dry run: the tree of revision 0.
+    pub candidate: Option<TreeState>,
 }
 
 impl Plan {
@@ -36,6 +38,7 @@ impl Staging<'_> {
             before: self.targets.clone(),
             wanted,
             pushed: None,
+            candidate: None,
         }
     }
 
@@ -50,8 +53,7 @@ impl Staging<'_> {
         hosts: Option<&[&str]>,
     ) -> Result<Plan, StagingError> {
         let mut plan = self.plan();
-        plan.pushed = Some(revision.number);
-        let (ids, entry) = (plan.wanted.ids.clone(), Entry::new(push, revision.number));
+        let ids = &self.targets.ids;
         let mut targets = plan.wanted.targets_mut(hosts);
         let is_other = |number: &u64| ids.get(number) != Some(&revision.id);
         let others: BTreeSet<u64> = targets.iter().map(|target| target.revision).filter(is_other).collect();
@@ -60,30 +62,31 @@ impl Staging<'_> {
             let tree = log.tree(number).ok().flatten();
             is_alike.insert(number, tree.is_some_and(|tree| tree.differs_only_in_clients(frozen)));
         }
-        let is_moved = targets
-            .iter()
-            .any(|target| is_alike.get(&target.revision) == Some(&false));
-        for target in &mut targets {
-            let below = target.stack.iter().rposition(|old| old.revision == revision.number);
-            match (is_alike.get(&target.revision), below) {
-                (None, _) => {}
-                (Some(true), _) => target.amend(revision.number),
-                (Some(false), Some(at)) => drop(target.truncate(at + 1)),
-                (Some(false), None) => target.push(entry),
-            }
+        for target in targets
+            .iter_mut()
+            .filter(|target| is_alike.get(&target.revision) == Some(&true))
+        {
+            target.amend(revision.number);
         }
         let wanted = &mut plan.wanted;
         wanted.ids.insert(revision.number, revision.id.clone());
-        if is_moved {
-            wanted.rolled_back.retain(|number| *number != revision.number);
-        } else if self
-            .targets
-            .rollout
-            .is_none_or(|rollout| rollout.revision != revision.number)
-        {
-            // A push that changes nothing does not come between a stopped rollout and its rollback.
-            (wanted.rollout, wanted.rollback) = (self.targets.rollout, self.targets.rollback);
+        let same = wanted
+            .all()
+            .find(|target| wanted.ids.get(&target.revision) == Some(&revision.id));
+        let entry = Entry {
+            origin: same.map_or(revision.number, Target::origin),
+            ..Entry::new(push, revision.number)
+        };
+        let mut targets = wanted.targets_mut(hosts);
+        targets.retain(|target| is_alike.get(&target.revision) == Some(&false));
+        for target in targets {
+            match target.stack.iter().rposition(|old| old.revision == revision.number) {
+                Some(at) => drop(target.truncate(at + 1)),
+                None => target.push(entry),
+            }
+            plan.pushed = Some(target.origin());
         }
+        wanted.rolled_back.retain(|origin| Some(*origin) != plan.pushed);
         Ok(plan)
     }
 }

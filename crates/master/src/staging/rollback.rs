@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::stack::{Entry, Target};
+use super::targets::UnfinishedRollback;
 use super::update::lost;
 use super::{Plan, Staging, StagingError};
 use crate::pushes::{AMENDED, TreeState};
@@ -50,37 +51,73 @@ impl Staging<'_> {
     }
 
     /// Withdraws the most recently pushed revision that one of the hosts has, from those that have it. After a rollout or rollback
-    /// that did not finish, it is the revision of that. A dry run does not record revisions for the wizard's settings.
+    /// that did not finish, it is the revision of that. A dry run records no revision for the wizard's settings.
     pub fn plan_rollback(&self, hosts: Option<&[&str]>, is_dry: bool) -> Result<Rollback, RollbackError> {
-        let mut plan = self.plan();
-        let mut targets = plan.wanted.targets_mut(hosts);
-        targets.retain(|target| target.stack.len() > 1);
-        let tops = targets.iter().filter_map(|target| target.stack.last());
-        let newest = tops.max_by_key(|top| top.push).map(|top| top.revision);
-        let unfinished = self
-            .targets
-            .rollout
-            .map(|rollout| rollout.revision)
-            .or(self.targets.rollback);
-        let withdrawn = unfinished.or(newest).ok_or(RollbackError::NoEarlier)?;
-        for target in targets.into_iter().filter(|target| target.revision == withdrawn) {
-            target.truncate(target.stack.len() - 1);
-        }
-        plan.wanted.rollback = Some(withdrawn);
+        let unfinished = match &self.targets.rollback {
+            Some(UnfinishedRollback::Return(to, None)) => return self.plan_return(hosts, *to, is_dry),
+            Some(UnfinishedRollback::Return(to, Some(named))) => {
+                let is_asked = |name: &&str| hosts.is_none_or(|hosts| hosts.contains(name));
+                let named: Vec<&str> = named.iter().map(String::as_str).filter(is_asked).collect();
+                return self.plan_return(Some(&named), *to, is_dry);
+            }
+            Some(UnfinishedRollback::Withdraw(origin)) => Some(*origin),
+            None => self.targets.rollout.map(|rollout| rollout.revision),
+        };
+        // The default revision counts only if no known host has one to withdraw.
+        let newest_of = |hosts: &mut dyn Iterator<Item = &str>| {
+            let stacks = hosts.map(|host| &self.targets.target_of(host).stack);
+            let tops = stacks.filter(|stack| stack.len() > 1).filter_map(|stack| stack.last());
+            tops.max_by_key(|top| top.push).map(|top| top.origin)
+        };
+        let newest = match hosts {
+            Some(hosts) => newest_of(&mut hosts.iter().copied()),
+            None => newest_of(&mut self.targets.identities.keys().map(String::as_str))
+                .or_else(|| newest_of(&mut [""].into_iter())),
+        };
+        let (withdrawn, mut plan) = (unfinished.or(newest).ok_or(RollbackError::NoEarlier)?, self.plan());
         plan.note_rolled_back([withdrawn]);
+        let wanted = &mut plan.wanted;
+        if hosts.is_none() {
+            // Hosts that are not known yet get nothing that all others have given up.
+            let is_had = |origin: u64| {
+                self.targets
+                    .identities
+                    .keys()
+                    .any(|host| self.targets.target_of(host).origin() == origin)
+            };
+            while wanted.default.stack.len() > 1
+                && wanted.rolled_back.contains(&wanted.default.origin())
+                && !is_had(wanted.default.origin())
+            {
+                wanted.default.truncate(wanted.default.stack.len() - 1);
+            }
+        }
+        for target in wanted
+            .targets_mut(hosts)
+            .into_iter()
+            .filter(|target| target.origin() == withdrawn)
+        {
+            target.truncate(target.stack.len().saturating_sub(1));
+        }
+        wanted.rollback = Some(UnfinishedRollback::Withdraw(withdrawn));
         self.update_settings(&mut plan, is_dry)?;
         let wanted = &plan.wanted;
-        let entry = wanted.newest(|entry| !wanted.rolled_back.contains(&entry.revision));
+        let entry = wanted.newest(|entry| !wanted.rolled_back.contains(&entry.origin));
         let entry = entry
             .or_else(|| wanted.newest(|_| true))
             .ok_or(RollbackError::NoEarlier)?;
-        let tree = match entry.has_old_settings {
-            true => self.with_settings(entry.revision, self.targets.default.revision)?.0,
-            false => self.tree_of(entry.revision)?,
+        let tree = match &plan.candidate {
+            Some(candidate) if entry.revision == 0 => candidate.clone(),
+            _ if entry.has_old_settings => self.with_settings(entry.revision, self.targets.default.revision)?.0,
+            _ => self.tree_of(entry.revision)?,
         };
         Ok(Rollback {
             plan,
-            restores: entry.revision,
+            restores: if entry.revision == 0 {
+                entry.origin
+            } else {
+                entry.revision
+            },
             tree,
             is_new: false,
         })
@@ -103,7 +140,8 @@ impl Staging<'_> {
             ..Entry::new(next, revision)
         };
         let (mut plan, mut withdrawn, mut is_new) = (self.plan(), Vec::new(), false);
-        let is_wanted = |old: &Entry| old.push == to || self.targets.ids.get(&old.revision) == Some(&id);
+        let is_wanted =
+            |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
         for target in plan.wanted.targets_mut(hosts) {
             let found = target.stack.iter().rposition(is_wanted);
             let older = target.stack.iter().take_while(|old| old.push < to).count();
@@ -115,6 +153,8 @@ impl Staging<'_> {
         }
         plan.wanted.ids.insert(revision, id.clone());
         plan.note_rolled_back(withdrawn);
+        let named = hosts.map(|hosts| hosts.iter().map(ToString::to_string).collect());
+        plan.wanted.rollback = Some(UnfinishedRollback::Return(to, named));
         plan.wanted.rolled_back.retain(|number| *number != revision);
         self.update_settings(&mut plan, is_dry)?;
         let current = self.targets.newest(|entry| !entry.has_old_settings);
@@ -155,6 +195,11 @@ impl Staging<'_> {
                         let new = self.record(&tree, &format!("{AMENDED}settings kept"), true)?;
                         ids.insert(new.number, new.id);
                         new.number
+                    }
+                    (tree, true) if plan.candidate.is_none() => {
+                        ids.insert(0, tree.id());
+                        plan.candidate = Some(tree);
+                        0
                     }
                     _ => key.0,
                 },

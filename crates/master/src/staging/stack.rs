@@ -25,6 +25,8 @@ pub(super) struct Entry {
     /// The number of the push, which orders the entries of all hosts.
     pub push: u64,
     pub revision: u64,
+    /// The revision before any change of the master's own settings. Entries with the same origin are withdrawn together.
+    pub origin: u64,
     /// The wizard has changed its settings since. The host must not return to the old ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_old_settings: bool,
@@ -37,6 +39,7 @@ impl Entry {
             generation: RandomState::new().hash_one(clock::now()) >> 12 | 1 << 52,
             push,
             revision,
+            origin: revision,
             has_old_settings: false,
         }
     }
@@ -68,20 +71,24 @@ impl Target {
         }
     }
 
+    pub fn origin(&self) -> u64 {
+        self.stack.last().map_or(self.revision, |top| top.origin)
+    }
+
     pub fn push(&mut self, entry: Entry) {
         self.stack.push(entry);
         self.stack.drain(..self.stack.len().saturating_sub(MAX_STACK));
         self.move_to(entry.revision);
     }
 
-    /// Withdraws the entries above the first `depth`, but never the last one. Returns their revisions.
+    /// Withdraws the entries above the first `depth`, but never the last one. Returns their origins.
     pub fn truncate(&mut self, depth: usize) -> Vec<u64> {
         let above = self.stack.split_off(depth.max(1).min(self.stack.len()));
         self.withdrawn.extend(above.iter().rev().map(|entry| entry.generation));
         self.withdrawn
             .drain(..self.withdrawn.len().saturating_sub(MAX_WITHDRAWN));
         self.move_to(self.stack.last().map_or(self.revision, |top| top.revision));
-        above.iter().map(|entry| entry.revision).collect()
+        above.iter().map(|entry| entry.origin).collect()
     }
 
     /// Gives the top entry a revision that differs only in the master's own settings.
@@ -128,7 +135,7 @@ impl Target {
     /// A target with the revisions that all of these have had; `None` if there is none.
     pub fn common(targets: &[&Target]) -> Option<Target> {
         let is_common = |entry: &&Entry| {
-            let has = |target: &&Target| target.stack.iter().any(|other| other.revision == entry.revision);
+            let has = |target: &&Target| target.stack.iter().any(|other| other.origin == entry.origin);
             targets.iter().all(has)
         };
         let stack: Vec<Entry> = targets.first()?.stack.iter().filter(is_common).copied().collect();
@@ -154,6 +161,7 @@ impl Target {
             let replaced = self.stack.iter().rposition(is_same);
             let replaced = replaced.or(self.stack.len().checked_sub(1).filter(|_| is_amended));
             let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
+            let origin = replaced.map_or(revision, |at| self.stack[at].origin);
             self.stack.retain(|entry| entry.push < push);
             self.stack
                 .iter_mut()
@@ -162,6 +170,7 @@ impl Target {
                 generation: revision,
                 push,
                 revision,
+                origin,
                 has_old_settings: false,
             });
         }
@@ -185,7 +194,7 @@ impl Targets {
                 state,
             });
             if state == RolloutState::Stopped {
-                self.mark_stopped(last.tree);
+                self.mark_stopped(last.tree, []);
             }
         }
     }

@@ -1,7 +1,8 @@
 //! The change of a stopped rollout stays in the working tree, where the next push would take it along. This finds it there, also
 //! in a file that has been edited further.
 
-use std::collections::BTreeSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
@@ -10,8 +11,8 @@ use super::targets::Targets;
 use super::{Plan, Staging, StagingError};
 use crate::pushes::{CLIENTS, Contents, ObjectKind, PushLog, TreeObject, TreeState};
 
-/// Stopped rollouts that are remembered.
-const MAX_STOPPED: usize = 4;
+/// Stopped changes that are remembered.
+const MAX_STOPPED: usize = 8;
 /// The largest file that is compared line by line.
 const MAX_TEXT: u64 = 4 << 20;
 
@@ -33,16 +34,13 @@ pub struct StoppedChange {
 }
 
 impl Targets {
-    pub(super) fn mark_stopped(&mut self, revision: u64) {
-        let is_before = |number: u64| number != revision && !self.rolled_back.contains(&number);
-        let Some(base) = self.newest(|entry| is_before(entry.revision)) else {
-            return;
-        };
+    /// Marks the change from the newest revision before, and from those that the failed hosts had.
+    pub(super) fn mark_stopped(&mut self, revision: u64, bases: impl IntoIterator<Item = u64>) {
+        let newest = self.newest(|entry| entry.origin != revision && !self.rolled_back.contains(&entry.origin));
+        let bases: BTreeSet<u64> = bases.into_iter().chain(newest.map(|entry| entry.revision)).collect();
         self.stopped.retain(|stopped| stopped.revision != revision);
-        self.stopped.push(Stopped {
-            revision,
-            base: base.revision,
-        });
+        self.stopped
+            .extend(bases.into_iter().map(|base| Stopped { revision, base }));
         self.stopped.drain(..self.stopped.len().saturating_sub(MAX_STOPPED));
     }
 }
@@ -57,19 +55,19 @@ fn has_change([old, new, now]: [Option<&TreeObject>; 3], contents: &Contents) ->
     if permissions(new) != permissions(now) || new.kind != ObjectKind::File {
         return false;
     }
-    let lines = |object: &TreeObject| -> Option<BTreeSet<BString>> {
-        let text = contents.text(&object.digest, MAX_TEXT)?;
-        let lines = text.lines().map(|line| line.trim()).filter(|line| !line.is_empty());
-        Some(lines.map(BString::from).collect())
-    };
-    let (Some(before), Some(after), Some(current)) = (old.map_or(Some(BTreeSet::new()), lines), lines(new), lines(now))
-    else {
-        return false;
-    };
-    let is_line_change = before != after || old.is_some_and(|old| old.digest == new.digest);
-    is_line_change
-        && after.difference(&before).all(|line| current.contains(line))
-        && !before.difference(&after).any(|line| current.contains(line))
+    // For each line: how often the three versions have it.
+    let mut counts = HashMap::<BString, [usize; 3]>::new();
+    for (version, object) in [old, Some(new), Some(now)].into_iter().enumerate() {
+        let Some(text) = object.map_or(Some(Vec::new()), |object| contents.text(&object.digest, MAX_TEXT)) else {
+            return false;
+        };
+        for line in text.lines().map(|line| line.trim()).filter(|line| !line.is_empty()) {
+            counts.entry(line.into()).or_default()[version] += 1;
+        }
+    }
+    counts.retain(|_, [old, new, _]| old != new);
+    let is_kept = |[old, new, now]: &[usize; 3]| if new > old { now >= new } else { now <= new };
+    (!counts.is_empty() || old.is_some_and(|old| old.digest == new.digest)) && counts.values().all(is_kept)
 }
 
 impl Stopped {
@@ -92,31 +90,23 @@ impl Stopped {
 }
 
 impl Staging<'_> {
-    /// What a tree would bring to these hosts of stopped rollouts: a whole change if there is one, else the rest of the rollout
-    /// that was stopped last, until the next push.
+    /// What a tree would bring to these hosts of stopped rollouts: a whole change if there is one, else a part.
     pub fn stopped_change(&self, tree: &TreeState, hosts: &[&str]) -> Result<Option<StoppedChange>, StagingError> {
         if self.targets.stopped.is_empty() {
             return Ok(None);
         }
         let log = self.master.push_log()?;
         let current: BTreeSet<u64> = hosts.iter().map(|host| self.targets.target_of(host).revision).collect();
-        let is_news = |stopped: Stopped| {
-            let has_it = |number: &u64| {
-                let found = log
-                    .tree(*number)
-                    .ok()
-                    .flatten()
-                    .and_then(|tree| stopped.found_in(&tree, &log));
-                found.is_some_and(|found| found.is_whole)
-            };
-            !current.iter().all(has_it)
-        };
-        let is_last = |found: &StoppedChange| self.targets.rollout.is_some_and(|last| last.revision == found.revision);
+        let current = LazyCell::new(|| Vec::from_iter(current.iter().map(|number| log.tree(*number).ok().flatten())));
         let found = self.targets.stopped.iter().filter_map(|stopped| {
-            let found = stopped
-                .found_in(tree, &log)
-                .filter(|found| found.is_whole || is_last(found))?;
-            is_news(*stopped).then_some(found)
+            let mut found = stopped.found_in(tree, &log)?;
+            let had = |tree: &Option<TreeState>| Some(stopped.found_in(tree.as_ref()?, &log)?.paths);
+            let had: Vec<BTreeSet<BString>> = current
+                .iter()
+                .map(|tree| had(tree).into_iter().flatten().collect())
+                .collect();
+            found.paths.retain(|path| !had.iter().all(|paths| paths.contains(path)));
+            (!found.paths.is_empty()).then_some(found)
         });
         Ok(found.max_by_key(|found| found.is_whole))
     }

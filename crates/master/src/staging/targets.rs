@@ -40,6 +40,16 @@ pub struct UnfinishedRollout {
     pub state: RolloutState,
 }
 
+/// A rollback that was interrupted or stopped. The next one completes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum UnfinishedRollback {
+    /// Of the revision with this origin.
+    Withdraw(u64),
+    /// To this push, of these hosts or all.
+    Return(u64, Option<Vec<String>>),
+}
+
 /// The revisions of all hosts. Names are those of `cfrun.hosts`, in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Targets {
@@ -54,13 +64,12 @@ pub struct Targets {
     pub(super) private: BTreeSet<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) rollout: Option<UnfinishedRollout>,
-    /// The revision that a rollback withdraws, until it has called its hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) rollback: Option<u64>,
+    pub(super) rollback: Option<UnfinishedRollback>,
     /// The changes of the last stopped rollouts, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) stopped: Vec<Stopped>,
-    /// The last revisions that were rolled back on some host. The working tree does not return to them.
+    /// The origins of the last revisions that were rolled back on some host. The working tree does not return to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) rolled_back: Vec<u64>,
 }

@@ -111,21 +111,28 @@ impl<'a> Staging<'a> {
         let targets = &mut self.targets;
         targets.default.adopt(&wanted.default);
         targets.ids.extend(wanted.ids.clone());
-        (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback);
+        (targets.rollout, targets.rollback) = (wanted.rollout, wanted.rollback.clone());
         (targets.stopped, targets.rolled_back) = (wanted.stopped.clone(), wanted.rolled_back.clone());
+        self.save()
+    }
+
+    /// Begins to carry out a plan in batches. From now on a rollback concerns this plan, whether or not a host gets it.
+    pub fn begin_rollout(&mut self, plan: &Plan) -> Result<(), StagingError> {
+        self.activate()?;
+        self.targets.ids.extend(plan.wanted.ids.clone());
+        if plan.pushed.is_some() || plan.wanted.rollback.is_some() {
+            self.targets.rollback.clone_from(&plan.wanted.rollback);
+            self.targets.rollout = plan.pushed.map(|revision| UnfinishedRollout {
+                revision,
+                state: RolloutState::Running,
+            });
+        }
         self.save()
     }
 
     /// Sets the targets of a plan for a batch of a rollout. A new revision is on trial: it holds until [`Staging::keep`] or
     /// [`Staging::take_back`], or until this value is dropped.
     pub fn try_out(&mut self, plan: &Plan, hosts: &[&str], confirm_timeout: Duration) -> Result<(), StagingError> {
-        self.activate()?;
-        self.targets.ids.extend(plan.wanted.ids.clone());
-        self.targets.rollback = plan.wanted.rollback;
-        self.targets.rollout = plan.pushed.map(|revision| UnfinishedRollout {
-            revision,
-            state: RolloutState::Running,
-        });
         for host in hosts {
             let (target, wanted) = (self.targets.target_mut(host), plan.wanted.target_of(host));
             let is_new = wanted.stack.iter().rev().nth(1) == target.stack.last();
@@ -141,15 +148,17 @@ impl<'a> Staging<'a> {
         self.save()
     }
 
-    /// Returns hosts to what they had before a plan, and marks its change as stopped.
-    pub fn take_back(&mut self, plan: &Plan, hosts: &[&str]) -> Result<(), StagingError> {
+    /// Returns hosts to what they had before a plan, and marks its change as stopped for those that have `failed`.
+    pub fn take_back(&mut self, plan: &Plan, hosts: &[&str], failed: &[&str]) -> Result<(), StagingError> {
         for host in hosts {
             self.targets.target_mut(host).return_to(plan.before.target_of(host));
         }
-        if let Some(rollout) = &mut self.targets.rollout {
+        if let Some(rollout) = self.targets.rollout.as_mut().filter(|_| plan.pushed.is_some()) {
             rollout.state = RolloutState::Stopped;
             let revision = rollout.revision;
-            self.targets.mark_stopped(revision);
+            let bases = failed.iter().map(|host| plan.before.target_of(host));
+            let bases = bases.filter(|base| base.origin() != revision).map(|base| base.revision);
+            self.targets.mark_stopped(revision, bases);
         }
         // Even if the targets cannot be written, the trials end here.
         let saved = self.save();
@@ -165,10 +174,9 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Lets dry runs read the revisions of a plan until this value is dropped. `candidate` is the tree of revision 0. The targets
-    /// do not change.
-    pub fn offer(&mut self, plan: &Plan, candidate: Option<&TreeState>) -> Result<(), StagingError> {
-        if let Some(tree) = candidate {
+    /// Lets dry runs read the revisions of a plan until this value is dropped. The targets do not change.
+    pub fn offer(&mut self, plan: &Plan) -> Result<(), StagingError> {
+        if let Some(tree) = &plan.candidate {
             let log = self.master.push_log()?;
             log.store
                 .update(CANDIDATE, |stored: &mut TreeState| stored.clone_from(tree))?;

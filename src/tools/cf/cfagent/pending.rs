@@ -6,6 +6,7 @@ use dsau_agent::trial::{self, Fetch, Withdrawal};
 use dsau_agent::{Ending, Levels, RunOptions, Setup, Sink};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_base::sys::process::{self, Argv, Command};
 use dsau_base::text::counted;
 use dsau_master::fleet::{GenerationsReport, Withdrawn};
 use dsau_policy::facts::{self, HostFacts, Machine};
@@ -50,7 +51,16 @@ fn failure(error: impl ToString) -> Fail {
 fn await_confirmation(paths: &Paths) -> Result<Exit, Fail> {
     let lines = match trial::await_confirmation(paths) {
         Ok(None) => return Ok(Exit::Done),
-        Ok(Some(withdrawal)) => describe(&withdrawal),
+        Ok(Some(withdrawal)) => {
+            let run = [super::program(), vec!["--no-splay".into()]].concat();
+            let started = withdrawal
+                .needs_run
+                .then(|| process::run(&Command::new(Argv::Direct(run)), &mut |_| ()));
+            let failure = started
+                .and_then(Result::err)
+                .map(|error| format!("cannot run the earlier policy: {error}"));
+            describe(&withdrawal).into_iter().chain(failure).collect()
+        }
         Err(error) => vec![error.to_string()],
     };
     for line in lines {
@@ -128,6 +138,7 @@ pub fn report_of(ending: &Ending) -> GenerationsReport {
     let mut report = GenerationsReport {
         has_effect: outcome.has_effect,
         has_services: outcome.has_services,
+        knows_earlier_failures: outcome.knows_earlier_failures,
         withdrawn: withdrawn.collect(),
     };
     report.shorten();

@@ -133,11 +133,13 @@ impl<'a> Call<'a> {
         let master = self.master.map(|(master, _)| master).filter(|_| !self.is_dry);
         results.archive = master.map(Archive::of_master);
         if let Some((master, push)) = master.zip(push.as_ref()).filter(|_| is_staged) {
-            results.revisions = Some(Revisions::new(&hosts, push, given.pushes.rollback.is_some()));
-            results.has_closing_line = is_readable || given.batch.is_some();
-            if given.batch.is_none() && push.plan().is_some() {
-                revisions::warn_of_old_hosts(&hosts, &revisions::old_hosts(master, &hosts), false);
+            let revisions = Revisions::new(&hosts, push, given.pushes.rollback.is_some());
+            // A rollout asks the hosts themselves.
+            if given.batch.is_none() {
+                revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(master), false);
             }
+            results.revisions = Some(revisions);
+            results.has_closing_line = is_readable || given.batch.is_some();
             interrupt::watch(master, &hosts, results.finished());
         }
         self.call(&run, results, push.as_mut())
@@ -226,11 +228,17 @@ impl<'a> Call<'a> {
 
     fn call(&self, run: &Run<'_>, mut results: Results<'_>, mut push: Option<&mut Prepared<'_>>) -> Result<Exit, Fail> {
         let given = &self.given;
+        let mut clients: Vec<&CfrunHost> = run.list.hosts.iter().collect();
+        if let Some(own) = given.batch.as_ref().and_then(|_| own_host::position(&clients)) {
+            clients.remove(own);
+        }
+        let clients = run.of_others(&clients);
         let batches = given.batch.clone().map(|sizes| Batches {
             sizes,
             confirm_timeout: Duration::from_secs(given.confirm_timeout),
             wait: Duration::from_secs(given.batch_wait.unwrap_or_default()),
             master: own_host::position(run.hosts),
+            clients: &clients,
         });
         let ended = match &mut push {
             Some(push) => push.call(run, batches.as_ref(), &mut |event| results.observe(event)),

@@ -110,6 +110,12 @@ impl<'a> Results<'a> {
     }
 
     pub fn observe(&mut self, event: Event<'_>) {
+        // A rollback is not on trial.
+        let what = if self.revisions.as_ref().is_some_and(|revisions| revisions.is_rollback) {
+            ""
+        } else {
+            "revert and "
+        };
         match event {
             Event::Call(progress) => self.call(progress),
             Event::Skipped(number, result) => {
@@ -162,7 +168,7 @@ impl<'a> Results<'a> {
                 ));
             }
             Event::Waiting(hosts, time) => stderr_line(&format!(
-                "cfrun: waiting up to {} seconds for {} to revert and respond",
+                "cfrun: waiting up to {} seconds for {} to {what}respond",
                 time.as_secs(),
                 names(self.hosts, hosts)
             )),

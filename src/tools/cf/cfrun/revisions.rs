@@ -1,5 +1,6 @@
 //! What a push with staging says about revisions: which hosts have which, and what was not undone.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::calls::CallResult;
@@ -18,35 +19,24 @@ pub struct Revisions<'a> {
     hosts: &'a [&'a CfrunHost],
     /// For each host: its revision before this push, and after it.
     moves: Vec<(Revision, Revision)>,
-    is_rollback: bool,
+    pub is_rollback: bool,
     /// What was not undone, with the hosts.
     remains: BTreeMap<String, BTreeSet<usize>>,
     /// The hosts that have answered with a dsau that cannot revert exactly.
     old: BTreeSet<usize>,
 }
 
-/// The hosts whose last report is that of a dsau that cannot revert exactly.
-pub fn old_hosts(master: &Master, hosts: &[&CfrunHost]) -> Vec<usize> {
-    let newest = NewestReports::read(master).unwrap_or_default();
-    let is_old = |host: &usize| {
-        newest
-            .of(&hosts[*host].name)
-            .is_some_and(|report| report.generations.is_none())
-    };
-    (0..hosts.len()).filter(is_old).collect()
-}
-
 pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) {
     if old.is_empty() {
         return;
     }
-    let unproved = if is_rollout {
-        "cannot prove that a revision works, and "
+    let what = if is_rollout {
+        "is an older version: it cannot prove that a revision works, and keeps"
     } else {
-        ""
+        "was an older version at its last report: that keeps"
     };
     stderr_line(&format!(
-        "cfrun: warning: dsau on {} is an older version: it {unproved}keeps what a withdrawn revision added",
+        "cfrun: warning: dsau on {} {what} what a withdrawn revision added",
         names(hosts, old)
     ));
 }
@@ -65,6 +55,19 @@ impl<'a> Revisions<'a> {
             remains: BTreeMap::new(),
             old: BTreeSet::new(),
         }
+    }
+
+    /// The hosts that get another revision, and whose last report is that of a dsau that cannot revert exactly.
+    pub fn old_hosts(&self, master: &Master) -> Vec<usize> {
+        let newest = LazyCell::new(|| NewestReports::read(master).unwrap_or_default());
+        let is_old = |host: &usize| {
+            let (before, after) = &self.moves[*host];
+            before.id != after.id
+                && newest
+                    .of(&self.hosts[*host].name)
+                    .is_some_and(|report| report.generations.is_none())
+        };
+        (0..self.hosts.len()).filter(is_old).collect()
     }
 
     pub fn add(&mut self, number: usize, result: &CallResult) {
@@ -150,10 +153,12 @@ impl<'a> Revisions<'a> {
         self.remains(true)
             .iter()
             .for_each(|line| stderr_line(&format!("  {line}")));
-        stderr_line(if self.is_rollback {
-            "  hint: the working tree is restored; 'cfrun --rollback' withdraws the revision from all hosts at once"
-        } else {
-            "  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'"
+        stderr_line(match self.moves.iter().any(|(before, after)| before.id != after.id) {
+            _ if self.is_rollback => {
+                "  hint: the working tree is restored; to roll back anyway, repeat the command without --batch"
+            }
+            true => "  hint: the working tree still has the change: fix it, or discard it with 'cfrun --rollback'",
+            false => "  hint: all hosts had this revision already; 'cfrun --rollback' withdraws it",
         });
     }
 }

@@ -206,21 +206,21 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
 /// Begins the generation of a revision, before anything is copied from it.
 fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     let (options, effects, number) = (run.query.options, &mut run.effects, revision.number);
+    let is_first_in_main = effects.state.trial.revision().is_none() && run.query.phase == Phase::Main;
     if effects.dry || !options.applies_revision() {
         effects.state.trial.see(revision);
+        if is_first_in_main && options.dry_run && options.withdraw.is_empty() {
+            run.follow_withdrawal();
+        }
         return true;
     }
     if effects.stop == Some(StopReason::Withdrawal) {
         return false;
     }
-    let (undo, is_first) = (effects.state.undo(), effects.state.trial.revision().is_none());
-    match effects
-        .state
-        .trial
-        .enter(&run.query.paths.state(), revision, &undo, options)
-    {
+    let undo = effects.state.undo();
+    match effects.state.trial.enter(run.query.paths, revision, &undo, options) {
         Ok(Entered::Apply) => {
-            if is_first && run.query.phase == Phase::Main {
+            if is_first_in_main {
                 run.follow_withdrawal();
             }
             return true;

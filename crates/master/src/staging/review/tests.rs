@@ -60,9 +60,13 @@ impl Fleet {
             let revision = log
                 .revision(log.record(lock.entry(), &frozen).unwrap(), &frozen)
                 .unwrap();
-            staging
-                .assign(&revision, Some(hosts).filter(|hosts| !hosts.is_empty()))
-                .unwrap();
+            drop(log);
+            let plan = staging.plan_push(
+                (&revision, &frozen),
+                revision.number,
+                Some(hosts).filter(|hosts| !hosts.is_empty()),
+            );
+            staging.commit(&plan.unwrap()).unwrap();
         }
         review
     }

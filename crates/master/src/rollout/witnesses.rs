@@ -1,0 +1,83 @@
+//! Whether the master still serves its clients once it has the revision itself. They make a dry run before and after.
+
+use std::collections::BTreeMap;
+
+use super::Rollout;
+use crate::Master;
+use crate::calls::{CallResult, FailureKind, Progress, Run};
+
+pub(super) struct Witnesses<'a> {
+    clients: &'a Run<'a>,
+    master: &'a str,
+    /// The clients that have answered before, with the copies that failed then.
+    before: BTreeMap<usize, BTreeMap<String, String>>,
+    /// The revision changes the master's access rules.
+    has_new_rules: bool,
+}
+
+/// The copies that failed in a run, each with its cause.
+fn failed_copies(result: &CallResult) -> BTreeMap<String, String> {
+    let notes = result.report.iter().flat_map(|report| &report.failures);
+    let copies = notes.filter(|note| note.promise.starts_with("copy "));
+    copies.map(|note| (note.promise.clone(), note.text.clone())).collect()
+}
+
+fn rehearse(clients: &Run<'_>, hosts: &[usize]) -> BTreeMap<usize, CallResult> {
+    let mut results = BTreeMap::new();
+    clients.each(hosts, &|client| clients.rehearse(client), &mut |progress| {
+        if let Progress::Ended(client, result) = progress {
+            results.insert(client, result);
+        }
+    });
+    results
+}
+
+impl<'a> Witnesses<'a> {
+    /// Before the run of the master, which is the host `own`. One `good` host is enough, unless the access rules change.
+    pub fn find(rollout: &'a Rollout<'a>, master: &Master, own: usize, good: Option<usize>) -> Self {
+        let (clients, name) = (rollout.batches.clients, rollout.name(own));
+        let rules = |number: u64| {
+            let tree = master.push_log().ok()?.tree(number).ok()??;
+            Some(tree.get(b"inputs/cfservd.conf")?.digest.clone())
+        };
+        let has_new_rules =
+            rules(rollout.plan.revision_before(name).number) != rules(rollout.plan.revision_of(name).number);
+        let only = good.filter(|_| !has_new_rules).map(|host| rollout.name(host));
+        let is_asked = |client: &usize| only.is_none_or(|only| only == clients.hosts[*client].name);
+        let mut before = rehearse(clients, &Vec::from_iter((0..clients.hosts.len()).filter(is_asked)));
+        before.retain(|_, result| result.failure.is_none());
+        Witnesses {
+            clients,
+            master: name,
+            before: before
+                .iter()
+                .map(|(client, result)| (*client, failed_copies(result)))
+                .collect(),
+            has_new_rules,
+        }
+    }
+
+    /// After the run of the master.
+    pub fn failure(&self) -> Option<(FailureKind, String)> {
+        let master = self.master;
+        if self.before.is_empty() && self.has_new_rules && !self.clients.hosts.is_empty() {
+            let text = format!("no client is responding, so the new cfservd.conf of {master} cannot be tested");
+            return Some((FailureKind::Failed, text));
+        }
+        let after = rehearse(self.clients, &Vec::from_iter(self.before.keys().copied()));
+        after.into_iter().find_map(|(client, result)| {
+            let before = self.before.get(&client)?;
+            let copy = failed_copies(&result)
+                .into_iter()
+                .find(|(promise, _)| !before.contains_key(promise));
+            let why = copy
+                .map(|(_, why)| dsau_base::log::clean(&why))
+                .or(result.failure.map(|(_, why)| why))?;
+            let client = &self.clients.hosts[client].name;
+            Some((
+                FailureKind::Failed,
+                format!("with this revision, {master} no longer serves {client}: {why}"),
+            ))
+        })
+    }
+}

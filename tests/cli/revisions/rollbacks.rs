@@ -1,0 +1,175 @@
+//! `cfrun --rollback` with staging: it works from what the hosts have.
+
+use super::*;
+
+impl Site {
+    fn push(&self, motd: &str, args: &[&str]) {
+        self.write(MOTD, motd);
+        self.cfrun(args).success();
+    }
+
+    /// Rolls back, and gives the message of the day of each client, then that of the working tree.
+    fn roll_back(&self, args: &[&str]) -> String {
+        self.cfrun(&[args, &["--rollback"]].concat()).success();
+        self.state()
+    }
+
+    fn state(&self) -> String {
+        format!(
+            "{} / {}",
+            self.motds().join(" "),
+            fs::read_to_string(self.path(MOTD)).unwrap()
+        )
+    }
+
+    /// Every file of the master's tree and records, except locks.
+    fn files(&self) -> String {
+        let list = "find \"$@\" -type f ! -name '*lock' -exec sha256sum {} + | sort";
+        let mut command = std::process::Command::new("sh");
+        command
+            .args(["-c", list, "sh"])
+            .arg(self.path(""))
+            .arg(self.master().records());
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
+    }
+}
+
+#[test]
+fn each_host_returns_to_its_own_revision() {
+    let site = Site::staged(2);
+    site.push("trial", &["127.0.0.2"]);
+    site.push("bad", &["127.0.0.3"]);
+    site.cfrun(&[]).success();
+    site.write(MOTD, "draft");
+    site.cfrun(&["127.0.0.3", "--rollback"])
+        .success()
+        .stderr(contains("rolling back 127.0.0.3: from revision 3 to 1"));
+    assert_eq!(site.state(), "bad one / trial");
+    assert_eq!(site.roll_back(&[]), "trial one / trial");
+    site.cfrun(&["127.0.0.2"]).success();
+    assert_eq!(
+        site.roll_back(&[]),
+        "one one / one",
+        "neither the draft nor an idle push is a step"
+    );
+    site.cfrun(&["--rollback"]).code(1).stderr(contains("no earlier push"));
+}
+
+#[test]
+fn plain_push_completes_a_rollback() {
+    let site = Site::staged(2);
+    site.push("bad", &[]);
+    let generation = site.connect(1).revision().unwrap().generation;
+    assert_eq!(site.roll_back(&["127.0.0.2"]), "one bad / one");
+    site.cfrun(&[]).success();
+    assert_eq!(site.connect(1).revision().unwrap().withdrawn, [generation]);
+}
+
+#[test]
+fn rollback_after_a_stop_discards_the_edits() {
+    let site = Site::staged(2);
+    site.push("fix", &["127.0.0.3"]);
+    site.write(MOTD, "bad");
+    site.hook(0, "rm hook; exit 1");
+    site.cfrun(&["--batch", "1"]).code(1);
+    assert_eq!(site.roll_back(&[]), "one fix / fix");
+    assert_eq!(site.roll_back(&[]), "one one / one");
+}
+
+#[test]
+fn repeating_completes_an_interrupted_rollback() {
+    let site = Site::staged(1);
+    site.push("good", &[]);
+    site.push("bad", &[]);
+    let mut rollback = site.hold(0, &["--rollback"]);
+    rollback.kill().unwrap();
+    rollback.wait().unwrap();
+    site.release(0);
+    assert_eq!(site.roll_back(&[]), "good / good");
+}
+
+#[test]
+fn rollback_in_batches_stops_at_a_failure() {
+    let site = Site::staged(2);
+    site.push("two", &[]);
+    site.hook(1, "rm hook; exit 1");
+    site.cfrun(&["--rollback", "--batch", "1"]).code(1);
+    assert_eq!(site.motds(), ["two", "two"]);
+    assert_eq!(site.roll_back(&["--batch", "1"]), "one one / one");
+}
+
+#[test]
+fn rollback_to_a_push_serves_its_tree() {
+    let site = Site::staged(2);
+    site.push("two", &["127.0.0.2"]);
+    site.push("three", &[]);
+    site.cfrun(&["--rollback", "2"]).success();
+    assert_eq!(site.state(), "two two / two");
+    assert_eq!(site.roll_back(&[]), "one one / one");
+}
+
+#[test]
+fn rollback_keeps_the_settings_of_the_wizard() {
+    let site = Site::live(1, "");
+    site.write("inputs/update.conf", "control:\n policyhost = ( 127.0.0.8 )\n");
+    staging::enable(&site.master()).unwrap();
+    site.push("bad", &[]);
+    let mut edit = |_: &str, old: &[u8]| Some(String::from_utf8_lossy(old).replace(".8", ".9").into_bytes());
+    staging::amend(&site.master(), "edit", &["inputs/update.conf"], &mut edit).unwrap();
+    assert_eq!(site.roll_back(&[]), "one / one");
+    assert!(site.get(0, "inputs/update.conf").unwrap().contains("127.0.0.9"));
+    assert!(
+        fs::read_to_string(site.path("inputs/update.conf"))
+            .unwrap()
+            .contains("127.0.0.9")
+    );
+}
+
+#[test]
+fn dry_runs_write_nothing() {
+    let site = Site::staged(2);
+    site.push("two", &["127.0.0.3"]);
+    site.write(MOTD, "draft");
+    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", hosts.lines().next().unwrap());
+    let before = site.files();
+    for args in [
+        &["--preview"][..],
+        &["--", "-n"],
+        &["--no-freeze", "--preview"],
+        &["--rollback", "2", "--preview"],
+    ] {
+        site.cfrun(args).success();
+        assert_eq!(site.files(), before, "{args:?}");
+    }
+    assert_eq!(site.motds(), ["one", "two"]);
+}
+
+#[test]
+fn new_host_gets_what_all_have_had() {
+    let site = Site::live(3, "");
+    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", &hosts[..hosts.find("127.0.0.4").unwrap()]);
+    staging::enable(&site.master()).unwrap();
+    site.push("two", &["127.0.0.2", "127.0.0.3"]);
+    site.push("trial", &["127.0.0.2"]);
+    site.write("inputs/cfrun.hosts", &hosts);
+    site.cfrun(&["--no-freeze"]).success();
+    assert_eq!(site.motds(), ["trial", "two", "two"]);
+}
+
+#[test]
+fn idle_pushes_do_not_displace_a_change() {
+    let site = Site::live(1, "");
+    site.push("one", &[]);
+    site.push("two", &[]);
+    let (log, lock) = (site.master().push_log().unwrap(), site.master());
+    let lock = master::PushLock::acquire(&lock, "test", &mut |_| true).unwrap();
+    let tree = log.newest().unwrap();
+    for _ in 0..520 {
+        log.record(lock.entry(), &tree).unwrap();
+    }
+    drop((log, lock));
+    site.cfrun(&[]).success();
+    assert_eq!(site.roll_back(&[]), "one / one");
+}

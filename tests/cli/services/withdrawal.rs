@@ -1,0 +1,183 @@
+//! A host goes back by reverting what the revision did.
+
+use std::time::Duration;
+
+use dsau::master::PushLock;
+use dsau::master::staging::Staging;
+
+use super::revisions::{TREE, golden, is_pending, master, push, staged};
+use super::*;
+
+/// Makes `rules` the policy besides the copy of the golden files, and pushes a revision with it.
+fn push_rules(client: &Client, rules: &str) -> Ran {
+    set_rules(client, rules);
+    golden(client, "inputs/rules", Some(rules));
+    push(client, None, || ());
+    run(client)
+}
+
+fn set_rules(client: &Client, rules: &str) {
+    let files = client.root().join(TREE).join("master_files");
+    let copy = format!(
+        "copy: any:: {} dest=W/etc classdirs=true server=127.0.0.2",
+        files.display()
+    );
+    policy(client, &format!("{copy}\n{rules}"));
+}
+
+/// Withdraws the last revision on the master. The policy, which is local here, becomes `rules`.
+fn withdraw(client: &Client, rules: &str) {
+    let master = master(client);
+    let lock = PushLock::acquire(&master, "test", &mut |_| true).unwrap();
+    let mut staging = Staging::open(&master, &lock).unwrap().unwrap();
+    let rollback = staging.plan_rollback(None, false).unwrap();
+    staging.commit(&rollback.plan).unwrap();
+    staging.end_rollback().unwrap();
+    set_rules(client, rules);
+}
+
+/// Names, modes, targets and contents below W, except the log of the start script.
+fn files(client: &Client) -> String {
+    let list = "find . ! -name calls -printf '%p %y %m %l\\n' | sort; grep -r '' --exclude=calls . | sort";
+    let mut command = std::process::Command::new("sh");
+    String::from_utf8(
+        command
+            .args(["-c", list])
+            .current_dir(client.w())
+            .output()
+            .unwrap()
+            .stdout,
+    )
+    .unwrap()
+}
+
+#[test]
+fn three_revisions_are_reverted_exactly() {
+    let client = staged("");
+    for name in ["edited", "secret", "junk/old.tmp", "unwanted"] {
+        client.file(name, "own\n", 0o600);
+    }
+    assert_ran(&run(&client), 0, "");
+    let steps = [
+        "editfiles: { W/edited AppendIfNoSuchLine \"a\" } files: W/secret mode=644 action=fixall W/made action=create",
+        "editfiles: { W/made AppendIfNoSuchLine \"b\" } tidy: W/junk pattern=*.tmp age=0 links: W/link -> W/edited",
+        "editfiles: { W/edited AppendIfNoSuchLine \"c\" } disable: W/unwanted directories: W/new/deep\n\
+         services: any:: app watch=W/etc settle=0",
+    ];
+    let mut states = Vec::new();
+    for (number, rules) in steps.iter().enumerate() {
+        states.push(files(&client));
+        golden(&client, "master_files/all/a.conf", Some(&format!("{number}\n")));
+        golden(&client, &format!("master_files/all/{number}.conf"), Some("x\n"));
+        assert_ran(&push_rules(&client, rules), 0, "");
+    }
+    for rules in [steps[1], steps[0], ""] {
+        withdraw(&client, rules);
+        let before = files(&client);
+        assert_ran(&client.run(&["-n"]), 0, "Need to revert W/etc/a.conf");
+        assert_eq!(files(&client), before);
+        let ran = run(&client);
+        assert!(ran.status == 0 && !ran.out.contains("Not undone"), "{}", ran.out);
+        // The service has loaded the files of the revision before, which it had never seen.
+        let without_loaded = |text: &str| {
+            text.lines()
+                .filter(|line| !line.starts_with("./loaded:"))
+                .collect::<Vec<_>>()
+                .join("\n")
+        };
+        assert_eq!(without_loaded(&files(&client)), without_loaded(&states.pop().unwrap()));
+    }
+    assert_eq!(calls(&client), "reload reload");
+}
+
+#[test]
+fn what_stays_is_listed() {
+    let client = staged("");
+    assert_ran(&run(&client), 0, "");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, "shellcommands: \"/bin/echo secret\""), 0, "");
+    client.file("etc/a.conf", "by hand\n", 0o644);
+    withdraw(&client, "");
+    // The earlier revision would overwrite the file.
+    let ran = client.run(&["-K", "-o", "copy", &withdrawn(&client)]);
+    assert_ran(&ran, 0, "Not undone: W/etc/a.conf: its content was changed");
+    assert_ran(&ran, 0, "Not undone: shellcommands /bin/echo\n");
+    assert_eq!(
+        [client.read("etc/a.conf"), client.read("etc/a.conf.cfsaved")],
+        ["by hand\n", "old\n"]
+    );
+}
+
+/// The option with which cfrun names the withdrawn generations.
+fn withdrawn(client: &Client) -> String {
+    let targets = dsau::master::staging::Targets::read(&master(client)).unwrap().unwrap();
+    format!("--withdraw={}", targets.revision_of("").withdrawn[0])
+}
+
+#[test]
+fn later_runs_add_their_first_changes_but_no_drift() {
+    let old = "editfiles: { W/kept AutoCreate AppendIfNoSuchLine \"a\" }";
+    let client = staged(old);
+    assert_ran(&run(&client), 0, "");
+    let late = "classes: ready = ( FileExists(W/etc/b.conf) ) directories: ready:: W/late";
+    golden(&client, "master_files/all/b.conf", Some("x\n"));
+    assert_ran(&push_rules(&client, &format!("{old}\n{late}")), 0, "");
+    client.file("kept", "drift\n", 0o644);
+    client.file("etc/b.conf", "drift\n", 0o644);
+    assert_ran(&run(&client), 0, "W/late");
+    withdraw(&client, "");
+    assert!(!run(&client).out.contains("Not undone"));
+    assert!(!client.w().join("late").exists() && !client.w().join("etc/b.conf").exists());
+    assert_eq!(client.read("kept"), "drift\na\n");
+}
+
+#[test]
+fn restored_files_trigger_each_rule_once() {
+    let rules = "copy: any:: W/etc/a.conf dest=W/seen type=checksum define=changed
+        shellcommands: changed:: \"/bin/cat W/seen >>W/triggered\"";
+    let with_link = format!("{rules}\nfiles: changed:: W/stamp action=create");
+    let client = staged(rules);
+    assert_ran(&run(&client), 0, "");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, rules), 0, "");
+    withdraw(&client, &with_link);
+    assert_ran(&run(&client), 0, "");
+    assert!(client.w().join("stamp").exists(), "the earlier policy saw the class");
+    assert!(client.read("triggered").starts_with("old\nnew\nold\n"));
+    let count = client.read("triggered").lines().count();
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(client.read("triggered").lines().count(), count);
+}
+
+#[test]
+fn killed_revert_is_completed() {
+    let client = staged(SERVICE);
+    assert_ran(&run(&client), 0, "");
+    golden(&client, "master_files/all/b.conf", Some("more\n"));
+    assert_ran(&push_rules(&client, SERVICE), 0, "Reloaded");
+    withdraw(&client, SERVICE);
+    client.file("kill", "", 0o644);
+    assert!(!client.command(&["-K"]).output().unwrap().status.success());
+    assert!(is_pending(&client));
+    assert_eq!(client.run(&["--await-confirm"]).status, 1);
+    assert_eq!((client.read("loaded").as_str(), is_pending(&client)), ("old\n", false));
+}
+
+#[test]
+fn host_must_prove_a_revision() {
+    let client = staged(SERVICE);
+    assert_ran(&run(&client), 0, "");
+    let trial = Some(Duration::from_secs(600));
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    let revision = push(&client, trial, || assert_ran(&run(&client), 0, "Reloaded"));
+    assert_eq!(client.run(&["--verify", &revision]).status, 0);
+    client.file("loaded", "sick\n", 0o644);
+    for option in ["--verify", "--confirm"] {
+        assert!(client.run(&[option, &revision]).err.contains("health check failed"));
+    }
+    golden(&client, "master_files/all/a.conf", Some("typo\n"));
+    let revision = push(&client, trial, || assert_ran(&run(&client), 1, "reverted"));
+    assert!(client.run(&["--confirm", &revision]).err.contains("was reverted"));
+    assert_ran(&run(&client), 0, "");
+    assert_eq!((client.read("loaded").as_str(), is_pending(&client)), ("old\n", false));
+}
