@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # For tests of upgrades. Sourced with the caller's arguments; needs HERE. Sets 'old' to the installation in $1, or builds that of the
-# previous release.
-OLD_COMMIT=68218e7
+# release OLD_COMMIT.
+OLD_COMMIT=${OLD_COMMIT-68218e7}
 TARGET=$HERE/../../target
 old=${1:-$TARGET/$OLD_COMMIT/target/lab-root}
 if [ $# = 0 ] && [ ! -d "$old" ]; then

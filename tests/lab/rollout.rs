@@ -75,3 +75,85 @@ fn bad_change_stops_at_the_first_host() {
     lab.ok("master", "cfrun --rollback --exit-status");
     assert_eq!(everywhere(&lab, "/etc/release"), ["two"; 3]);
 }
+
+/// A master with staging and two clients, which have `two` in /etc/release.
+fn staged_site() -> Option<Lab> {
+    let lab = Lab::trusted(3)?;
+    golden(&lab, "all/etc/release", "two");
+    lab.ok(
+        "master",
+        "csync_wizard --enable files --enable staging client1 client2 && cfrun --exit-status",
+    );
+    Some(lab)
+}
+
+#[test]
+fn host_must_still_fetch() {
+    let Some(lab) = staged_site() else { return };
+    for (edit, text) in [
+        (
+            "'/^ *master_cfinput/s,/inputs,/input,' update.conf",
+            "can no longer fetch the policy",
+        ),
+        (
+            "'s/exclude=\\.\\*$/exclude=*.*/' update.conf",
+            "update.conf no longer fetches",
+        ),
+        (
+            "'$a deny: any:: /var/opt/dsau/cfengine_master client2.lab.example.com' cfservd.conf",
+            "no longer serves client2",
+        ),
+    ] {
+        golden(&lab, "all/etc/release", "three");
+        lab.ok("master", &format!("cd {INPUTS} && sed -i {edit}"));
+        stops(&lab, &[text, "back on the previous revision"]);
+        lab.ok("master", "cfrun --rollback --exit-status");
+    }
+}
+
+#[test]
+fn first_batch_has_a_changed_host() {
+    let Some(lab) = staged_site() else { return };
+    golden(&lab, "client2/etc/own", "x");
+    let said = lab.ok("master", "cfrun --batch 1,100% 2>&1");
+    assert!(
+        said.contains("batch 1 of 2: client2") && said.contains("revision 3: 3 hosts: 3 done"),
+        "{said}"
+    );
+}
+
+#[test]
+fn terminal_shows_each_change_once() {
+    testkit::needs!("script");
+    let Some(lab) = staged_site() else { return };
+    let rule = "shellcommands: etc_release_changed:: \"/bin/echo reloaded\"";
+    lab.ok("master", &format!("echo '{rule}' >>{INPUTS}/cf.main"));
+    golden(&lab, "all/etc/release", "three");
+    for (command, texts) in [
+        (
+            "cfrun",
+            [
+                "/etc/release: content updated",
+                "+three",
+                ": reloaded",
+                "revision 3: 3 hosts: 3 done",
+            ],
+        ),
+        (
+            "cfrun --rollback",
+            [
+                "from revision 3 to",
+                "/etc/release: reverted",
+                "not undone: shellcommands /bin/echo",
+                "rollback to revision",
+            ],
+        ),
+    ] {
+        let shown = lab.ok("master", &format!("script -qec '{command}' /dev/null"));
+        let is_once = |text: &&str| shown.matches(text).count() == 1;
+        assert!(
+            texts.iter().all(is_once) && is_once(&"client[1-2],master changed:") && !shown.contains("Hailing"),
+            "{shown}"
+        );
+    }
+}

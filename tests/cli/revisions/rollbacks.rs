@@ -173,3 +173,46 @@ fn idle_pushes_do_not_displace_a_change() {
     site.cfrun(&[]).success();
     assert_eq!(site.roll_back(&[]), "one / one");
 }
+
+#[test]
+fn new_list_of_clients_is_no_step() {
+    let site = Site::staged(2);
+    site.push("bad", &[]);
+    let hosts = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", &format!("{hosts}# comment\n"));
+    site.cfrun(&["127.0.0.3"]).success();
+    assert_eq!(site.roll_back(&[]), "one one / one");
+}
+
+#[test]
+fn rollout_without_a_batch_is_stopped_too() {
+    let mut site = Site::staged(1);
+    site.push("good", &[]);
+    site.write(MOTD, "untested");
+    site.clients[0].kill();
+    site.cfrun(&["--batch", "1"])
+        .code(1)
+        .stderr(contains("no client is responding"));
+    site.clients[0].again();
+    assert_eq!(site.roll_back(&[]), "good / good");
+}
+
+#[test]
+fn stopped_rollback_keeps_its_goal() {
+    let site = Site::staged(1);
+    for motd in ["two", "three", "four"] {
+        site.push(motd, &[]);
+    }
+    site.hook(0, "rm hook; exit 1");
+    site.cfrun(&["--rollback", "2", "--batch", "1"]).code(1);
+    assert_eq!(site.roll_back(&[]), "two / two");
+}
+
+#[test]
+fn rollback_of_each_host_is_one_step() {
+    let site = Site::staged(2);
+    site.push("two", &[]);
+    site.push("three", &[]);
+    assert_eq!(site.roll_back(&["127.0.0.2", "127.0.0.3"]), "two two / two");
+    assert_eq!(site.roll_back(&[]), "one one / one");
+}

@@ -111,6 +111,22 @@ fn stopped_change_needs_consent() {
 }
 
 #[test]
+fn stopped_change_is_found_by_its_lines() {
+    let site = Site::staged(1);
+    site.write(MOTD, "a {\n}\nb {\n}\n");
+    site.cfrun(&[]).success();
+    site.write(MOTD, "a {\nb {\n}\n");
+    site.hook(0, FAILS);
+    site.cfrun(&["--batch", "1"]).code(1);
+    site.write(MOTD, "a {\nb {\n}\n# draft\n");
+    site.cfrun(&[]).code(1).stderr(contains("whose rollout was stopped"));
+    site.cfrun(&["--rollback"]).success().stderr(contains("are saved as 4"));
+    site.cfrun(&["--rollback", "4"])
+        .code(1)
+        .stderr(contains("whose rollout was stopped"));
+}
+
+#[test]
 fn late_failure_stops_the_rollout() {
     let site = Site::staged(2);
     site.write(MOTD, "two");

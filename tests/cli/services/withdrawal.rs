@@ -181,3 +181,86 @@ fn host_must_prove_a_revision() {
     assert_ran(&run(&client), 0, "");
     assert_eq!((client.read("loaded").as_str(), is_pending(&client)), ("old\n", false));
 }
+
+/// A client with these files of its own, that has run its first revision.
+fn with_files(names: &[&str]) -> Client {
+    let client = staged("");
+    for name in names {
+        client.file(name, &format!("{name}\n"), 0o644);
+    }
+    assert_ran(&run(&client), 0, "");
+    client
+}
+
+#[test]
+fn changes_that_depend_on_each_other_are_reverted() {
+    for rules in [
+        "files: W/t mode=700 action=fixall recurse=inf tidy: W/t pattern=* age=0 recurse=inf rmdirs=sub",
+        "editfiles: { W/t/sub/a AppendIfNoSuchLine \"b\" } disable: W/t/sub dest=W/t/old",
+        "copy: W/other dest=W/t/b recurse=inf forcedirs=true typecheck=false",
+    ] {
+        let client = with_files(&["t/sub/a", "t/b", "other/c"]);
+        let before = files(&client);
+        assert_ran(&push_rules(&client, rules), 0, "");
+        assert_ne!(files(&client), before, "{rules}");
+        withdraw(&client, "");
+        assert!(!run(&client).out.contains("Not undone"), "{rules}");
+        assert_eq!(files(&client), before, "{rules}");
+    }
+}
+
+#[test]
+fn data_of_others_outlasts_a_revert() {
+    let client = with_files(&["conf", "log"]);
+    let rules = "editfiles: { W/conf AppendIfNoSuchLine \"a\" } files: W/orders action=create mode=600
+        W/orders mode=600 action=fixall disable: W/log dest=W/log.off";
+    assert_ran(&push_rules(&client, rules), 0, "");
+    for name in ["conf", "orders", "log"] {
+        client.file(name, "by hand\n", 0o644);
+    }
+    assert_ran(&client.run(&["-K", "-o", "disable"]), 0, "");
+    withdraw(&client, "");
+    let ran = run(&client);
+    for name in ["conf", "orders", "log"] {
+        assert_ran(&ran, 0, &format!("Not undone: W/{name}:"));
+        assert!(client.read(name).starts_with("by hand\n"), "{name}");
+    }
+    assert_eq!(client.read("log.off"), "log\n");
+}
+
+#[test]
+fn command_is_not_repeated_for_a_file_that_stays() {
+    let client = with_files(&["seed"]);
+    let rules = "copy: W/seed dest=W/db define=fresh shellcommands: fresh:: \"/bin/echo init >>W/inits\"";
+    assert_ran(&push_rules(&client, rules), 0, "");
+    client.file("db", "live data\n", 0o644);
+    withdraw(&client, "");
+    assert_ran(&run(&client), 0, "Not undone: shellcommands /bin/echo");
+    assert_eq!(client.read("inits"), "init\n");
+}
+
+#[test]
+fn rule_of_a_later_hour_belongs_to_the_revision() {
+    let rules = "copy: window:: W/etc/a.conf dest=W/late type=checksum";
+    let client = staged(rules);
+    assert_ran(&client.run(&["-K", "-Dwindow"]), 0, "");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, rules), 0, "");
+    assert_ran(&client.run(&["-K", "-Dwindow"]), 0, "");
+    assert_eq!(client.read("late"), "new\n");
+    withdraw(&client, rules);
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(client.read("late"), "old\n");
+}
+
+#[test]
+fn service_of_the_earlier_rules_is_reloaded() {
+    let client = staged(SERVICE);
+    assert_ran(&run(&client), 0, "");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, ""), 0, "");
+    client.file("loaded", "new\n", 0o644);
+    withdraw(&client, SERVICE);
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(client.read("loaded"), "old\n");
+}

@@ -190,7 +190,8 @@ impl Effects<'_> {
     pub fn back_up(&mut self, place: &Place, backup: &Backup) -> io::Result<()> {
         let undo = self.undo();
         undo.record_backup(&place.dir, backup);
-        undo.flush();
+        // As it is without the second name. The replacement completes the entry.
+        undo.record_replacement(&place.dir, place.name(), &place.path).check()?;
         fsx::save(&place.dir, place.name(), backup).map(drop)
     }
 

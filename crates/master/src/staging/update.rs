@@ -119,7 +119,6 @@ impl<'a> Staging<'a> {
     /// Begins to carry out a plan in batches. From now on a rollback concerns this plan, whether or not a host gets it.
     pub fn begin_rollout(&mut self, plan: &Plan) -> Result<(), StagingError> {
         self.activate()?;
-        self.targets.ids.extend(plan.wanted.ids.clone());
         if plan.pushed.is_some() || plan.wanted.rollback.is_some() {
             self.targets.rollback.clone_from(&plan.wanted.rollback);
             self.targets.rollout = plan.pushed.map(|revision| UnfinishedRollout {
@@ -133,6 +132,7 @@ impl<'a> Staging<'a> {
     /// Sets the targets of a plan for a batch of a rollout. A new revision is on trial: it holds until [`Staging::keep`] or
     /// [`Staging::take_back`], or until this value is dropped.
     pub fn try_out(&mut self, plan: &Plan, hosts: &[&str], confirm_timeout: Duration) -> Result<(), StagingError> {
+        self.targets.ids.extend(plan.wanted.ids.clone());
         for host in hosts {
             let (target, wanted) = (self.targets.target_mut(host), plan.wanted.target_of(host));
             let is_new = wanted.stack.iter().rev().nth(1) == target.stack.last();

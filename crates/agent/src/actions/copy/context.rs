@@ -291,6 +291,9 @@ impl<'c> CopyContext<'c> {
             }
             return run.effects.back_up(place, &backup);
         }
+        if !dir.meta(name)?.is_dir() {
+            run.effects.undo().record_backup(dir, &backup);
+        }
         run.effects.with_undo_of_move((dir, name, &place.path), &aside, || {
             dir.rename(name, dir, saved.as_bstr())
         })

@@ -104,9 +104,9 @@ impl<'a> Privacy<'a> {
             Owner::Removed
         } else if targets.private.contains(&network_key(&lower)) {
             Owner::Network
-        } else if targets.known_hosts().any(|host| is_in_domain_or_network(host, &lower)) {
-            Owner::Public
-        } else if MACHINE_DIRECTORIES.iter().any(|name| directory == name) {
+        } else if targets.known_hosts().any(|host| is_in_domain_or_network(host, &lower))
+            || MACHINE_DIRECTORIES.iter().any(|name| directory == name)
+        {
             Owner::Public
         } else if Outline::is_hard_class(class.as_bstr()) && !is_address_class(class.as_bstr()) {
             Owner::HardClass
