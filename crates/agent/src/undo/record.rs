@@ -365,6 +365,7 @@ mod tests {
             size,
             stamp: (1, size, 3, 4),
             digest: None,
+            is_linked: false,
         })
     }
 
