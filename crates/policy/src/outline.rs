@@ -17,7 +17,7 @@ use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport};
 
 /// The variable that lists directories of `master_files` which every host may read.
-const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
+pub(crate) const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
 
 /// One line of `classes:` or `groups:`.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{Finding, Severity, host_classes, tokens};
 use crate::definers::Definers;
 use crate::hard::{self, Shape};
+use crate::outline::PUBLIC_DIRECTORIES;
 use crate::source::did_you_mean;
 use crate::{PolicyError, Pos, Program, Section, canonify, uses};
 
@@ -132,8 +133,11 @@ impl Check<'_> {
         // A host that is listed by its address may have any name.
         let is_address = |host: &String| host.parse::<std::net::IpAddr>().is_ok();
         let names_all_hosts = !hosts.is_empty() && !hosts.iter().any(is_address);
-        let is_top =
-            |file: &&GoldenFile| !file.path.contains(&b'/') && !is_source_of_rule(program, self.dir, &file.path);
+        let public = program.context.get(PUBLIC_DIRECTORIES).unwrap_or_default();
+        let is_public = |name: &[u8]| public.split_str(":").any(|public| public.trim() == name);
+        let is_top = |file: &&GoldenFile| {
+            !file.path.contains(&b'/') && !is_public(&file.path) && !is_source_of_rule(program, self.dir, &file.path)
+        };
         for file in files.iter().filter(is_top) {
             let class = canonify(&file.path);
             let is_hard = match hard::shape(class.as_bstr()) {
@@ -314,6 +318,12 @@ mod tests {
         assert_eq!(findings(POLICY, &files).len(), 1);
         let policy = format!("{POLICY}copy:\n /srv/M/home/alice/key dest=/home/alice/key\n");
         assert_eq!(findings(&policy, &files), Vec::<String>::new());
+    }
+
+    #[test]
+    fn public_directory_is_no_class() {
+        let policy = format!("{POLICY}control:\n PublicDirectories = ( home:keys )\n");
+        assert_eq!(findings(&policy, &[("keys/a", 0o644, "")]), Vec::<String>::new());
     }
 
     #[test]

@@ -197,6 +197,8 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     }
     let Some(text) = &lint.program.text else { return };
     let mut used: BTreeSet<BString> = uses::asked_by_name(lint.program).into_iter().collect();
+    // The master reads it.
+    used.insert(crate::outline::PUBLIC_DIRECTORIES.into());
     for source in &text.sources {
         used.extend(mentioned(&source.bytes));
     }
