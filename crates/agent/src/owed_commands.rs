@@ -55,8 +55,12 @@ pub fn is_triggered(run: &Run<'_>, rule: &Rule) -> bool {
 
 /// The classes by which changes of this run have triggered a rule.
 pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
-    let names = is_triggered(run, rule).then(|| rule.class.names()).unwrap_or_default();
-    let names = names
+    if !is_triggered(run, rule) {
+        return Vec::new();
+    }
+    let names = rule
+        .class
+        .names()
         .into_iter()
         .filter(|name| run.effects.state.triggers.classes.contains(*name));
     names.map(BString::from).collect()

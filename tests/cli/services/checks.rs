@@ -24,7 +24,7 @@ fn slow_start_is_accepted() {
         let client = client(&format!(
             "{COPY}\nservices: any:: app watch=W/etc settle=0 healthtimeout=600 {health}"
         ));
-        support::write_program(client.root().join("etc/init.d/app"), &SLOW.replace("STATUS", status));
+        support::write_program(client.root().join("etc/init.d/app"), SLOW.replace("STATUS", status));
         client.file("golden/a.conf", "new\n", 0o644);
         assert_ran(&run(&client), 0, "Reloaded service app");
         assert_eq!(
@@ -39,7 +39,7 @@ fn service_that_stays_down_is_reverted() {
     let client = client(&format!(
         "{COPY}\nservices: any:: app watch=W/etc settle=0 healthtimeout=0"
     ));
-    support::write_program(client.root().join("etc/init.d/app"), &SLOW.replace("STATUS", "3"));
+    support::write_program(client.root().join("etc/init.d/app"), SLOW.replace("STATUS", "3"));
     client.file("golden/a.conf", "new\n", 0o644);
     assert_ran(&run(&client), 1, "not running after the reload");
     assert_eq!(client.read("etc/a.conf"), "old\n");

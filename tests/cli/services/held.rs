@@ -44,7 +44,7 @@ fn client_with(change: &str) -> Client {
     let client = client(&format!("{change}\n{STRICT}"));
     support::write_program(
         client.root().join("etc/init.d/app"),
-        &SCRIPT.replace("cat etc/* >loaded &&", ""),
+        SCRIPT.replace("cat etc/* >loaded &&", ""),
     );
     client.file("etc/sub/deep/file", "file\n", 0o644);
     client.file("tree/dir/inner/file", "file\n", 0o644);
@@ -104,7 +104,7 @@ fn correction_below_a_held_directory_is_tried() {
         let client = usual();
         support::write_program(
             client.root().join("etc/init.d/app"),
-            &SCRIPT.replace("cat etc/* >loaded &&", ""),
+            SCRIPT.replace("cat etc/* >loaded &&", ""),
         );
         client.file("golden/new/bad", "typo\n", 0o644);
         client.file("golden/new/good", "good\n", 0o644);

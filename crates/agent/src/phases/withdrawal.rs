@@ -3,7 +3,7 @@
 use super::{AgentRun, EarlyExit};
 use crate::event::{Change, Finding, What};
 use crate::report::{Level, Report};
-use crate::trial::{self, Trial};
+use crate::trial;
 use dsau_policy::Context;
 
 fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
@@ -22,7 +22,7 @@ impl AgentRun<'_> {
     pub(super) fn withdraw(&mut self, context: &Context) -> Result<(), EarlyExit> {
         self.only_one(context)?;
         let parts = self.parts()?;
-        let served = std::mem::replace(&mut parts.state.trial, Trial::default());
+        let served = std::mem::take(&mut parts.state.trial);
         let (report, options) = (&mut parts.report, parts.options);
         let failure = |cause: &dyn std::fmt::Display| What::Failure {
             cause: cause.to_string(),

@@ -291,10 +291,9 @@ impl Trial {
 
     /// For a change that the journal does not have, although its action is reversible.
     pub fn note_irreversible(&mut self, what: impl FnOnce() -> String) {
-        if let Some(open) = self.open.as_mut().filter(|open| open.is_recording) {
-            if open.record.irreversible.len() < MAX_IRREVERSIBLE {
-                open.record.irreversible.insert(what());
-            }
+        let open = self.open.as_mut().filter(|open| open.is_recording);
+        if let Some(open) = open.filter(|open| open.record.irreversible.len() < MAX_IRREVERSIBLE) {
+            open.record.irreversible.insert(what());
         }
     }
 
