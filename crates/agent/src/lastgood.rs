@@ -12,7 +12,7 @@ use bstr::{BStr, BString, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use crate::job::BytesPath;
-use crate::run::Planned;
+use crate::planned::Planned;
 use dsau_policy::facts::Machine;
 use dsau_policy::{CommandOutput, FileFacts, Program, World};
 use dsau_transfer::state::{CurrentPolicy, Store, key_of};

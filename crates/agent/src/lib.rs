@@ -7,6 +7,7 @@
 //! | `action` | what an action is: [`Action`] |
 //! | `actions` | the actions, and their table, [`ACTIONS`] |
 //! | `run` | what an action gets: [`Run`], with a part to ask, [`Query`], and a part that changes the machine, [`Effects`] |
+//! | `planned` | the file system as a dry run would leave it |
 //! | `job` | one promise with its attributes |
 //! | `options` | the command line, [`RunOptions`] |
 //! | `report`, `level`, `outcome`, `messages`, `event`, `diff` | messages, `--json`, `--diff` |
@@ -55,6 +56,7 @@ pub mod owner;
 mod path_text;
 mod perms;
 mod phases;
+mod planned;
 mod policy_journal;
 mod preconf;
 pub mod report;

@@ -9,12 +9,12 @@ use std::time::Instant;
 use bstr::{BStr, BString};
 
 use super::conflicts::Conflicts;
-use super::planned::Planned;
 use crate::diff;
 use crate::event::PromiseLog;
 use crate::job::{BadAttr, Job};
 use crate::method_call::Called;
 use crate::outcome::{Counts, Outcome, PromiseOutcome, Tally};
+use crate::planned::Planned;
 use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, PendingChange, Undo};

@@ -6,7 +6,6 @@ mod file_changes;
 mod findings;
 mod held;
 mod listings;
-mod planned;
 mod query;
 pub mod settings;
 mod tentative;
@@ -33,12 +32,12 @@ use dsau_policy::{Context, Phase, Program};
 use dsau_transfer::fsx::{BackupsMade, Source, SourceError, Sync};
 use dsau_transfer::sync::Compress;
 
+pub use crate::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
 pub(crate) use conflicts::Permissions;
 pub(crate) use effects::OpenPromise;
 pub use effects::{Effects, StopReason};
 pub use file_changes::ShownDiff;
-pub use planned::{NewObject, Node, Planned, PlannedSource};
 pub use query::Query;
 
 /// Its own methods are those that need both parts: an outcome sets classes.

@@ -364,7 +364,7 @@ impl Planned {
     }
 }
 
-/// Changing, in a dry run only. Actions do that through [`super::Effects`], which reports it.
+/// Changing, in a dry run only. Actions do that through [`crate::Effects`], which reports it.
 impl Planned {
     /// An object that is not in any directory yet.
     pub(super) fn new_node(&self, path: &Path, new: NewObject) -> io::Result<Node> {
