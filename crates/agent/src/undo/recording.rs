@@ -1,5 +1,6 @@
 //! What an action calls before and after it changes an object: the entries of the undo log and of the attached journals.
 
+use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -238,21 +239,35 @@ impl Undo {
         will: Option<ExpectedFile>,
         at_once: bool,
     ) -> PendingChange {
-        let journaled = self.journal(path, way, |log| {
-            log.begin(dir, name, path, way, will.clone(), at_once).n
-        });
-        let nothing = PendingChange {
+        let (at, is_linked) = ((dir, name, path), OnceCell::new());
+        let journaled = self.journal(path, way, |log| log.save(at, way, will.clone(), at_once, &is_linked).n);
+        PendingChange {
             journaled,
-            ..PendingChange::numbered(None)
-        };
+            ..self.save(at, way, will, at_once, &is_linked)
+        }
+    }
+
+    /// Logs the state of an object in this log alone. The first log sets `is_linked`: the later ones would count its saved link.
+    fn save(
+        &self,
+        (dir, name, path): At<'_>,
+        way: KeepMethod<'_>,
+        will: Option<ExpectedFile>,
+        at_once: bool,
+        is_linked: &OnceCell<bool>,
+    ) -> PendingChange {
+        let nothing = PendingChange::numbered(None);
         if !self.0.borrow().is_on() {
             return nothing;
         }
         // The change itself will fail for the same reason, and report it.
         let Ok(was) = dir.look(name) else { return nothing };
-        let Ok(state) = ObjectState::of(dir, name, was.as_ref()) else {
+        let Ok(mut state) = ObjectState::of(dir, name, was.as_ref()) else {
             return nothing;
         };
+        if let ObjectState::File(file) = &mut state {
+            file.is_linked = *is_linked.get_or_init(|| file.is_linked);
+        }
         // A sync for each temporary file would make `tidy:` many times slower.
         let is_unsynced = way == KeepMethod::Small && self.0.borrow().is_for_revision;
         let n = self.write(at_once && !is_unsynced, |open| {

@@ -134,9 +134,10 @@ impl Restore {
         let in_the_way = now.is_some_and(Meta::is_dir);
         let needs_name = matches!(change.was, ObjectState::File(_) | ObjectState::Link { .. })
             || matches!(change.keep, OldContent::Moved(_));
-        if in_the_way && needs_name {
-            dir.rmdir(name)
-                .map_err(|_| io::Error::other("a directory is in the way"))?;
+        // Only an empty directory that the run has made itself gives way.
+        let is_own = matches!(change.after, After::Is(ObjectState::Dir(_)));
+        if in_the_way && needs_name && !(is_own && dir.rmdir(name).is_ok()) {
+            return Err(io::Error::other("a directory is in the way"));
         }
         match &change.was {
             ObjectState::Nothing => match now {
