@@ -26,7 +26,8 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
             .report
             .error(format_args!("Module {name} cannot be run: {error}")),
         Some(Ok(output)) => {
-            run.effects.state.trial.note_module(name);
+            let program = run.query.machine.modules().join(format!("module:{name}"));
+            run.effects.state.trial.note_module(name, program, output.status);
             odd_classes(run, output.text.as_bstr());
             for line in run.apply_module_output(output.text.as_bstr()) {
                 let mut text = format!("module:{name}: ").into_bytes();

@@ -56,6 +56,9 @@ pub trait Sink {
     }
 }
 
+/// Error messages that are kept for one promise.
+const MAX_RECENT_ERRORS: usize = 1000;
+
 /// The manifest that a server gave to a copy.
 pub struct Listing<'a> {
     pub root: &'a Path,
@@ -83,6 +86,8 @@ pub struct Report<'a> {
     is_tentative: bool,
     /// Messages since the last promise was begun; none if nobody reads events.
     heard: Option<PromiseLog>,
+    /// Error messages since [`Report::take_errors`].
+    recent_errors: Vec<String>,
     /// Errors in the policy that were reported.
     pub(super) errors: u64,
     /// What [`Report::error_once`] has reported.
@@ -94,6 +99,7 @@ impl<'a> Report<'a> {
     pub fn new(sink: &'a mut dyn Sink, prefix: impl Into<String>, levels: Levels) -> Self {
         Report {
             heard: sink.listens().then(PromiseLog::default),
+            recent_errors: Vec::new(),
             errors: 0,
             reported: std::collections::HashSet::new(),
             sink,
@@ -197,6 +203,9 @@ impl<'a> Report<'a> {
             let priority = if level == Level::Error { "LOG_ERR" } else { "LOG_NOTICE" };
             self.sink.syslog(priority, text.trim_start());
         }
+        if level == Level::Error && self.recent_errors.len() < MAX_RECENT_ERRORS {
+            self.recent_errors.push(text.clone());
+        }
         if let Some(heard) = &mut self.heard {
             heard.message(level, text.as_bytes(), shown);
         }
@@ -287,6 +296,11 @@ impl<'a> Report<'a> {
 
     pub(super) fn heard(&self) -> Option<PromiseLog> {
         self.heard.clone()
+    }
+
+    /// The error messages since the last call.
+    pub(super) fn take_errors(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.recent_errors)
     }
 
     pub(super) fn forget_heard(&mut self) {

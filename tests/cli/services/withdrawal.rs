@@ -61,7 +61,7 @@ fn three_revisions_are_reverted_exactly() {
     let steps = [
         "editfiles: { W/edited AppendIfNoSuchLine \"a\" } files: W/secret mode=644 action=fixall W/made action=create",
         "editfiles: { W/made AppendIfNoSuchLine \"b\" } tidy: W/junk pattern=*.tmp age=0 links: W/link -> W/edited",
-        "editfiles: { W/edited AppendIfNoSuchLine \"c\" } disable: W/unwanted directories: W/new/deep\n\
+        "editfiles: { W/edited AppendIfNoSuchLine \"c\" } disable: W/unwanted files: W/new/deep/file action=create\n\
          services: any:: app watch=W/etc settle=0",
     ];
     let mut states = Vec::new();
@@ -86,8 +86,10 @@ fn three_revisions_are_reverted_exactly() {
                 .join("\n")
         };
         assert_eq!(without_loaded(&files(&client)), without_loaded(&states.pop().unwrap()));
+        if rules == steps[1] {
+            assert_eq!(calls(&client), "reload reload");
+        }
     }
-    assert_eq!(calls(&client), "reload reload");
 }
 
 #[test]
@@ -263,4 +265,67 @@ fn service_of_the_earlier_rules_is_reloaded() {
     withdraw(&client, SERVICE);
     assert_ran(&run(&client), 0, "");
     assert_eq!(client.read("loaded"), "old\n");
+}
+
+#[test]
+fn class_directory_of_a_later_run_belongs_to_the_revision() {
+    let client = with_files(&["etc/own"]);
+    let before = files(&client);
+    golden(&client, "master_files/late/own", Some("golden\n"));
+    golden(&client, "master_files/late/added", Some("golden\n"));
+    assert_ran(&push_rules(&client, ""), 0, "");
+    assert_ran(&client.run(&["-K", "-Dlate"]), 0, "");
+    assert_eq!(client.read("etc/own"), "golden\n");
+    withdraw(&client, "");
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(files(&client), before);
+}
+
+/// Tries the golden files as they are; returns why the host does not confirm them.
+fn objection(client: &Client) -> String {
+    let revision = push(client, Some(Duration::from_secs(600)), || drop(run(client)));
+    client.run(&["--confirm", &revision]).err
+}
+
+#[test]
+fn old_failure_does_not_excuse_a_new_one_of_its_rule() {
+    let client = staged("");
+    let template = |name: &str, text: &str| golden(&client, &format!("master_files/all/{name}.cftemplate"), Some(text));
+    template("b", "{{nosuch}}");
+    template("c", "{{nosuch}}");
+    template("d", "good");
+    assert_ran(&push_rules(&client, ""), 1, "nosuch");
+    template("d", "better");
+    assert_eq!(objection(&client), "");
+    template("c", "good");
+    template("d", "{{nosuch}}");
+    assert!(objection(&client).contains("has a new error"));
+}
+
+#[test]
+fn changed_method_is_tested_and_listed() {
+    let client = staged("");
+    let method = |command: &str| {
+        let control = "control: MethodName = ( M ) MethodParameters = ( null ) actionsequence = ( shellcommands )";
+        let text = format!("{control} shellcommands: \"{command}\"");
+        golden(&client, "master_files/all/m/cf.m", Some(&text));
+    };
+    method("/bin/false");
+    let rules = "control: moduledirectory = ( W/etc/m ) actionsequence = ( methods ) methods: M(null) action=cf.m";
+    assert_ran(&push_rules(&client, rules), 1, "could not be kept");
+    method("/bin/false again");
+    assert!(objection(&client).contains("methods M fails after a change"));
+    assert_ran(&run(&client), 1, "Not undone: methods M (failed, perhaps halfway)");
+}
+
+#[test]
+fn changed_module_is_tested_and_listed() {
+    let client = staged("");
+    let module = client.root().join(TREE).join("master_files/all/module:x");
+    support::write_program(&module, "#!/bin/sh\n");
+    let rules = "control: moduledirectory = ( W/etc ) actionsequence = ( module:x )";
+    assert_ran(&push_rules(&client, rules), 0, "");
+    support::write_program(&module, "#!/bin/sh\nexit 3\n");
+    assert!(objection(&client).contains("module x ends with status 3"));
+    assert_ran(&run(&client), 0, "Not undone: module x");
 }

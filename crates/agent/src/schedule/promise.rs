@@ -102,6 +102,7 @@ impl Schedule {
         effects.state.undo().set_cause(key);
         effects.state.trial.begin_promise(key, is_routine(job));
         effects.report.forget_heard();
+        effects.report.take_errors();
         effects.report.doing(&RunState::shown(action.operator, job));
         let begun = OpenPromise {
             is_reversible: action.is_reversible,
@@ -191,15 +192,21 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise) {
         return;
     }
     let is_command = job.rule.section == Section::ShellCommands;
-    let object = job.object.to_str_lossy();
+    let (object, pos) = (job.object.to_str_lossy(), &job.rule.pos);
+    // Lines of the policy move.
+    let place = format!("{}:{}", pos.file, pos.line);
+    let errors = run.effects.report.take_errors().into_iter();
     let end = trial::PromiseEnd {
         key: &RunState::key(run.query.phase, begun.action, job),
         action: begun.action,
         name: if is_command { program_of(&object) } else { &object },
         object: job.object.as_bstr(),
         outcome: begun.outcome(),
+        errors: errors.map(|text| text.replace(&place, "")).collect(),
+        method_dir: (job.rule.section == Section::Methods).then(|| run.query.machine.modules()),
+        is_reversible: begun.is_reversible,
         // A command that has failed has run, too.
-        is_irreversible: !begun.is_reversible && (begun.objects.repaired > 0 || is_command && begun.objects.failed > 0),
+        has_acted: begun.objects.repaired > 0 || is_command && begun.objects.failed > 0,
         has_changed: begun.objects.repaired > 0 && run.query.phase == Phase::Main,
         is_routine: is_routine(job),
         triggers: owed_commands::triggers_of(run, &job.rule),

@@ -9,7 +9,7 @@
 //! | `stack` | the generations on the disk, their lock and their limits |
 //! | `import` | the trial of version 0.3 |
 //! | `session` | what a run records in its generation: [`Trial`] |
-//! | `open` | the beginning and the end of that |
+//! | `open`, `promises` | the beginning and the end of that; what each promise adds |
 //! | `withdraw` | reverting generations |
 //! | `files`, `goals` | their files; their services |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
@@ -19,6 +19,7 @@ mod files;
 mod goals;
 mod import;
 mod open;
+mod promises;
 mod record;
 mod session;
 mod stack;
@@ -27,8 +28,9 @@ mod withdraw;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
 pub(crate) use open::resume;
+pub(crate) use promises::PromiseEnd;
 pub use session::RevisionOutcome;
-pub(crate) use session::{Entered, PromiseEnd, Trial};
+pub(crate) use session::{Entered, Trial};
 pub(crate) use stack::has_revision;
 pub use stack::{Leftovers, is_pending};
 pub use withdraw::Withdrawal;

@@ -38,6 +38,8 @@ pub(super) struct Open {
     pub is_amended: bool,
     /// The changes of the current promise belong to the revision.
     pub is_recording: bool,
+    /// The digests of the parts of the current promise; they settle with it.
+    pub parts: Vec<u64>,
     pub ran_programs: bool,
     pub objection: Option<String>,
     /// [`Undo::changes`] when the main phase began.
@@ -111,6 +113,7 @@ impl Open {
             is_locked,
             is_amended,
             is_recording: false,
+            parts: Vec::new(),
             ran_programs: false,
             objection: None,
             changes_before: 0,

@@ -43,7 +43,9 @@ pub(super) struct Record {
     pub inherited: BTreeSet<u64>,
     /// Digests of the promises that failed when they last ran.
     pub failing: BTreeSet<u64>,
-    /// The same at the end of the generation before; `None` if that is unknown.
+    /// For those promises: digests of their error messages.
+    pub errors: BTreeMap<u64, BTreeSet<u64>>,
+    /// All these digests at the end of the generation before; `None` if they are unknown.
     pub failed_before: Option<BTreeSet<u64>>,
     /// Why its last run does not allow a confirmation.
     pub objection: Option<String>,
@@ -138,6 +140,13 @@ impl Record {
         self.objection.as_deref() == Some(INTERRUPTED)
     }
 
+    /// Whether the generation before is known not to have had this failure.
+    pub fn is_new_failure(&self, digest: u64) -> bool {
+        self.failed_before
+            .as_ref()
+            .is_some_and(|before| !before.contains(&digest))
+    }
+
     /// Its classes without those whose files all stay. A command that set up a new directory, too, must not run again.
     pub fn classes_restored(&self, staying: &BTreeSet<PathBuf>) -> BTreeSet<String> {
         let is_restored = |class: &&String| self.sources.get(*class).is_none_or(|files| !files.is_subset(staying));
@@ -151,11 +160,13 @@ impl Record {
         let mut inherited = self.settled.clone();
         let room = MAX_INHERITED.saturating_sub(inherited.len());
         inherited.extend(self.inherited.iter().take(room));
+        let failures = self.failing.iter().chain(self.errors.values().flatten());
         Record {
             inherited,
             // A lock may keep one from running.
             failing: self.failing.clone(),
-            failed_before: self.is_applied.then(|| self.failing.clone()),
+            errors: self.errors.clone(),
+            failed_before: self.is_applied.then(|| failures.copied().collect()),
             ..Record::default()
         }
     }

@@ -5,26 +5,18 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use bstr::{BStr, BString, ByteSlice, ByteVec};
+use bstr::{BString, ByteVec};
 
 use super::open::Open;
 use super::record::{SavedCommand, Service};
 use super::stack::{FollowUp, Generations, Leftovers};
 use crate::options::RunOptions;
-use crate::outcome::PromiseOutcome;
 use crate::services::{Spec, Status};
 use crate::undo::Undo;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::key_of;
-
-/// Promises whose digests a record keeps.
-const MAX_PROMISES: usize = 200_000;
-/// Files that a record names for each promise that defines classes.
-const MAX_SOURCES: usize = 20;
-/// Irreversible changes that a record names.
-const MAX_IRREVERSIBLE: usize = 100;
 
 /// What a run may do with the revision that it is served.
 #[derive(Debug)]
@@ -34,28 +26,6 @@ pub enum Entered {
     ApplyUnrecorded(io::Error),
     /// Nothing, until an earlier generation is reverted.
     WithdrawFirst,
-}
-
-/// A promise that has ended.
-pub struct PromiseEnd<'a> {
-    /// Its lock key.
-    pub key: &'a str,
-    pub action: &'a str,
-    /// Without arguments of commands.
-    pub name: &'a str,
-    /// Its path or command line.
-    pub object: &'a BStr,
-    pub outcome: PromiseOutcome,
-    /// It has changed something that a revert does not take back.
-    pub is_irreversible: bool,
-    /// The classes that changes have defined, and without which its rule would not hold.
-    pub triggers: Vec<BString>,
-    /// The classes of `define=`, if it has changed something.
-    pub defined: Vec<BString>,
-    /// It has changed something in the main phase.
-    pub has_changed: bool,
-    /// Its action makes changes on any ordinary day, as `tidy` does.
-    pub is_routine: bool,
 }
 
 /// What the master learns about the generations of a host.
@@ -75,46 +45,13 @@ pub struct RevisionOutcome {
 pub struct Trial {
     /// The revision of the first staging server of this run.
     revision: Option<Revision>,
-    open: Option<Open>,
+    pub(super) open: Option<Open>,
     /// The services that are watched, for a generation that begins later.
     watched: Vec<Spec>,
     /// The promises that have failed, with the digest of each.
-    failures: Vec<(u64, String)>,
+    pub(super) failures: Vec<(u64, String)>,
     /// The destinations below the inputs directory that the update phase has covered.
     fetched: BTreeSet<PathBuf>,
-}
-
-fn digest(key: &[u8]) -> u64 {
-    let hash = blake3::hash(key);
-    hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
-}
-
-impl Open {
-    /// Records which files have defined the classes of a promise: its own, and those behind its triggers.
-    fn note_sources(&mut self, end: &PromiseEnd<'_>) {
-        let (recent, sources) = (self.journal.take_recent(), &mut self.record.sources);
-        if end.defined.is_empty() || recent.is_empty() && end.triggers.is_empty() {
-            return;
-        }
-        let mut files: BTreeSet<PathBuf> = recent
-            .into_iter()
-            .filter(|path| !path.is_dir())
-            .take(MAX_SOURCES)
-            .collect();
-        for trigger in &end.triggers {
-            // The empty path never stays, so the class is defined again in any case.
-            files.extend(
-                sources
-                    .get(&key_of(trigger))
-                    .cloned()
-                    .unwrap_or_else(|| [PathBuf::new()].into()),
-            );
-        }
-        files.extend((files.len() >= MAX_SOURCES).then(PathBuf::new));
-        for class in &end.defined {
-            sources.entry(key_of(class)).or_default().extend(files.iter().cloned());
-        }
-    }
 }
 
 impl Trial {
@@ -210,101 +147,6 @@ impl Trial {
             let is_repeated = |follow_up: &FollowUp| follow_up.commands.contains(line);
             open.changes_before == undo.changes() && open.follow_up.as_ref().is_some_and(is_repeated)
         })
-    }
-
-    /// Sets the promise that is carried out from now on, by its lock key.
-    pub fn begin_promise(&mut self, key: impl FnOnce() -> String, is_routine: bool) {
-        if let Some(open) = &mut self.open {
-            open.is_recording = open.records(digest(key().as_bytes()), is_routine);
-            open.journal.take_recent();
-            open.journal.set_only_known(!open.is_recording);
-        }
-    }
-
-    pub fn end_promise(&mut self, end: &PromiseEnd<'_>) {
-        let (promise, title) = (digest(end.key.as_bytes()), || format!("{} {}", end.action, end.name));
-        if end.outcome == PromiseOutcome::Failed {
-            self.failures.push((promise, title()));
-        }
-        let Some(open) = &mut self.open else { return };
-        let (is_new, is_triggered) = (!open.record.inherited.contains(&promise), !end.triggers.is_empty());
-        open.note_sources(end);
-        open.record.has_effect |=
-            end.has_changed && open.records(promise, end.is_routine) && (is_new || !end.is_routine);
-        if end.is_irreversible && (open.records(promise, end.is_routine) || is_triggered && open.is_affected()) {
-            open.ran_programs = true;
-            open.record.has_triggered_processes |= is_triggered && end.action == "processes";
-            // A reload that the earlier revision has, too, is undone by running it again.
-            let is_repeated = is_triggered && !is_new && end.action == "shellcommands";
-            if !is_repeated && open.record.irreversible.len() < MAX_IRREVERSIBLE {
-                // In case the run is killed. An error marks the generation as incomplete.
-                if open.record.irreversible.insert(title()) {
-                    let _ = open.save();
-                }
-            }
-        }
-        match end.outcome {
-            _ if open.record.settled.len() + open.record.failing.len() >= MAX_PROMISES => {}
-            PromiseOutcome::Skipped => {}
-            PromiseOutcome::Kept | PromiseOutcome::Repaired => {
-                open.record.failing.remove(&promise);
-                open.record.settled.insert(promise);
-            }
-            PromiseOutcome::Failed => {
-                open.record.failing.insert(promise);
-                let names = |path: &Path| end.object.contains_str(path.as_os_str().as_encoded_bytes());
-                if open
-                    .record
-                    .failed_before
-                    .as_ref()
-                    .is_some_and(|before| !before.contains(&promise))
-                {
-                    open.object(|| format!("{} fails, and did not before", title()));
-                } else if is_triggered || open.journal.has_touched(names) {
-                    open.object(|| format!("{} fails after a change", title()));
-                }
-            }
-        }
-    }
-
-    /// A validator has refused the content with this digest. That it refused other content before is no excuse.
-    pub fn note_refusal(&mut self, path: &Path, content: &[u8; 32]) {
-        let Some(open) = &mut self.open else { return };
-        let refusal = digest(&[path.as_os_str().as_encoded_bytes(), content].concat());
-        open.record.failing.insert(refusal);
-        if !open
-            .record
-            .failed_before
-            .as_ref()
-            .is_some_and(|before| before.contains(&refusal))
-        {
-            open.object(|| format!("the new content of {} is invalid", path.display()));
-        }
-    }
-
-    /// A service has rejected a change.
-    pub fn note_revert(&mut self, object: &dyn std::fmt::Display) {
-        if let Some(open) = &mut self.open {
-            open.object(|| format!("the change to {object} was reverted"));
-        }
-    }
-
-    /// For a change that the journal does not have, although its action is reversible.
-    pub fn note_irreversible(&mut self, what: impl FnOnce() -> String) {
-        let open = self.open.as_mut().filter(|open| open.is_recording);
-        if let Some(open) = open.filter(|open| open.record.irreversible.len() < MAX_IRREVERSIBLE) {
-            open.record.irreversible.insert(what());
-        }
-    }
-
-    /// A module has run. Most only define classes, so only a new one counts as a change.
-    pub fn note_module(&mut self, name: &BStr) {
-        let Some(open) = &mut self.open else { return };
-        let module = digest(name);
-        if open.record.settled.insert(module) && !open.record.inherited.contains(&module) {
-            open.record.has_effect = true;
-            open.record.irreversible.insert(format!("module {name}"));
-        }
     }
 
     /// The update phase has compared a file with its source.

@@ -73,6 +73,10 @@ pub(super) fn copy(
         .filter_map(|name| Some((rank(&run.query, name.as_bstr())?, name)))
         .collect();
     dirs.sort();
+    for (_, name) in &dirs {
+        let part = bstr::join("\0", [&job.object, &job.other, name]);
+        run.effects.state.trial.note_part(&part);
+    }
     let mut layers = Layers {
         taken: TakenPaths::default(),
         ledger: Ledger::open(run, job, source).filter(|_| !options.warn),
