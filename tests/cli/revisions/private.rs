@@ -135,8 +135,12 @@ fn directory_stays_private_when_its_owner_is_removed() {
     site.write("inputs/cfagent.conf", "control: actionsequence = ( copy )");
     site.write("inputs/cfrun.hosts", &format!("127.0.0.3:{}\n", site.clients[1].port));
     site.cfrun(&[]).success();
-    for (client, path) in [0, 1].into_iter().flat_map(|client| paths.map(|path| (client, path))) {
-        assert!(matches!(site.get(client, path), Err(SourceError::Refused(_))), "{path}");
+    for _ in 0..2 {
+        for (client, path) in [0, 1].into_iter().flat_map(|client| paths.map(|path| (client, path))) {
+            assert!(matches!(site.get(client, path), Err(SourceError::Refused(_))), "{path}");
+        }
+        staging::disable(&site.master()).unwrap();
+        staging::enable(&site.master()).unwrap();
     }
 }
 

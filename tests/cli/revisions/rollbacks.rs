@@ -216,3 +216,15 @@ fn rollback_of_each_host_is_one_step() {
     assert_eq!(site.roll_back(&["127.0.0.2", "127.0.0.3"]), "two two / two");
     assert_eq!(site.roll_back(&[]), "one one / one");
 }
+
+#[test]
+fn rollback_beyond_the_journals_is_announced() {
+    let site = Site::staged(1);
+    site.push("two", &[]);
+    staging::disable(&site.master()).unwrap();
+    site.push("three", &[]);
+    staging::enable(&site.master()).unwrap();
+    let rollback = site.cfrun(&["--rollback", "2"]).success();
+    rollback.stderr(contains("what was added after it may remain"));
+    assert_eq!(site.state(), "two / two");
+}

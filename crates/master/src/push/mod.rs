@@ -76,6 +76,8 @@ pub enum Notice<'a> {
     Trouble(&'a dyn std::error::Error),
     /// Before a rollback acts. Without moves it only restores the working tree.
     RollingBack(&'a [Move<'a>]),
+    /// A rollback to this push cannot revert all that came after it.
+    BeyondJournals(u64),
     /// Edits that were not pushed are saved under this number.
     DraftSaved(u64),
     /// The working tree has the files of this push now, or would have after a real run.

@@ -21,6 +21,7 @@ impl Prepared<'_> {
             restores,
             tree,
             is_new,
+            is_beyond_stack,
         } = match to {
             Some(to) => staging.plan_return(request.named(), to, request.is_dry)?,
             None => staging.plan_rollback(request.named(), request.is_dry)?,
@@ -36,6 +37,9 @@ impl Prepared<'_> {
             .map(|((from, to), hosts)| Move { hosts, from, to })
             .collect();
         operator.tell(Notice::RollingBack(&moves));
+        if is_beyond_stack {
+            operator.tell(Notice::BeyondJournals(restores));
+        }
         if is_new {
             request.check_stopped(staging, &tree, operator)?;
         }

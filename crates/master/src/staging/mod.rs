@@ -49,6 +49,8 @@ const GOLDEN: &str = "master_files";
 const CANDIDATE: &str = "candidate";
 /// The file in the records that has the targets of a preview.
 const PREVIEW: &str = "preview";
+/// The file in the records that has the private directories while staging is disabled.
+const PRIVATE: &str = "private-directories";
 
 /// Why revisions cannot be read or changed.
 #[derive(Debug, thiserror::Error)]

@@ -18,6 +18,8 @@ pub struct Rollback {
     pub tree: TreeState,
     /// Some host gets the tree as a new revision, because it has never had it.
     pub is_new: bool,
+    /// It is older than the stack of some host, which therefore cannot revert all that came after it.
+    pub is_beyond_stack: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -120,6 +122,7 @@ impl Staging<'_> {
             },
             tree,
             is_new: false,
+            is_beyond_stack: false,
         })
     }
 
@@ -140,6 +143,7 @@ impl Staging<'_> {
             ..Entry::new(next, revision)
         };
         let (mut plan, mut withdrawn, mut is_new) = (self.plan(), Vec::new(), false);
+        let mut is_beyond_stack = false;
         let is_wanted =
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
         for target in plan.wanted.targets_mut(hosts) {
@@ -149,6 +153,7 @@ impl Staging<'_> {
             if found.is_none() {
                 target.push(entry);
                 is_new = true;
+                is_beyond_stack |= older == 0;
             }
         }
         plan.wanted.ids.insert(revision, id.clone());
@@ -170,6 +175,7 @@ impl Staging<'_> {
             restores: to,
             tree,
             is_new,
+            is_beyond_stack,
         })
     }
 

@@ -8,7 +8,7 @@ use bstr::ByteSlice;
 
 use super::stack::{Entry, Target};
 use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
-use super::{CANDIDATE, GOLDEN, PREVIEW, Plan, StagingError};
+use super::{CANDIDATE, GOLDEN, PREVIEW, PRIVATE, Plan, StagingError};
 use crate::pushes::{AMENDED, MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
@@ -259,7 +259,13 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     if let Ok(Some(targets)) = Targets::read(master) {
         return Ok(targets.default.revision);
     }
-    let mut staging = Staging::with(master, &lock, Targets::default());
+    let path = master.records().join(PRIVATE);
+    let private = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
+    let targets = Targets {
+        private: private.unwrap_or_default(),
+        ..Targets::default()
+    };
+    let mut staging = Staging::with(master, &lock, targets);
     staging.register_listed()?;
     let frozen = staging.freeze()?;
     if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
@@ -276,7 +282,11 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
 /// Switches staging off: all hosts get the working tree again, private directories included.
 pub fn disable(master: &Master) -> Result<(), StagingError> {
     let _lock = lock(master)?;
-    Store::open(master.records())?.remove(TARGETS)?;
+    let records = Store::open(master.records())?;
+    if let Ok(Some(targets)) = Targets::read_stored(master) {
+        records.update(PRIVATE, |private: &mut BTreeSet<String>| *private = targets.private)?;
+    }
+    records.remove(TARGETS)?;
     Ok(Dir::open(master.records())?.sync()?)
 }
 

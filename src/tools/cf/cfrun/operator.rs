@@ -160,6 +160,9 @@ impl Operator for Terminal<'_> {
             }
             Notice::Trouble(error) => stderr_line(&format!("cfrun: {error}")),
             Notice::RollingBack(moves) => self.print_moves(moves),
+            Notice::BeyondJournals(push) => stderr_line(&format!(
+                "cfrun: warning: push {push} is older than the journals of the hosts; what was added after it may remain"
+            )),
             Notice::DraftSaved(number) => {
                 stderr_line(&format!("cfrun: edits since the last push are saved as {number}"))
             }
