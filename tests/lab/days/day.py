@@ -34,6 +34,8 @@ class Day:
         self.hosts = {name: Host(name, self.tree) for name in site.hosts}
         # The working tree as it was written, by serial.
         self.written: list[Disk] = []
+        # The serials of the revisions that were rolled back on some host.
+        self.rolled_back: set[int] = set()
 
     def run(self, events: list[Event], steps: int) -> None:
         self.write()
@@ -131,7 +133,9 @@ class Day:
         for name in self.holders(tree, names):
             self.hosts[name].stack.pop()
             self.hosts[name].run()
-        self.tree = newest([other for host in self.hosts.values() for other in host.stack if other is not tree])
+        self.rolled_back.add(tree.serial)
+        trees = [other for host in self.hosts.values() for other in host.stack]
+        self.tree = newest([other for other in trees if other.serial not in self.rolled_back])
 
     def after_stop(self) -> None:
         """Checks that a stopped rollout has left no trace, and takes one of the ways on."""
