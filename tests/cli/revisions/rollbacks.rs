@@ -228,3 +228,19 @@ fn rollback_beyond_the_journals_is_announced() {
     rollback.stderr(contains("what was added after it may remain"));
     assert_eq!(site.state(), "two / two");
 }
+
+#[test]
+fn host_that_was_not_listed_learns_of_its_rollback() {
+    let site = Site::staged(2);
+    let targets = || staging::Targets::read(&site.master()).unwrap().unwrap();
+    site.push("bad", &["127.0.0.2"]);
+    let bad = targets().revision_of("127.0.0.2").generation;
+    site.cfrun(&["--rollback"]).success();
+    let listed = fs::read_to_string(site.path("inputs/cfrun.hosts")).unwrap();
+    site.write("inputs/cfrun.hosts", &format!("127.0.0.3:{}\n", site.clients[1].port));
+    site.push("two", &["127.0.0.3"]);
+    site.write("inputs/cfrun.hosts", &listed);
+    site.cfrun(&["127.0.0.3"]).success();
+    assert!(targets().revision_of("127.0.0.2").withdrawn.contains(&bad));
+    assert_eq!(site.state(), "two two / two");
+}

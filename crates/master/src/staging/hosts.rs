@@ -54,11 +54,13 @@ impl Targets {
         let Targets {
             identities,
             hosts,
+            default,
             private,
             ..
         } = self;
         identities.retain(|name, _| managed.contains(name));
-        hosts.retain(|name, _| managed.contains(name));
+        // A host that is no longer listed may come back, and must then revert what was withdrawn from it alone.
+        hosts.retain(|name, target| managed.contains(name) || !default.covers(target));
         let mut stale = BTreeSet::new();
         for name in managed {
             if identities.get(&name).is_some_and(|known| known.aliases.is_some()) && !called.contains(&name) {

@@ -75,6 +75,16 @@ impl Target {
         self.stack.last().map_or(self.revision, |top| top.origin)
     }
 
+    /// Whether this target tells a host all that its own does.
+    pub fn covers(&self, own: &Target) -> bool {
+        self.stack == own.stack && own.withdrawn.iter().all(|name| self.withdrawn.contains(name))
+    }
+
+    /// Whether an entry is another revision than its top, and was pushed later.
+    pub fn is_behind(&self, entry: &Entry) -> bool {
+        self.origin() != entry.origin && self.stack.last().is_none_or(|top| top.push < entry.push)
+    }
+
     pub fn push(&mut self, entry: Entry) {
         self.stack.push(entry);
         self.stack.drain(..self.stack.len().saturating_sub(MAX_STACK));

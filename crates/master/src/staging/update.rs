@@ -221,10 +221,18 @@ impl<'a> Staging<'a> {
             return;
         }
         let others: Vec<&Target> = old.iter().map(|name| hosts.get(*name).unwrap_or(default)).collect();
-        if let Some(common) = Target::common(&others).filter(|common| common.revision != default.revision) {
-            let mut target = default.clone();
-            target.adopt(&common);
-            hosts.extend(new.into_iter().map(|name| (name.clone(), target.clone())));
+        if let Some(common) = Target::common(&others) {
+            for name in new {
+                match (hosts.get_mut(name), common.stack.last()) {
+                    // It was listed before.
+                    (Some(own), Some(top)) if own.is_behind(top) => own.push(*top),
+                    (None, _) if common.revision != default.revision => hosts
+                        .entry(name.clone())
+                        .or_insert_with(|| default.clone())
+                        .adopt(&common),
+                    _ => {}
+                }
+            }
         }
         self.known = identities.keys().cloned().collect();
     }
