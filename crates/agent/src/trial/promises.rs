@@ -52,6 +52,14 @@ fn digest(key: &[u8]) -> u64 {
     hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
+/// Whether a path or command line has this path, or one below it.
+fn names_path(text: &BStr, path: &Path) -> bool {
+    let path = path.as_os_str().as_encoded_bytes();
+    let is_of_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+    text.find_iter(path)
+        .any(|at| !text.get(at + path.len()).is_some_and(is_of_name))
+}
+
 impl Open {
     /// Records which files have defined the classes of a promise: its own, and those behind its triggers.
     fn note_sources(&mut self, end: &PromiseEnd<'_>) {
@@ -83,8 +91,7 @@ impl Open {
     fn has_changed_input(&self, end: &PromiseEnd<'_>) -> bool {
         let methods = end.method_dir.map(|dir| Scope::below([dir.to_path_buf()]));
         self.journal.has_touched(|path| {
-            end.object.contains_str(path.as_os_str().as_encoded_bytes())
-                || methods.as_ref().is_some_and(|methods| methods.contains(path))
+            names_path(end.object, path) || methods.as_ref().is_some_and(|methods| methods.contains(path))
         })
     }
 
@@ -226,5 +233,17 @@ impl Trial {
         } else {
             open.record.failing.insert(module);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_is_named_only_as_a_whole() {
+        let names = |text: &str| names_path(text.into(), Path::new("/etc/app"));
+        assert!(names("/etc/app") && names("/etc/app/conf") && names("/bin/check -c'/etc/app' now"));
+        assert!(!names("/etc/apparmor/local") && !names("/etc/app.allow"));
     }
 }

@@ -8,7 +8,7 @@ use super::witnesses::Witnesses;
 use super::{Event, Rollout};
 use crate::Master;
 use crate::calls::{CallResult, FailureKind, Progress};
-use crate::fleet::{NewestReports, Revisions, RunReport};
+use crate::fleet::{NewestReports, PromiseNote, Revisions, RunReport};
 
 type Failure = (FailureKind, String);
 
@@ -157,19 +157,21 @@ fn has_new_failure(result: &CallResult, before: Option<&RunReport>) -> bool {
     let Some(before) = before else {
         return report.has_failed();
     };
-    let known: BTreeSet<_> = before.failures.iter().map(|note| (&note.promise, &note.text)).collect();
+    // A summary changes with line numbers and partial repairs. An agent that can compares each error itself.
+    let agent_compares = report
+        .generations
+        .as_ref()
+        .is_some_and(|said| said.knows_earlier_failures);
+    let key = |note: &PromiseNote| (note.promise.clone(), (!agent_compares).then(|| note.text.clone()));
+    let known: BTreeSet<_> = before.failures.iter().map(key).collect();
     report.failed > before.failed
         || report.has_failed() && !before.has_failed()
-        || report
-            .failures
-            .iter()
-            .any(|note| !known.contains(&(&note.promise, &note.text)))
+        || report.failures.iter().any(|note| !known.contains(&key(note)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::PromiseNote;
 
     #[test]
     fn only_new_failures_count() {
