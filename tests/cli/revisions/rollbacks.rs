@@ -242,5 +242,14 @@ fn host_that_was_not_listed_learns_of_its_rollback() {
     site.write("inputs/cfrun.hosts", &listed);
     site.cfrun(&["127.0.0.3"]).success();
     assert!(targets().revision_of("127.0.0.2").withdrawn.contains(&bad));
-    assert_eq!(site.state(), "two two / two");
+    assert_eq!(site.state(), "one two / two");
+}
+
+#[test]
+fn working_tree_does_not_return_to_a_removed_host() {
+    let site = Site::staged(2);
+    site.push("bad", &["127.0.0.2"]);
+    site.write("inputs/cfrun.hosts", &format!("127.0.0.3:{}\n", site.clients[1].port));
+    site.push("two", &[]);
+    assert_eq!(site.roll_back(&[]), "one one / one");
 }

@@ -41,6 +41,17 @@ pub(super) struct Identity {
     pub aliases: Option<Vec<String>>,
 }
 
+/// Removed hosts that are remembered.
+const MAX_FORMER: usize = 256;
+
+/// A host that was taken out of `cfrun.hosts`. It keeps its target, as one that is off does: it may come back, and must then revert
+/// what was withdrawn.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FormerHost {
+    pub name: String,
+    keys: BTreeSet<String>,
+}
+
 impl Targets {
     /// See [`Staging::register`].
     pub(super) fn register_hosts(&mut self, store: &KeyStore, managed: &[&str], called: &[&str]) {
@@ -53,14 +64,22 @@ impl Targets {
         let (managed, called) = (normalized(managed), normalized(called));
         let Targets {
             identities,
-            hosts,
-            default,
+            former,
             private,
             ..
         } = self;
-        identities.retain(|name, _| managed.contains(name));
-        // A host that is no longer listed may come back, and must then revert what was withdrawn from it alone.
-        hosts.retain(|name, target| managed.contains(name) || !default.covers(target));
+        for (name, identity) in identities.extract_if(.., |name, _| !managed.contains(name)) {
+            former.retain(|host| host.name != name);
+            former.push(FormerHost {
+                name,
+                keys: identity.keys,
+            });
+        }
+        let added: Vec<String> = managed
+            .iter()
+            .filter(|name| !identities.contains_key(*name))
+            .cloned()
+            .collect();
         let mut stale = BTreeSet::new();
         for name in managed {
             if identities.get(&name).is_some_and(|known| known.aliases.is_some()) && !called.contains(&name) {
@@ -85,6 +104,34 @@ impl Targets {
             (known.addresses, known.keys) = (addresses, keys);
         }
         update_aliases(identities, &stale, private);
+        added.iter().for_each(|name| self.follow_rename(name));
+        self.former.drain(..self.former.len().saturating_sub(MAX_FORMER));
+        let former = |name: &String| self.former.iter().any(|host| host.name == *name);
+        self.hosts
+            .retain(|name, _| self.identities.contains_key(name) || former(name));
+    }
+
+    /// Gives a new name the target of the former host that had its key.
+    fn follow_rename(&mut self, name: &str) {
+        if self.former.iter().any(|host| host.name == name) {
+            return;
+        }
+        let has_key = |host: &&mut FormerHost| {
+            self.identities
+                .get(name)
+                .is_some_and(|new| !new.keys.is_disjoint(&host.keys))
+        };
+        if let Some(host) = self.former.iter_mut().rev().find(has_key) {
+            let old = std::mem::replace(&mut host.name, name.into());
+            if let Some(target) = self.hosts.remove(&old) {
+                self.hosts.insert(name.into(), target);
+            }
+        }
+    }
+
+    /// Whether a host was taken out of `cfrun.hosts`, and has not come back.
+    pub(super) fn is_removed(&self, name: &str) -> bool {
+        !self.identities.contains_key(name) && self.former.iter().any(|host| host.name == name)
     }
 
     /// Notes which directories of a tree belong to a host or group. Those of a domain or network count if they have private files.

@@ -75,16 +75,6 @@ impl Target {
         self.stack.last().map_or(self.revision, |top| top.origin)
     }
 
-    /// Whether this target tells a host all that its own does.
-    pub fn covers(&self, own: &Target) -> bool {
-        self.stack == own.stack && own.withdrawn.iter().all(|name| self.withdrawn.contains(name))
-    }
-
-    /// Whether an entry is another revision than its top, and was pushed later.
-    pub fn is_behind(&self, entry: &Entry) -> bool {
-        self.origin() != entry.origin && self.stack.last().is_none_or(|top| top.push < entry.push)
-    }
-
     pub fn push(&mut self, entry: Entry) {
         self.stack.push(entry);
         self.stack.drain(..self.stack.len().saturating_sub(MAX_STACK));
@@ -209,9 +199,11 @@ impl Targets {
         }
     }
 
-    /// The most recently pushed entry in any stack, among those that `is_wanted` accepts.
+    /// The most recently pushed entry that `is_wanted` accepts. The stacks of removed hosts do not count.
     pub(super) fn newest(&self, is_wanted: impl Fn(&Entry) -> bool) -> Option<Entry> {
-        let entries = self.all().flat_map(|target| &target.stack);
+        let listed = self.hosts.iter().filter(|(name, _)| !self.is_removed(name));
+        let targets = listed.map(|(_, target)| target).chain([&self.default]);
+        let entries = targets.flat_map(|target| &target.stack);
         entries
             .filter(|entry| is_wanted(entry))
             .max_by_key(|entry| entry.push)

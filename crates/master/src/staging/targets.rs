@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::StagingError;
-use super::hosts::Identity;
+use super::hosts::{FormerHost, Identity};
 use super::stack::Target;
 use super::stopped::Stopped;
 use crate::Master;
@@ -59,6 +59,9 @@ pub struct Targets {
     /// The IDs of all revisions that are named here.
     pub(super) ids: BTreeMap<u64, String>,
     pub(super) identities: BTreeMap<String, Identity>,
+    /// The oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) former: Vec<FormerHost>,
     /// Directories of `master_files` that belong or belonged to a host or group, as class names in lower case. A directory does not
     /// become public when its host or group is removed.
     pub(super) private: BTreeSet<String>,

@@ -208,31 +208,29 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Gives each host that was registered since the targets were read the newest revision that all others have had.
+    /// Gives each host that was registered since the targets were read the newest revision that all others have had. One that was
+    /// listed before keeps its own.
     pub fn adopt_new_hosts(&mut self) {
         let Targets {
             identities,
+            former,
             hosts,
             default,
             ..
         } = &mut self.targets;
-        let (old, new): (Vec<&String>, Vec<&String>) = identities.keys().partition(|name| self.known.contains(*name));
+        let (old, mut new): (Vec<&String>, Vec<&String>) =
+            identities.keys().partition(|name| self.known.contains(*name));
         if new.is_empty() {
             return;
         }
+        new.retain(|name| former.iter().all(|host| host.name != **name));
+        former.retain(|host| !identities.contains_key(&host.name));
         let others: Vec<&Target> = old.iter().map(|name| hosts.get(*name).unwrap_or(default)).collect();
-        if let Some(common) = Target::common(&others) {
-            for name in new {
-                match (hosts.get_mut(name), common.stack.last()) {
-                    // It was listed before.
-                    (Some(own), Some(top)) if own.is_behind(top) => own.push(*top),
-                    (None, _) if common.revision != default.revision => hosts
-                        .entry(name.clone())
-                        .or_insert_with(|| default.clone())
-                        .adopt(&common),
-                    _ => {}
-                }
-            }
+        if let Some(common) = Target::common(&others).filter(|common| common.revision != default.revision) {
+            // It may have run the default revision already.
+            let mut target = default.clone();
+            target.return_to(&common);
+            hosts.extend(new.into_iter().map(|name| (name.clone(), target.clone())));
         }
         self.known = identities.keys().cloned().collect();
     }
