@@ -68,7 +68,12 @@ impl Targets {
             private,
             ..
         } = self;
-        for (name, identity) in identities.extract_if(.., |name, _| !managed.contains(name)) {
+        let removed: Vec<String> = identities
+            .keys()
+            .filter(|name| !managed.contains(*name))
+            .cloned()
+            .collect();
+        for (name, identity) in removed.iter().filter_map(|name| identities.remove_entry(name)) {
             former.retain(|host| host.name != name);
             former.push(FormerHost {
                 name,
