@@ -135,7 +135,7 @@ fn terminal_shows_each_change_once() {
             [
                 "/etc/release: content updated",
                 "+three",
-                ": reloaded",
+                "    reloaded",
                 "revision 3: 3 hosts: 3 done",
             ],
         ),
