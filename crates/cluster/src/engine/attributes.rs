@@ -36,3 +36,8 @@ pub fn failure_reason(package: &str) -> String {
 pub fn failed_modification(package: &str) -> String {
     format!("sg-modfail-{package}")
 }
+
+/// What is wrong with a package on this node although it runs. cmviewcl(8) shows it as a warning.
+pub fn warning(package: &str) -> String {
+    format!("sg-warn-{package}")
+}
