@@ -105,6 +105,8 @@ if [ "$1" -eq 0 ]; then
         echo "dsau was not removed: this cluster node did not halt; see above." >&2
         exit 1
     fi
+    # Nothing would permit the units of the cluster to start.
+    /opt/dsau/sbin/cmserviced unguard || :
     if [ -d /run/systemd/system ]; then
         systemctl --no-reload disable --now clogd.service clog_tail.service cmcluster.service cfexecd.timer cfexecd.service cfservd.service >/dev/null 2>&1 || :
     else

@@ -83,8 +83,15 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
     // The lab hides the logs of its machine, and the directory with them.
     refused(&lab, "cmdeploypkg web --unit nginx", "unit nginx failed to start");
     lab.ok("n1", "cexec mkdir -p /var/log/nginx /var/lib/nginx");
-    lab.ok("n3", "systemctl enable nginx");
-    refused(&lab, "cmdeploypkg web --unit nginx", "n3: the unit nginx is enabled");
+    lab.ok("n3", "systemctl enable --now nginx");
+    refused(&lab, "cmdeploypkg web --unit nginx", "n3: the unit nginx is running");
+    refused(
+        &lab,
+        "cmdeploypkg web --unit systemd-tmpfiles-setup",
+        "has no process to watch",
+    );
+    let checked = "cmdeploypkg -t --health true --health-timeout 5 --depends-on db --command true web";
+    refused(&lab, checked, "'db'");
     refused(&lab, "cmdeploypkg web --command /no/such", "/no/such: No such file");
     refused(&lab, "cmdeploypkg web --address 10.78.1.2", "is in use by another host");
     let printed = lab.ok(
@@ -101,11 +108,12 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
     );
 
     type_in(&lab, "A service in one command");
+    lab.ok("n3", "systemctl start nginx && ! pgrep -x nginx");
     lab.ok("n2", "systemctl restart nginx");
     lab.ok("n2", "systemctl kill --signal=KILL nginx");
     lab.wait(
         "n2",
-        "grep 'Service nginx exited with status 1; restart 1' /var/adm/cmcluster/log/web.log",
+        "grep 'Service nginx was killed by signal 9; restart 1' /var/adm/cmcluster/log/web.log",
     );
     answers(&lab, "n3", "10.78.2.100");
     power_cut(&lab, "n2", "web", "10.78.2.100");

@@ -15,6 +15,7 @@ pub mod node;
 pub mod package;
 pub mod plan;
 pub mod status;
+mod unit;
 
 use dsau_base::sys::Paths;
 use dsau_base::text::FileError;

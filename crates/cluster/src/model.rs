@@ -14,7 +14,9 @@ use std::time::Duration;
 use ipnetwork::IpNetwork;
 
 pub use dsau_base::text::Pos;
-pub use modules::{Comparison, FileSystem, GenericResource, IpSubnet, Modules, Part, ServiceCommand, StorageSettings};
+pub use modules::{
+    Comparison, FileSystem, GenericResource, HealthCheck, IpSubnet, Modules, Part, ServiceCommand, StorageSettings,
+};
 
 /// A value and where it was written. Two are equal when their values are.
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::{ControlError, Packages, running_on};
 use dsau_cluster::model::PackageConfig;
-use dsau_cluster::node::protocol::Request;
-use dsau_cluster::package::NodeRequest;
+use dsau_cluster::node::protocol::{Reply, Request};
+use dsau_cluster::package::{NodeRequest, ServiceStatus};
 
 pub static TOOL: Tool = Tool {
     name: "cmmodpkg",
@@ -88,6 +88,23 @@ fn modify(
     }
 }
 
+/// The node on which a package will fail when its maintenance mode ends. Warns of each service that is down there.
+fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) -> Result<Option<String>, ControlError> {
+    let Some((node, false)) = running.maintenance_mode(package)? else {
+        return Ok(None);
+    };
+    let Some(Ok(Reply::Services { mut packages })) = site.connect(&[&node]).0.ask_all(&Request::Services).pop() else {
+        return Ok(None);
+    };
+    let mut down = packages.remove(&*package.name).unwrap_or_default();
+    down.retain(|service| service.status == ServiceStatus::Failed);
+    for service in &down {
+        let (name, package) = (&service.name, &package.name);
+        super::warner(&TOOL)(&format!("service {name} is down on {node}, so package {package} fails"));
+    }
+    Ok((!down.is_empty()).then_some(node))
+}
+
 fn reset_restarts(
     site: &Site,
     running: &Packages<'_>,
@@ -127,11 +144,21 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let packages = site.packages(&options.packages)?;
     let member = site.running_member()?;
     let running = site.running_packages(&member);
+    let mut failing = Vec::new();
+    if options.action.maintenance == Some(Maintenance::Off) {
+        for package in &packages {
+            failing.extend(failing_node(&site, &running, package)?.map(|node| (&package.name, node)));
+        }
+    }
     let predict = || {
-        Prediction::of(&site, &member, |_, copy| {
-            errors([packages
+        Prediction::of(&site, &member, |simulation, copy| {
+            let modified = packages
                 .iter()
-                .try_for_each(|package| modify(&site, copy, package, &options).map(drop))])
+                .try_for_each(|package| modify(&site, copy, package, &options).map(drop));
+            let failed = failing
+                .iter()
+                .map(|(package, node)| Ok(simulation.fail_package(package, node)?));
+            errors([modified].into_iter().chain(failed))
         })
     };
     if options.preview.test {

@@ -9,8 +9,7 @@ use super::preview::Preview;
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{Absent, ClusterNodes, distribute, refuse_detached, run_cluster};
-use dsau_cluster::node::HaltedNodes;
+use dsau_cluster::control::{Absent, ClusterNodes, Presence, can_be_fenced, presence, refuse_detached, run_cluster};
 
 pub static TOOL: Tool = Tool {
     name: "cmruncl",
@@ -97,33 +96,43 @@ fn refuse_running(nodes: &ClusterNodes) -> Result<(), Fail> {
     Err(Fail::silent(Exit::Failed))
 }
 
-/// Fails if a node that is not to be started runs the cluster. If one does not answer, the user must confirm that it does not.
+/// Fails if a node that is not to be started runs the cluster. If one may be running, the user must confirm the start.
 fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     let (nodes, _) = site.connect(others);
     refuse_running(&nodes)?;
     // The cluster would start them a second time.
     refuse_detached(&nodes, |_| true)
         .map_err(|error| super::fail(error).hint("include that node when starting the cluster"))?;
-    let probed = distribute::probe(&nodes).into_iter().zip(&nodes.members);
-    let halted: BTreeSet<String> = probed
-        .filter(|(info, _)| info.as_ref().is_ok_and(|info| !info.pacemaker))
-        .map(|(_, member)| member.name.clone())
-        .collect();
-    let known = HaltedNodes::read(&site.paths);
-    let runs_nothing = |node: &str| halted.contains(node) || known.contains(node);
-    let silent: Vec<&str> = others.iter().copied().filter(|node| !runs_nothing(node)).collect();
-    if !silent.is_empty() {
-        let silent = silent.join(", ");
-        stderr_line(&format!(
-            "{}: warning: {silent} is not responding and was running before: it will be fenced first, if it has a FENCE_AGENT",
-            TOOL.name
-        ));
-        if !force {
-            super::confirm(&format!(
-                "If {silent} is running the cluster and cannot be fenced, two clusters will write to the same disks.\n\
-                 Start the cluster without {silent}"
-            ))?;
+    let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
+    let presence = presence(&others, &site.paths);
+    let (mut silent, mut unfenced) = (Vec::new(), BTreeSet::new());
+    for node in others {
+        let name = node.name.as_str();
+        let Some(Presence::Unknown(device_error)) = presence.get(name) else {
+            continue;
+        };
+        let warn = |text: &str| stderr_line(&format!("{}: warning: {name} is not known to be down{text}", TOOL.name));
+        match device_error {
+            _ if !can_be_fenced(node) => {
+                warn(" and cannot be fenced: make sure that it is powered off");
+                unfenced.insert(name.to_string());
+            }
+            None => warn(": it will be fenced first"),
+            Some(why) => {
+                warn(&format!(", and {why}; no package starts until it is fenced"));
+                stderr_line(&format!(
+                    "  hint: if you are certain that {name} is powered off, confirm it afterwards: 'stonith_admin --confirm {name}'"
+                ));
+            }
         }
+        silent.push(name);
     }
-    Ok(Absent::Excluded(halted))
+    if !silent.is_empty() && !force {
+        let silent = silent.join(", ");
+        super::confirm(&format!(
+            "If {silent} is running the cluster and cannot be fenced, two clusters will write to the same disks.\n\
+             Start the cluster without {silent}"
+        ))?;
+    }
+    Ok(Absent::Excluded(unfenced))
 }

@@ -88,14 +88,20 @@ pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
 
 /// The steps from a status to the spec. A service is enabled last, so that one that fails does not start at boot.
 pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
-    let now = match (status.running, spec.running, change) {
+    // The cluster decides where the unit of a package runs.
+    let (running, enabled) = if status.is_clustered {
+        (status.running, status.enabled == Some(true))
+    } else {
+        (spec.running, spec.enabled)
+    };
+    let now = match (status.running, running, change) {
         (false, true, _) => Some(Step::Start),
         (true, false, _) => Some(Step::Stop),
         (true, true, Some(Change::Files)) if status.can_reload && !spec.restart => Some(Step::Reload),
         (true, true, Some(_)) => Some(Step::Restart),
         (true, true, None) | (false, false, _) => None,
     };
-    let at_boot = match (status.enabled, spec.enabled) {
+    let at_boot = match (status.enabled, enabled) {
         (Some(false), true) => Some(Step::Enable),
         (Some(true), false) => Some(Step::Disable),
         _ => None,

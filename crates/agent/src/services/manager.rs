@@ -14,6 +14,8 @@ pub struct Status {
     pub is_stale: bool,
     /// The status is that of a socket, which starts the service on demand.
     pub is_on_demand: bool,
+    /// It belongs to a cluster package, which alone starts and stops it.
+    pub is_clustered: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

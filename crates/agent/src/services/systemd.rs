@@ -10,7 +10,7 @@ use super::spec::Spec;
 use crate::check::{self, Failed};
 
 const PROPERTIES: &str =
-    "--property=Id,LoadState,ActiveState,UnitFileState,CanReload,NeedDaemonReload,RuntimeDirectory";
+    "--property=Id,LoadState,ActiveState,UnitFileState,CanReload,NeedDaemonReload,RuntimeDirectory,DropInPaths";
 
 pub struct Systemd {
     candidates: Vec<String>,
@@ -31,6 +31,7 @@ struct Unit {
     file_state: String,
     can_reload: bool,
     is_stale: bool,
+    is_clustered: bool,
     /// Below /run, separated by spaces.
     runtime_dirs: String,
 }
@@ -66,6 +67,7 @@ fn parse(lines: &[String]) -> Vec<Unit> {
             "UnitFileState" => unit.file_state = value.into(),
             "CanReload" => unit.can_reload = value == "yes",
             "NeedDaemonReload" => unit.is_stale = value == "yes",
+            "DropInPaths" => unit.is_clustered = value.contains(dsau_base::sys::PACKAGE_DROP_IN),
             "RuntimeDirectory" => unit.runtime_dirs = value.into(),
             _ => {}
         }
@@ -158,6 +160,7 @@ impl Manager for Systemd {
             can_reload: self.service.can_reload && self.service.is_active() && !(self.is_sshd && has_socket),
             is_stale: self.service.is_stale || unit.is_stale,
             is_on_demand: self.activating_socket().is_some(),
+            is_clustered: self.service.is_clustered || unit.is_clustered,
         })
     }
 

@@ -34,3 +34,6 @@ pub use deferred_signals::DeferredSignals;
 pub use paths::Paths;
 pub use process_group::spawn_group;
 pub use replace::{replace, replace_link};
+
+/// The name of the systemd drop-in by which a cluster package claims a unit. It sorts after those of the administrator.
+pub const PACKAGE_DROP_IN: &str = "zz-dsau-package.conf";

@@ -71,6 +71,9 @@ impl Mounts {
             fields.find(|field| *field == b"-")?;
             let (kind, source) = (fields.next()?, fields.next()?);
             let mut options = fields.next().unwrap_or_default().split_str(",");
+            // After an error, the kernel stops writing to the file system without changing the options of its mounts.
+            let is_stopped = |option: &[u8]| matches!(option, b"ro" | b"emergency_ro" | b"shutdown");
+            let writable = writable && !options.clone().any(is_stopped);
             let user = options.find_map(|option| option.strip_prefix(b"user_id="));
             Some(Mount {
                 id,

@@ -1,5 +1,6 @@
 //! What the cm commands do to a cluster: start and halt it, its nodes and its packages.
 
+mod absent;
 pub mod apply;
 mod caller;
 mod check;
@@ -16,6 +17,7 @@ pub mod scenario;
 mod start;
 mod votes;
 
+pub use absent::{Absent, Presence, can_be_fenced, presence};
 pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
 pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
@@ -24,7 +26,7 @@ pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;
 pub use packages::{Packages, running_on};
 pub use proposal::{ChangeRequest, Proposal, ProposalError, Unfenced};
-pub use start::{Absent, preview_start, run_cluster, run_node, waiting};
+pub use start::{preview_start, run_cluster, run_node, waiting};
 pub use votes::keep_votes;
 
 use std::path::PathBuf;

@@ -1,45 +1,29 @@
 //! Starting nodes and the whole cluster.
 //!
 //! With `wait_for_all`, Corosync gives no quorum until it has seen all nodes. Otherwise the first nodes to boot after a power failure
-//! would fence those that are still booting. This module decides when a start has waited long enough.
+//! would fence those that are still booting. [`super::absent`] decides when a start may go on without the others.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use super::absent::{Absent, Presence, decide, presence};
 use super::{ClusterNodes, ControlError, Progress, detach};
-use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, Votes, attributes};
+use crate::configuration::Configuration;
+use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
+use crate::model::Node;
+use crate::node::Member;
 use crate::node::protocol::Request;
-use crate::node::{HaltedNodes, Member};
+use dsau_base::sys::Paths;
 
 /// How long a node may take to join a running cluster.
 const JOIN: Duration = Duration::from_secs(120);
 /// How long Pacemaker may take to answer after its start.
 const RESTART: Duration = Duration::from_secs(10);
+/// How often missing nodes and their fence devices are asked.
+const ASK_AGAIN: Duration = Duration::from_secs(10);
 /// How often the state is looked at.
 const POLL: Duration = Duration::from_millis(300);
-
-/// What a start does about nodes that are not there.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Absent {
-    /// Waits for them. After half of the time a majority goes on without them; those that ran last are fenced first.
-    Awaited,
-    /// An administrator starts the others without them. These are known to run nothing.
-    Excluded(BTreeSet<String>),
-}
-
-/// Whether the nodes that are there may go on without the rest. The result: the absent nodes that need no fencing.
-fn may_begin(state: &EngineState, votes: &Votes, absent: &Absent, waited: bool) -> Option<BTreeSet<String>> {
-    let known = HaltedNodes::known(state);
-    match absent {
-        Absent::Excluded(halted) => Some(known.unwrap_or_default().union(halted).cloned().collect()),
-        Absent::Awaited if votes.total < votes.quorum => None,
-        Absent::Awaited if waited => Some(known.unwrap_or_default()),
-        Absent::Awaited => known.filter(|halted| {
-            let mut missing = state.nodes.iter().filter(|node| !node.online);
-            missing.all(|node| halted.contains(&node.name))
-        }),
-    }
-}
 
 /// Lets the present nodes form the cluster without the others, if they may.
 fn begin(
@@ -47,16 +31,32 @@ fn begin(
     first: &Member,
     state: &EngineState,
     absent: &Absent,
-    waited: bool,
+    patience: &Patience,
 ) -> Result<(), EngineError> {
-    let engine = Engine::new(first);
-    let Some(halted) = may_begin(state, &engine.votes()?, absent, waited) else {
+    let (engine, paths) = (Engine::new(first), Paths::from_env());
+    let Some(configuration) = Configuration::load(&paths) else {
+        return Ok(());
+    };
+    let is_down = |missing: &[&Node]| {
+        // Fence devices are slow, and some lock out a client that logs in too often.
+        if patience.asked.get().is_some_and(|asked| asked.elapsed() < ASK_AGAIN) {
+            return BTreeSet::new();
+        }
+        let answers = presence(missing, &paths).into_iter();
+        let down = answers.filter(|(_, presence)| *presence == Presence::Down);
+        let down: BTreeSet<String> = down.map(|(name, _)| name.to_string()).collect();
+        patience.asked.set((down.len() < missing.len()).then(Instant::now));
+        down
+    };
+    let waited = patience.begun.elapsed() >= patience.limit / 2;
+    let now = (state, &engine.votes()?, &engine.reachable_nodes()[..]);
+    let Some(down) = decide(&configuration, now, absent, waited, is_down) else {
         return Ok(());
     };
     // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
     let alive = engine.reachable_nodes();
     for node in state.nodes.iter().filter(|node| !node.online && node.unclean) {
-        if halted.contains(&node.name) && !alive.contains(&node.id) {
+        if down.contains(&node.name) && !alive.contains(&node.id) {
             engine.confirm_off(&node.name)?;
         }
     }
@@ -75,6 +75,8 @@ fn begin(
 struct Patience {
     begun: Instant,
     limit: Duration,
+    /// When a missing node was last asked about in vain.
+    asked: Cell<Option<Instant>>,
 }
 
 impl Patience {
@@ -82,6 +84,7 @@ impl Patience {
         Patience {
             begun: Instant::now(),
             limit,
+            asked: Cell::default(),
         }
     }
 }
@@ -134,8 +137,7 @@ fn form(
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((_, state)) if state.quorate => return Ok(()),
             Some((member, state)) => {
-                let waited = patience.begun.elapsed() >= patience.limit / 2;
-                match (begin(nodes, member, state, absent, waited), names(state, false)) {
+                match (begin(nodes, member, state, absent, patience), names(state, false)) {
                     // A daemon that is busy with a new membership answers the next time.
                     (Err(error @ (EngineError::Failed { .. } | EngineError::Silent { .. })), _) => error.to_string(),
                     (Err(error), _) => return Err(error.into()),
@@ -192,7 +194,10 @@ pub fn run_node(
     let patience = if runs {
         Patience::from_now(JOIN)
     } else {
-        Patience { begun, limit: timeout }
+        Patience {
+            begun,
+            ..Patience::from_now(timeout)
+        }
     };
     form(nodes, &[&member.name], &Absent::Awaited, &patience, say)?;
     let engine = Engine::new(member);
@@ -257,43 +262,11 @@ pub(super) fn start_without_others(present: &[String]) -> String {
 mod tests {
     use super::*;
 
-    fn state(told: &str) -> EngineState {
-        let xml = format!(
-            "<pacemaker-result><nodes><node name=\"n1\" id=\"1\" online=\"true\"/><node name=\"n2\" id=\"2\" online=\"true\"/>\
-             <node name=\"n3\" id=\"3\" online=\"false\" unclean=\"true\"/></nodes><node_attributes>\
-             <node name=\"n1\"><attribute name=\"sg-halted\" value=\"{told}\"/></node>\
-             <node name=\"n2\"><attribute name=\"sg-halted\" value=\"5\"/></node></node_attributes></pacemaker-result>"
-        );
-        crate::engine::parse(&xml).unwrap()
-    }
-
-    #[test]
-    fn majority_waits_half_the_time_for_nodes_that_ran() {
-        let votes = Votes {
-            total: 2,
-            quorum: 2,
-            ..Votes::default()
-        };
-        let begins = |told, waited| may_begin(&state(told), &votes, &Absent::Awaited, waited);
-        assert_eq!(begins("9", false), None);
-        assert_eq!(begins("9", true), Some(BTreeSet::new()), "n3 is fenced");
-        let halted = Some(BTreeSet::from(["n3".to_string()]));
-        assert_eq!(begins("9 n3", false), halted);
-        let few = Votes {
-            total: 1,
-            quorum: 2,
-            ..Votes::default()
-        };
-        assert_eq!(may_begin(&state("9 n3"), &few, &Absent::Awaited, true), None);
-        assert_eq!(
-            may_begin(&state("9 n3"), &few, &Absent::Excluded(BTreeSet::new()), false),
-            halted
-        );
-    }
-
     #[test]
     fn nodes_that_wait_are_told_with_the_command_that_helps() {
-        let mut state = state("9");
+        let xml = "<pacemaker-result><nodes><node name='n1' online='true'/><node name='n2' online='true'/>\
+                   <node name='n3' online='false' unclean='true'/></nodes></pacemaker-result>";
+        let mut state = crate::engine::parse(xml).unwrap();
         state.dc = Some("n1".into());
         let (what, hint) = waiting(&state).unwrap();
         assert!(

@@ -5,10 +5,11 @@ use crate::configuration::Configuration;
 use crate::engine::{Engine, LocalRunner, attributes};
 use crate::history::Recorder;
 use crate::node::{HaltedNodes, follow_quorum_server, this_node};
+use crate::package::guard_units;
 use dsau_base::sys::Paths;
 
-/// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server
-/// and the history up to date.
+/// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
+/// the guards of units and the history up to date.
 pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let state = engine.state()?;
@@ -36,6 +37,11 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
     }
     if let Some(configuration) = Configuration::load(paths) {
+        let guarded = guard_units(paths, Some(&configuration), &here, false);
+        let failure = guarded.err().map(|error| error.to_string());
+        if state.attribute(&here, attributes::UNGUARDED) != failure.as_deref() {
+            engine.node_attribute(attributes::UNGUARDED, &here, failure.as_deref())?;
+        }
         Recorder::new(paths, &configuration, &here).maintain(&state);
     }
     connected.map_err(ControlError::QuorumDevice)

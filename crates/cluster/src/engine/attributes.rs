@@ -7,6 +7,9 @@ pub const HALTED_NODES: &str = "sg-halted";
 /// Set from `cmhaltnode` to `cmrunnode`. Pacemaker does not wait for probes on such a node.
 pub const LEFT: &str = "sg-left";
 
+/// Why the units of packages can start outside of them on this node.
+pub const UNGUARDED: &str = "sg-unguarded";
+
 /// The package runs on this node.
 pub fn owner(package: &str) -> String {
     format!("sg-own-{package}")

@@ -77,6 +77,10 @@ pub fn module_environment(config: &PackageConfig) -> String {
         let command: (&str, &dyn Display) = match &service.command {
             Some(ServiceCommand::Line(line)) => ("SERVICE_CMD", line),
             Some(ServiceCommand::Unit) => ("SYSTEMD_UNIT", &service.name),
+            Some(ServiceCommand::Health(check)) => {
+                out.row(index, [("SERVICE_HEALTH_TIMEOUT", &check.timeout.as_secs())]);
+                ("SERVICE_HEALTH_CMD", &check.command)
+            }
             None => continue,
         };
         out.row(index, [command, ("SERVICE_RESTART", &restart_word(service.restarts))]);

@@ -70,11 +70,15 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
                 let restarts = restarts.map_or("-R".to_string(), |count| format!("-r {count}"));
                 let (name, restarts) = (shell_quote(name), shell_quote(&restarts));
                 match command {
-                    ServiceCommand::Unit => own_step(
-                        "unit",
-                        format!("start_unit {name} {restarts}"),
-                        format!("stop_unit {name}"),
-                    ),
+                    ServiceCommand::Unit | ServiceCommand::Health(_) => {
+                        let kind = if *command == ServiceCommand::Unit {
+                            "unit"
+                        } else {
+                            "health_check"
+                        };
+                        let start = format!("start_watched {kind} {name} {restarts}");
+                        own_step(kind, start, format!("stop_watched {kind} {name}"))
+                    }
                     ServiceCommand::Line(line) => {
                         let line = shell_quote(&expand(line, package));
                         let start = format!("start_service {name} {line} {restarts}");

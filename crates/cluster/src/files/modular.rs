@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use super::keywords::Keyword;
 use super::line::{Entry, problem};
 use super::modules::PARAMETERS;
 use super::{Notes, Problem, needs};
 use crate::model::{
-    ClusterConfig, Comparison, FileSystem, GenericResource, IpSubnet, Modules, PackageConfig, PackageType, Pos,
-    Service, ServiceCommand, Spanned,
+    ClusterConfig, Comparison, FileSystem, GenericResource, HealthCheck, IpSubnet, Modules, PackageConfig, PackageType,
+    Pos, Service, ServiceCommand, Spanned,
 };
 
 /// Parameters that may be given many times, beside those that begin a group.
@@ -126,12 +127,35 @@ pub(super) fn take(
             }
             super::package::add_service(services, entry)?.command = Some(ServiceCommand::Unit);
         }
-        "SERVICE_CMD" => {
+        "SERVICE_CMD" | "SERVICE_HEALTH_CMD" => {
             let service = needs(services.last_mut(), entry, "SERVICE_NAME")?;
-            if service.command == Some(ServiceCommand::Unit) {
-                return Err(problem(&entry.pos, "a SYSTEMD_UNIT cannot have a SERVICE_CMD"));
-            }
-            service.command = Some(ServiceCommand::Line(entry.required_string()?));
+            let command = entry.required_string()?;
+            service.command = Some(match (&service.command, keyword.name) {
+                (Some(ServiceCommand::Unit), name) => {
+                    let hint = "begin another service with SERVICE_NAME".to_string();
+                    return Err(
+                        problem(&entry.pos, format!("a SYSTEMD_UNIT cannot have a {name}")).with_hint(Some(hint))
+                    );
+                }
+                (Some(_), _) => {
+                    return Err(problem(
+                        &entry.pos,
+                        "a service cannot have both SERVICE_CMD and SERVICE_HEALTH_CMD",
+                    ));
+                }
+                (None, "SERVICE_CMD") => ServiceCommand::Line(command),
+                (None, _) => ServiceCommand::Health(HealthCheck {
+                    command,
+                    timeout: HealthCheck::TIMEOUT,
+                }),
+            });
+        }
+        "SERVICE_HEALTH_TIMEOUT" => {
+            let check = services.last_mut().and_then(|service| match &mut service.command {
+                Some(ServiceCommand::Health(check)) => Some(check),
+                _ => None,
+            });
+            needs(check, entry, "SERVICE_HEALTH_CMD")?.timeout = Duration::from_secs(entry.number(1, 86_400)?);
         }
         "SERVICE_RESTART" => needs(services.last_mut(), entry, "SERVICE_NAME")?.restarts = restarts(entry)?,
         "GENERIC_RESOURCE_NAME" => modules.resources.push(entry.spanned(GenericResource {

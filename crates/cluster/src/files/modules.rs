@@ -159,12 +159,17 @@ pub(super) static PARAMETERS: &[Keyword] = &[
         "A command line for /bin/sh. It must stay in the foreground.",
     ),
     used(
+        "SERVICE_HEALTH_CMD",
+        "In place of SERVICE_CMD: a command line that exits with 0 while the application works.",
+    ),
+    used("SERVICE_HEALTH_TIMEOUT", "For how many seconds that command may fail."),
+    used(
         "SERVICE_RESTART",
         "How many times the service is restarted before the package moves: none, a number or unlimited.",
     ),
     used(
         "SYSTEMD_UNIT",
-        "A unit that runs as a service of the package. It must not be enabled.",
+        "A unit that runs as a service of the package. Nothing else can start it.",
     ),
     used(
         "GENERIC_RESOURCE_NAME",

@@ -305,6 +305,10 @@ pub(super) fn package(out: &mut Writer, config: &PackageConfig) {
         if let Some(ServiceCommand::Line(line)) = &service.command {
             out.line(1, "SERVICE_CMD", quoted(line));
         }
+        if let Some(ServiceCommand::Health(check)) = &service.command {
+            out.line(1, "SERVICE_HEALTH_CMD", quoted(&check.command));
+            out.line(1, "SERVICE_HEALTH_TIMEOUT", check.timeout.as_secs());
+        }
         if service.command.is_some() {
             out.line(1, "SERVICE_RESTART", restart_word(service.restarts));
         }

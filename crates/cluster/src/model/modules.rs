@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -114,6 +115,22 @@ pub enum ServiceCommand {
     Line(String),
     /// systemd_unit: the unit that has the name of the service.
     Unit,
+    /// service_health_cmd
+    Health(HealthCheck),
+}
+
+/// A command that says whether the application of a package works.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthCheck {
+    /// A line for the shell.
+    pub command: String,
+    /// service_health_timeout: for how long it may fail.
+    pub timeout: Duration,
+}
+
+impl HealthCheck {
+    /// The default of service_health_timeout.
+    pub const TIMEOUT: Duration = Duration::from_secs(30);
 }
 
 /// A condition that a monitor reports with cmsetresource(8).
@@ -347,6 +364,12 @@ impl PackageConfig {
     /// The modules that a partial start can name, in the order of the start.
     pub fn operation_modules(&self) -> Vec<String> {
         self.modules.as_ref().map(Modules::order).unwrap_or_default()
+    }
+
+    /// Whether one of its services is a health check.
+    pub fn has_health_check(&self) -> bool {
+        let mut commands = self.services.iter().map(|service| &service.command);
+        commands.any(|command| matches!(command, Some(ServiceCommand::Health(_))))
     }
 
     /// Its generic resources.

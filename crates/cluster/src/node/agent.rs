@@ -227,10 +227,11 @@ impl NodeAgent {
         )
     }
 
-    /// Lets users do what the applied files allow them.
+    /// Lets users do what the applied files allow them, and reserves units for their packages.
     fn apply_roles(&self) {
         let configuration = Configuration::load(&self.paths);
         roles::apply(&self.paths, configuration.as_ref(), &this_node());
+        boot_units::guard_packages(&self.paths);
     }
 
     /// Removes this node's part of a cluster that it is no longer in.
@@ -275,7 +276,9 @@ impl NodeAgent {
             hostname: this_node(),
             clock: clock.map_or(0, |since| since.as_secs() as i64),
             skew: 0,
-            missing: daemons::missing(&self.paths).into_iter().map(String::from).collect(),
+            missing: (daemons::missing(&self.paths).into_iter().map(String::from))
+                .chain(daemons::outdated_corosync(&self.paths))
+                .collect(),
             interfaces: interfaces(),
             applied: ConfigKind::Applied
                 .read(&self.paths)

@@ -2,13 +2,18 @@
 //! the daemons: at boot they would start even after `cmhaltcl`, and before the node has the newest configuration. When the node leaves
 //! the cluster, the units and the previous corosync.conf are restored.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use super::HaltedNodes;
-use super::daemons::{run, systemd};
+use super::daemons::run;
 use super::protocol::ConfigKind;
+use super::{HaltedNodes, this_node};
+use crate::configuration::Configuration;
+use crate::package::guard_units;
+use crate::unit::guard::{self, Owner};
+use crate::unit::has_systemd as systemd;
 use dsau_base::sys::Paths;
 use dsau_base::sys::replace;
 
@@ -57,9 +62,52 @@ pub(super) fn take_over(paths: &Paths) -> Result<(), String> {
     run("systemctl", &[&["--quiet", "disable"][..], &enabled].concat())
 }
 
+fn permit(paths: &Paths, unit: &str) -> PathBuf {
+    paths.at("/run/dsau/daemons").join(unit)
+}
+
+/// Lets systemd start and restart the daemons until the next halt or boot. Enabling their units has no effect: Pacemaker would
+/// begin with its own last configuration, which may be outdated or halt all packages.
+pub(super) fn permit_daemons(paths: &Paths) -> Result<(), String> {
+    if !systemd() {
+        return Ok(());
+    }
+    let mut drop_ins = BTreeMap::new();
+    for unit in UNITS {
+        let path = permit(paths, unit);
+        guard::permit(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+        drop_ins.insert(unit.to_string(), guard::condition("cmrunnode(8) or cmruncl(8)", &path));
+    }
+    // A node with a full disk can still run packages.
+    if let Err(error) = Owner::Node.install(paths, &drop_ins) {
+        log::warn!("cannot keep Corosync and Pacemaker from starting at boot: {error}");
+    }
+    Ok(())
+}
+
+/// Withdraws the permit of a daemon that is being stopped.
+pub(super) fn revoke_daemon(unit: &str) {
+    // If it stays, it ends with the next boot.
+    let _ = guard::revoke(&permit(&Paths::from_env(), unit));
+}
+
+/// Reserves the units of the applied packages. A failure is repeated and reported while the node runs.
+pub(super) fn guard_packages(paths: &Paths) {
+    if let Err(error) = guard_units(paths, Configuration::load(paths).as_ref(), &this_node(), true) {
+        log::warn!("cannot keep units from starting outside of their packages: {error}");
+    }
+}
+
+/// Removes the drop-ins of dsau from all units.
+pub fn unguard(paths: &Paths) -> io::Result<()> {
+    let remove = |owner: Owner| owner.install(paths, &BTreeMap::new());
+    remove(Owner::Package).and(remove(Owner::Node))
+}
+
 /// Leaves the daemons to the distribution again.
 pub(super) fn restore(paths: &Paths) -> Result<(), String> {
     HaltedNodes::forget(paths);
+    unguard(paths).map_err(|error| format!("cannot remove the drop-ins of the cluster's units: {error}"))?;
     let conf = ConfigKind::Corosync.path(paths);
     match fs::rename(saved_conf(paths), &conf) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

@@ -11,6 +11,8 @@ use super::boot_units;
 use super::halted::HaltedNodes;
 use super::quorum_device;
 use crate::engine::attributes;
+use crate::unit::NODE_UNIT;
+pub(super) use crate::unit::has_systemd as systemd;
 use dsau_base::sys::Paths;
 use dsau_base::sys::replace;
 
@@ -29,8 +31,7 @@ const NEEDED: &[(&str, &str)] = &[
     ("/usr/sbin/corosync", "corosync"),
     ("/usr/sbin/pacemakerd", "pacemaker"),
     ("/usr/sbin/crm_mon", "pacemaker-cli-utils"),
-    ("/usr/lib/ocf/resource.d/heartbeat/IPaddr2", "resource-agents"),
-    // Ubuntu has it in a package of its own.
+    ("/usr/lib/ocf/resource.d/heartbeat/IPaddr2", "resource-agents-base"),
     ("/usr/lib/ocf/resource.d/heartbeat/ethmonitor", "resource-agents-extra"),
     // The resource agent ethmonitor uses it.
     ("/usr/bin/arping", "iputils-arping"),
@@ -47,11 +48,33 @@ pub fn missing(paths: &Paths) -> Vec<&'static str> {
         !there(path) && !other.is_some_and(|(_, other)| there(other))
     };
     let mut packages: Vec<&str> = NEEDED.iter().filter(absent).map(|(_, package)| *package).collect();
-    // Debian has no resource-agents-extra: resource-agents has all agents, and in Ubuntu it installs both packages.
-    if packages.contains(&"resource-agents") {
-        packages.retain(|package| *package != "resource-agents-extra");
+    // Debian has all agents in one package. Ubuntu has two, and from 24.04 on none with Debian's name.
+    let release = fs::read_to_string(paths.at("/etc/os-release")).unwrap_or_default();
+    let is_ubuntu = release
+        .lines()
+        .any(|line| line.starts_with("ID") && line.contains("ubuntu"));
+    for package in packages
+        .iter_mut()
+        .filter(|package| package.starts_with("resource-agents-") && !is_ubuntu)
+    {
+        *package = "resource-agents";
     }
+    packages.dedup();
     packages
+}
+
+/// What is needed instead, if the installed Corosync is too old.
+pub(super) fn outdated_corosync(paths: &Paths) -> Option<String> {
+    let output = Command::new(paths.at("/usr/sbin/corosync"))
+        .arg("-v")
+        .stdin(Stdio::null())
+        .output()
+        .ok()?;
+    // Corosync Cluster Engine, version '2.4.6'
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.split('\'').nth(1)?;
+    let is_old = version.split('.').next()?.parse::<u32>().ok()? < 3;
+    is_old.then(|| format!("corosync 3 or later (version {version} has no knet transport, which the heartbeat uses)"))
 }
 
 /// Whether root runs a daemon of this name outside of containers.
@@ -113,10 +136,6 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
     Err(format!("{program} {} failed: {reason}", args.join(" ")))
 }
 
-pub(super) fn systemd() -> bool {
-    Path::new("/run/systemd/system").is_dir()
-}
-
 fn unit_state(unit: &str) -> String {
     let output = Command::new("systemctl")
         .args(["is-active", unit])
@@ -127,9 +146,6 @@ fn unit_state(unit: &str) -> String {
         |output| String::from_utf8_lossy(&output.stdout).trim().to_string(),
     )
 }
-
-/// The unit that joins the cluster at boot, and halts the node before the machine goes down. It follows what cm commands do.
-const NODE_UNIT: &str = "cmcluster.service";
 
 fn start_corosync() -> Result<(), String> {
     if runs("corosync") {
@@ -169,11 +185,16 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     if !missing.is_empty() {
         return Err(format!("not installed here: {}", missing.join(", ")));
     }
+    if let Some(need) = outdated_corosync(paths) {
+        return Err(format!("it needs {need}"));
+    }
     // One start at a time: that of the boot and a typed one would both find a daemon missing, and start it twice.
     let lock = super::lock_file::open(paths, "start.lock")?;
     lock.lock()
         .map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
     boot_units::take_over(paths)?;
+    boot_units::permit_daemons(paths)?;
+    boot_units::guard_packages(paths);
     let deadline = Instant::now() + START;
     start_corosync()?;
     if let Err(why) = join_corosync(paths, deadline) {
@@ -261,6 +282,7 @@ fn install_initial_cib(directory: &Path, cib: &str) -> io::Result<()> {
 
 /// Stops Pacemaker. Corosync stays up and goes on voting, so that the others keep their quorum.
 pub(super) fn stop_pacemaker() -> Result<(), String> {
+    boot_units::revoke_daemon("pacemaker.service");
     if !runs("pacemakerd") {
         return Ok(());
     }
@@ -304,6 +326,7 @@ pub(super) fn stop_sample() -> Result<(), String> {
 
 /// Stops Corosync and the connection to the quorum server.
 pub(super) fn stop_corosync() -> Result<(), String> {
+    boot_units::revoke_daemon("corosync.service");
     if runs(quorum_device::DAEMON) {
         quorum_device::stop()?;
     }
@@ -327,6 +350,33 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn package_names_follow_the_distribution() {
+        let top = tempfile::tempdir().unwrap();
+        let agents = |id: &str| {
+            fs::create_dir_all(top.path().join("etc")).unwrap();
+            fs::write(top.path().join("etc/os-release"), format!("ID={id}\n")).unwrap();
+            let mut names = missing(&Paths::under(top.path()));
+            names.retain(|name| name.starts_with("resource"));
+            names.join(" ")
+        };
+        assert_eq!(agents("debian"), "resource-agents");
+        assert_eq!(agents("ubuntu"), "resource-agents-base resource-agents-extra");
+    }
+
+    #[test]
+    fn corosync_2_is_outdated() {
+        let top = tempfile::tempdir().unwrap();
+        let (paths, program) = (Paths::under(top.path()), top.path().join("usr/sbin/corosync"));
+        fs::create_dir_all(program.parent().unwrap()).unwrap();
+        for (version, is_outdated) in [("2.4.6", true), ("3.1.7", false)] {
+            let script = format!("#!/bin/sh\necho \"Corosync Cluster Engine, version '{version}'\"\n");
+            replace(&program, script.as_bytes(), 0o755).unwrap();
+            assert!(wait_until(STOP, || run(program.to_str().unwrap(), &[]).is_ok()));
+            assert_eq!(outdated_corosync(&paths).is_some(), is_outdated);
+        }
+    }
 
     #[test]
     fn corosync_without_force_option_is_halted() {

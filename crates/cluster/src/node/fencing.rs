@@ -1,11 +1,13 @@
-//! Checks a fence device by asking it for the state of a node, as Pacemaker would call it.
+//! Asks a fence device for the state of a node, as Pacemaker would call it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::engine::run_program;
-use crate::plan::{names_plug, needs_unfencing};
+use crate::model::Node;
+use crate::plan::{is_watchdog, names_plug, needs_unfencing};
+use dsau_base::sys::Paths;
 
 /// How long a management board may take.
 const LIMIT: Duration = Duration::from_secs(40);
@@ -71,6 +73,43 @@ pub(super) fn check(
     node: &str,
     running: bool,
 ) -> Result<(), FenceError> {
+    match query(program, parameters, node)? {
+        Power::Off if running => Err(FenceError::OffWhileRunning(node.to_string())),
+        _ => Ok(()),
+    }
+}
+
+/// What the fence devices of a node say about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Power {
+    On,
+    Off,
+    /// No device knows the power state.
+    Unknown,
+    /// No device answers; with the reason.
+    Failed(String),
+}
+
+/// Asks all devices of a node. It is off if one says so and none says otherwise.
+pub(crate) fn power_state(paths: &Paths, node: &Node) -> Power {
+    let mut state = None;
+    for device in node.fencing.iter().filter(|device| !is_watchdog(device)) {
+        let parameters = device.parameters.iter();
+        let parameters: Vec<_> = parameters
+            .map(|(name, value)| (name.to_string(), value.clone()))
+            .collect();
+        let answer = query(&paths.at("/usr/sbin").join(&*device.agent), &parameters, &node.name);
+        state = match (answer, state) {
+            (Ok(Power::On), _) => return Power::On,
+            (_, Some(Power::Off)) => Some(Power::Off),
+            (Ok(answer), _) => Some(answer),
+            (Err(error), earlier) => earlier.or(Some(Power::Failed(error.to_string()))),
+        };
+    }
+    state.unwrap_or(Power::Unknown)
+}
+
+fn query(program: &Path, parameters: &[(String, String)], node: &str) -> Result<Power, FenceError> {
     let agent = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let run = |args: &[&str], stdin: &str| {
         let output = run_program(program, args, stdin, LIMIT).map_err(|source| FenceError::Run {
@@ -94,8 +133,11 @@ pub(super) fn check(
     }
     let output = run(&[], &input)?;
     match output.status {
-        OFF if running && !unfences => Err(FenceError::OffWhileRunning(node.to_string())),
-        0 | OFF => Ok(()),
+        // The state is that of a registration with a disk.
+        0 | OFF if unfences => Ok(Power::Unknown),
+        0 => Ok(Power::On),
+        // Shells and option parsers also exit with 2, but write to standard error.
+        OFF if output.stderr.trim().is_empty() || output.stdout.to_lowercase().contains("off") => Ok(Power::Off),
         _ => {
             let lines = [&output.stdout, &output.stderr]
                 .into_iter()

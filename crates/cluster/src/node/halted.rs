@@ -1,5 +1,5 @@
-//! The nodes that were halted when this node was last in the running cluster. After a power failure, the start neither waits for them nor
-//! fences them: somebody may be repairing them.
+//! The nodes that were halted when this node was last in the running cluster. A start does not wait for them if they are known to be down
+//! now: somebody may be repairing them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,11 +32,6 @@ impl HaltedNodes {
             as_of: as_of.unwrap_or_default(),
             nodes: words.map(String::from).collect(),
         }
-    }
-
-    /// Whether this node ran nothing then.
-    pub fn contains(&self, node: &str) -> bool {
-        self.nodes.contains(node)
     }
 
     /// Takes a node off the list.

@@ -18,7 +18,9 @@ mod quorum_device;
 mod roles;
 
 pub use agent::NodeAgent;
+pub use boot_units::unguard;
 pub use daemons::missing;
+pub(crate) use fencing::{Power, power_state};
 pub use halted::HaltedNodes;
 pub use member::{Member, MemberError, connect, root_ssh, this_node};
 pub(crate) use quorum_device::follow_quorum_server;

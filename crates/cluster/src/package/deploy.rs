@@ -12,10 +12,11 @@ use super::address::{self, AddressError};
 use super::settings;
 use crate::configuration::Configuration;
 use crate::control::{ChangeRequest, ControlError, Packages, Progress, Proposal, ProposalError, running_on};
-use crate::engine::Engine;
+use crate::engine::{Engine, attributes};
 use crate::files;
 use crate::model::{
-    ClusterConfig, FileSystem, IpSubnet, Modules, PackageConfig, PackageNodes, Service, ServiceCommand, Subnet,
+    ClusterConfig, Dependency, DependencyLocation, FileSystem, HealthCheck, IpSubnet, Modules, PackageConfig,
+    PackageNodes, Service, ServiceCommand, Subnet,
 };
 use crate::node::Member;
 use dsau_base::sys::Paths;
@@ -36,6 +37,10 @@ pub struct Specification {
     pub units: Vec<String>,
     /// service_cmd
     pub commands: Vec<String>,
+    /// service_health_cmd
+    pub health: Option<HealthCheck>,
+    /// Packages that must be up on the same node.
+    pub needs: Vec<String>,
     /// service_restart
     pub restarts: u32,
     /// ip_address; the subnets are those of this node.
@@ -135,6 +140,10 @@ impl DeployError {
             DeployError::Exists(name) => vec![format!(
                 "change it with 'cmgetconf -p {name} FILE' and 'cmapplyconf -P FILE'"
             )],
+            DeployError::File { path, error } if error.kind() == io::ErrorKind::AlreadyExists => vec![format!(
+                "it is the file of a package that was deleted; remove it, or apply it with 'cmapplyconf -P {}'",
+                path.display()
+            )],
             DeployError::Unfenced(_) => {
                 vec!["give each node a FENCE_AGENT, see cmclconf(5), or use --unfenced".to_string()]
             }
@@ -174,6 +183,16 @@ impl Specification {
                 ..Service::new(name)
             });
         }
+        config.services.extend(self.health.iter().map(|check| Service {
+            command: Some(ServiceCommand::Health(check.clone())),
+            ..Service::new(format!("{}_health", self.name))
+        }));
+        config.dependencies.extend(self.needs.iter().map(|other| Dependency {
+            name: other.clone().into(),
+            package: other.clone().into(),
+            up: true,
+            location: DependencyLocation::SameNode,
+        }));
         let mut modules = Modules::default();
         for ip in &self.addresses {
             let network = address::network_with(*ip).map_err(AddressError::from)?;
@@ -371,9 +390,15 @@ fn start(
     let state = running.engine.state().map_err(ControlError::from)?;
     let nodes = package.nodes_in(running.config);
     let is_up = |node: &&&str| state.node(node).is_some_and(|node| node.online && !node.standby);
+    let has_needs = |node: &&&str| {
+        let mut needs = package.dependencies.iter();
+        needs.all(|need| running_on(&state, &need.package).iter().any(|owner| owner == **node))
+    };
     let node = nodes
         .iter()
-        .find(is_up)
+        .filter(is_up)
+        .find(has_needs)
+        .or(nodes.iter().find(is_up))
         .or(nodes.first())
         .map(ToString::to_string)
         .unwrap_or_default();
@@ -384,7 +409,8 @@ fn start(
     }
     check()?;
     let state = running.engine.state().map_err(ControlError::from)?;
-    let failure = state.failure_reason(&package.name, &node);
+    let warning = state.attribute(&node, &attributes::warning(&package.name));
+    let failure = state.failure_reason(&package.name, &node).or(warning);
     if failure.is_some() || !running_on(&state, &package.name).contains(&node) {
         return Err(DeployError::from(ControlError::StartFailed {
             package: package.name.to_string(),

@@ -157,6 +157,11 @@ impl StartRecord {
         }
     }
 
+    /// The record as it was saved.
+    pub fn recorded(state: &StateDir) -> Option<StartRecord> {
+        state.load(HOLDINGS)
+    }
+
     pub fn is_recorded(state: &StateDir) -> bool {
         state.file(HOLDINGS).exists()
     }

@@ -23,9 +23,12 @@ mod script;
 mod services;
 mod settings;
 mod state;
+mod storage;
 pub mod supervisor;
 mod tool;
+mod units;
 mod validate;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +38,8 @@ pub use holdings::{Holdings, holdings};
 pub use parameters::{ParameterError, Parameters, metadata};
 pub use protocol::{ServiceState, ServiceStatus};
 pub use request::{NodeRequest, RequestError, answer};
+pub use units::{UnitError, guard_units};
+pub use watch::{WatchError, WatchedService};
 
 use protocol::{Reply, Request, ask};
 use state::StateDir;
@@ -94,7 +99,18 @@ pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
             &Request::Status,
             Some(STATUS_TIMEOUT),
         ) {
-            Ok(Reply::Services { services }) => Some((name, services)),
+            Ok(Reply::Services { mut services }) => {
+                // A watcher outlives its unit in maintenance mode.
+                for service in services
+                    .iter_mut()
+                    .filter(|service| service.status == ServiceStatus::Up)
+                {
+                    if WatchedService::find(paths, Some(&name), &service.name).is_ok_and(|it| it.is_down()) {
+                        service.status = ServiceStatus::Failed;
+                    }
+                }
+                Some((name, services))
+            }
             _ => None,
         }
     });

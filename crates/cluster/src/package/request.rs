@@ -25,6 +25,13 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 pub enum NodeRequest {
     /// Do nothing.
     Version,
+    /// Do nothing. Versions without health checks do not understand it.
+    HealthChecks,
+    /// Check that the state of a unit shows whether its application is running.
+    Watchable {
+        /// systemd_unit
+        unit: String,
+    },
     /// Set the restart counter of a service to zero.
     ResetRestarts {
         /// PACKAGE_NAME
@@ -99,7 +106,8 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
     let running = |config: &PackageConfig| Running::load(&StateDir::new(paths, &config.name));
     let read = |file: &String| files::read_package("", file.as_bytes()).map_err(|_| RequestError::Unreadable);
     match request {
-        NodeRequest::Version => {}
+        NodeRequest::Version | NodeRequest::HealthChecks => {}
+        NodeRequest::Watchable { unit } => validate::check_watchable(unit)?,
         NodeRequest::ResetRestarts { package, service } => {
             let request = Request::ResetRestarts { name: service.clone() };
             send(paths, package, &request, Some(super::START_TIMEOUT))?;

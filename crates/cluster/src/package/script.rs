@@ -187,7 +187,6 @@ fn environment(parameters: &Parameters, script: &Path) -> Vec<(OsString, OsStrin
         let libexec = Paths::from_env().at("/opt/dsau/libexec");
         variables.push(("SG_ENV_FILE".into(), script.with_file_name(ENVIRONMENT).into()));
         variables.push(("SG_UTILS".into(), libexec.join("package_utils.sh").into()));
-        variables.push(("SG_UNIT_MONITOR".into(), libexec.join("package_unit").into()));
     }
     let inherited = |name: &&str| std::env::var_os(name).map(|value| ((*name).into(), value));
     variables.extend(INHERITED.iter().filter_map(inherited));

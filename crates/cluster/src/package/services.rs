@@ -40,8 +40,32 @@ pub(super) struct Services {
     table: Mutex<Table>,
     changed: Condvar,
     log: PackageLog,
-    /// Called with the reason when a service has failed for good while the package is up.
-    on_failure: Box<dyn Fn(&str) + Send + Sync>,
+    package: Box<dyn Package>,
+}
+
+/// What the services need of their package.
+pub(super) trait Package: Send + Sync {
+    /// What to do about a service that has ended by itself.
+    fn judge(&self, service: &str) -> Verdict;
+    /// A service has failed for good while the package is up.
+    fn fail(&self, why: &str);
+}
+
+/// See [`Package::judge`].
+pub(super) struct Verdict {
+    /// How it has ended, if more is known than its exit status.
+    pub how: Option<String>,
+    pub restart: Restart,
+}
+
+#[derive(PartialEq, Eq)]
+pub(super) enum Restart {
+    /// As often as its limit says.
+    Allowed,
+    /// The package is in maintenance mode: nothing is restarted, counted or reported.
+    Suspended,
+    /// The package fails; with the reason.
+    Refused(String),
 }
 
 struct Table {
@@ -73,7 +97,7 @@ impl Services {
     pub(super) fn new(
         log: PackageLog,
         halt_timeouts: BTreeMap<String, Duration>,
-        on_failure: Box<dyn Fn(&str) + Send + Sync>,
+        package: Box<dyn Package>,
     ) -> Services {
         let table = Table {
             stage: Stage::Starting,
@@ -85,7 +109,7 @@ impl Services {
             table: Mutex::new(table),
             changed: Condvar::new(),
             log,
-            on_failure,
+            package,
         }
     }
 
@@ -193,23 +217,29 @@ impl Services {
             (Some(code), _) => format!("was killed by signal {}", code - 128),
             (None, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
         };
+        let verdict = self.package.judge(name);
+        let how = verdict.how.unwrap_or(how);
         let cannot_run = status.code().is_some_and(|code| CANNOT_RUN.contains(&code));
         let pause = MIN_UPTIME.saturating_sub(started.elapsed());
         let mut table = self.lock();
         let service = table.services.get_mut(name)?;
         let left = service.max_restarts.is_none_or(|max| service.restarts < max);
-        if cannot_run || !left {
+        let refusal = match &verdict.restart {
+            Restart::Suspended => Some("it is not restarted in maintenance mode"),
+            Restart::Refused(why) => Some(why.as_str()),
+            Restart::Allowed if cannot_run => Some("its command cannot be run"),
+            Restart::Allowed => (!left).then_some("restart limit reached"),
+        };
+        if let Some(why) = refusal {
             service.status = ServiceStatus::Failed;
-            let why = if cannot_run {
-                "its command cannot be run"
-            } else {
-                "restart limit reached"
-            };
             self.log.line(&format!("Service {name} {how}; {why}"));
             let report = table.stage == Stage::Up;
+            self.changed.notify_all();
             drop(table);
-            if report {
-                (self.on_failure)(&format!("service {name} {how}"));
+            match verdict.restart {
+                Restart::Allowed if report => self.package.fail(&format!("service {name} {how}")),
+                Restart::Refused(why) if report => self.package.fail(&format!("service {name} {how}; {why}")),
+                _ => {}
             }
             return None;
         }
@@ -238,7 +268,8 @@ impl Services {
                 let report = table.stage == Stage::Up;
                 drop(table);
                 if report {
-                    (self.on_failure)(&format!("service {name} {how} and cannot be restarted"));
+                    self.package
+                        .fail(&format!("service {name} {how} and cannot be restarted"));
                 }
                 None
             }
@@ -347,7 +378,7 @@ impl Services {
         let mut table = self.lock();
         if table.stage == Stage::Up && !std::mem::replace(&mut table.failed, true) {
             drop(table);
-            (self.on_failure)(why);
+            self.package.fail(why);
         }
     }
 

@@ -18,6 +18,11 @@ pub(super) const FAILURE: &str = "failure";
 /// The file that limits the next start to some modules.
 pub(super) const SELECTION: &str = "selection";
 
+/// The directory of the files without which systemd does not start the units of the package.
+pub(super) const PERMITS: &str = "units";
+/// The directory of what the watchers of units and health checks have observed.
+pub(super) const RECORDS: &str = "watched";
+
 /// How far a package is on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -84,16 +89,29 @@ impl StateDir {
 
     /// Makes the directory and keeps other starts and stops of this package waiting until the file is dropped.
     pub fn lock(&self) -> io::Result<File> {
+        let file = self.lock_file()?;
+        file.lock()?;
+        Ok(file)
+    }
+
+    /// As [`StateDir::lock`]; none if the package is being started, halted or changed.
+    pub(super) fn try_lock(&self) -> io::Result<Option<File>> {
+        let file = self.lock_file()?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(file)),
+            Err(fs::TryLockError::WouldBlock) => Ok(None),
+            Err(fs::TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    fn lock_file(&self) -> io::Result<File> {
         self.create()?;
-        let mut options = OpenOptions::new();
-        let file = options
+        OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
             .mode(0o600)
-            .open(self.dir.join("lock"))?;
-        file.lock()?;
-        Ok(file)
+            .open(self.dir.join("lock"))
     }
 
     /// The socket of the process that supervises the services.
@@ -146,6 +164,12 @@ impl StateDir {
 
     /// The package is down. The lock file stays: somebody may be waiting for it.
     pub fn clear(&self) -> io::Result<()> {
+        for directory in [PERMITS, RECORDS] {
+            match fs::remove_dir_all(self.file(directory)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
         let names = [
             "socket",
             "devices",

@@ -22,9 +22,10 @@ use signal_hook::iterator::Signals;
 use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, read_line, write_line};
-use super::report;
-use super::services::{ServiceCommand, Services};
+use super::services::{Package, Restart, ServiceCommand, Services, Verdict};
 use super::state::{Phase, StateDir};
+use super::watch::Observed;
+use super::{report, storage};
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
 
@@ -82,9 +83,11 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     let log = PackageLog::open(&parameters.log, &parameters.node)?;
-    let (reporter, root) = (parameters.clone(), paths.clone());
-    let on_failure = Box::new(move |why: &str| report::failed(&reporter, &root, why));
-    let services = Arc::new(Services::new(log, parameters.services.clone(), on_failure));
+    let package = Box::new(Supervised {
+        parameters: parameters.clone(),
+        paths: paths.clone(),
+    });
+    let services = Arc::new(Services::new(log, parameters.services.clone(), package));
     let (sender, ended) = mpsc::channel();
     let mut signals = Signals::new([SIGTERM])?;
     let terminated = sender.clone();
@@ -103,6 +106,32 @@ pub fn supervise(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
             Ok(())
         }
         Ok(End::Socket(error)) => Err(error),
+    }
+}
+
+struct Supervised {
+    parameters: Parameters,
+    paths: Paths,
+}
+
+impl Package for Supervised {
+    fn judge(&self, service: &str) -> Verdict {
+        let state = StateDir::new(&self.paths, &self.parameters.package);
+        let observed = Observed::load(&state, service);
+        let restart = if crate::action::is_unmanaged(&self.parameters.package) {
+            Restart::Suspended
+        } else if observed.in_maintenance {
+            Restart::Refused("it was down when maintenance mode ended".to_string())
+        } else {
+            // Without its file systems, the service would start with the files below the mount points.
+            storage::failure(&state).map_or(Restart::Allowed, Restart::Refused)
+        };
+        let how = observed.failure;
+        Verdict { how, restart }
+    }
+
+    fn fail(&self, why: &str) {
+        report::failed(&self.parameters, &self.paths, why);
     }
 }
 

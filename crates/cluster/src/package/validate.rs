@@ -13,9 +13,10 @@ use super::parameters::Parameters;
 use super::running::{ENVIRONMENT, Running};
 use super::script::{self, ScriptEnd, Verb};
 use super::state::StateDir;
-use super::tool;
+use super::{tool, units};
 use crate::files;
 use crate::model::{PackageConfig, Part, ServiceCommand};
+use crate::unit::{SystemctlError, Unit};
 use dsau_base::sys::{Paths, replace};
 
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,8 +45,14 @@ pub enum ValidationError {
     #[error("the unit {0} is not installed, or is masked")]
     UnitMissing(String),
     /// The unit would run beside the package.
-    #[error("the unit {0} is {1} outside of the package; run 'systemctl disable --now {0}' on every node")]
-    UnitInUse(String, &'static str),
+    #[error("the unit {0} is running outside of the package; run 'systemctl stop {1}' on every node")]
+    UnitInUse(String, String),
+    /// The unit stays active when its application dies; with what to do.
+    #[error("the unit {0} has no process to watch; {1}")]
+    NoProcess(String, String),
+    /// systemd cannot be asked.
+    #[error(transparent)]
+    Systemctl(#[from] SystemctlError),
     /// There is no such device.
     #[error("the device {0} does not exist")]
     Device(String),
@@ -78,7 +85,10 @@ pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Res
                 command: ServiceCommand::Unit,
                 ..
             } => {
-                check_unit(name, running.iter().any(|other| other.continues_as(&part)))?;
+                check_unit(
+                    name,
+                    running.iter().any(|other| other.continues_as(&part)) || units::is_permitted(&state, name),
+                )?;
             }
             _ => {}
         }
@@ -122,25 +132,38 @@ fn device_exists(name: &str) -> bool {
     }
 }
 
-fn check_unit(unit: &str, is_ours: bool) -> Result<(), ValidationError> {
-    let shown = tool::run(&[
-        "systemctl",
-        "show",
-        "--property=LoadState,UnitFileState,ActiveState",
-        "--",
-        unit,
-    ]);
-    let shown = shown.map_err(|why| ValidationError::Program(format!("systemctl: {why}")))?;
-    let has = |property: &str| shown.lines().any(|line| line == property);
-    if !has("LoadState=loaded") {
-        Err(ValidationError::UnitMissing(unit.to_string()))
-    } else if has("UnitFileState=enabled") {
-        Err(ValidationError::UnitInUse(unit.to_string(), "enabled"))
-    } else if has("ActiveState=active") && !is_ours {
-        Err(ValidationError::UnitInUse(unit.to_string(), "running"))
-    } else {
-        Ok(())
+/// `is_ours`: the package runs the unit on this node.
+fn check_unit(name: &str, is_ours: bool) -> Result<(), ValidationError> {
+    let unit = Unit::show(name)?;
+    if !unit.is_loaded() {
+        return Err(ValidationError::UnitMissing(name.to_string()));
     }
+    let family = if is_ours { Vec::new() } else { unit.family()? };
+    let running: Vec<&str> = family.iter().filter(|unit| !unit.is_stopped()).map(Unit::id).collect();
+    if running.is_empty() {
+        Ok(())
+    } else {
+        Err(ValidationError::UnitInUse(name.to_string(), running.join(" ")))
+    }
+}
+
+/// Fails if the state of a unit says nothing about any process.
+pub(super) fn check_watchable(name: &str) -> Result<(), ValidationError> {
+    let unit = Unit::show(name)?;
+    if !unit.is_wrapper() {
+        return Ok(());
+    }
+    let members = unit.members()?;
+    let members: Vec<&str> = members
+        .iter()
+        .filter(|member| !member.is_wrapper())
+        .map(Unit::id)
+        .collect();
+    let advice = match members[..] {
+        [] => "add a health check".to_string(),
+        _ => format!("use {} instead", members.join(", ")),
+    };
+    Err(ValidationError::NoProcess(name.to_string(), advice))
 }
 
 /// Calls a script with `validate` and the proposed parameters, which must not reach a package that is running.

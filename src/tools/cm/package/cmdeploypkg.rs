@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use clap::Args;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -10,6 +11,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use crate::tools::cm::{self, Site};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
+use dsau_cluster::model::HealthCheck;
 use dsau_cluster::package::deploy::{DeployError, Deployment, Specification};
 
 pub static TOOL: Tool = Tool {
@@ -42,6 +44,15 @@ struct Options {
     /// A volume group to activate, or drbd:NAME; may be repeated
     #[arg(long = "volume-group", value_name = "NAME")]
     volume_groups: Vec<String>,
+    /// A command line that exits with 0 while the service works; if it keeps failing, the package moves
+    #[arg(long, value_name = "LINE")]
+    health: Option<String>,
+    /// For how long that command may fail, also after the start
+    #[arg(long, value_name = "SECONDS", requires = "health", default_value_t = HealthCheck::TIMEOUT.as_secs())]
+    health_timeout: u64,
+    /// A package that must be up on the same node; may be repeated
+    #[arg(long = "depends-on", value_name = "PACKAGE")]
+    needs: Vec<String>,
     /// How often a service is restarted before the package moves
     #[arg(long, value_name = "N", default_value_t = 2)]
     restarts: u32,
@@ -88,6 +99,11 @@ fn main(args: &cm::Args) -> Result<Exit, Fail> {
         nodes: options.nodes,
         units: options.units,
         commands: options.commands,
+        health: options.health.map(|command| HealthCheck {
+            command,
+            timeout: Duration::from_secs(options.health_timeout),
+        }),
+        needs: options.needs,
         restarts: options.restarts,
         addresses: options.addresses,
         volume_groups: options.volume_groups,

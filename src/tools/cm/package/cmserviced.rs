@@ -10,7 +10,7 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::control;
-use dsau_cluster::package::{Agent, Parameters, Refusal, Status, metadata, supervisor};
+use dsau_cluster::package::{Agent, Parameters, Refusal, Status, WatchError, WatchedService, metadata, supervisor};
 
 pub static TOOL: Tool = Tool {
     name: "cmserviced",
@@ -24,7 +24,9 @@ pub static TOOL: Tool = Tool {
 /// What the agent `ocf:dsau:quorum` does on each node.
 const VOTES: &str = "votes";
 
-const ACTIONS: [&str; 9] = [
+/// What is done before dsau is removed.
+const UNGUARD: &str = "unguard";
+const ACTIONS: [&str; 13] = [
     "start",
     "stop",
     "monitor",
@@ -34,6 +36,10 @@ const ACTIONS: [&str; 9] = [
     supervisor::GUARD,
     supervisor::SUPERVISOR,
     VOTES,
+    UNGUARD,
+    "start-service",
+    "stop-service",
+    "watch",
 ];
 
 #[derive(clap::Args)]
@@ -41,13 +47,16 @@ struct Options {
     /// An action of the OCF resource agent API; its parameters come from the environment
     #[arg(value_parser = PossibleValuesParser::new(ACTIONS))]
     action: String,
+    /// The unit or health check for start-service, stop-service and watch
+    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch")]))]
+    service: Option<String>,
 }
 
 /// OCF_ERR_UNIMPLEMENTED
 const UNIMPLEMENTED: u8 = 3;
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
-    let Options { action } = match crate::tools::options(&TOOL, args) {
+    let Options { action, service } = match crate::tools::options(&TOOL, args) {
         // Pacemaker asks agents for actions that they may lack.
         Err(fail) if fail.exit() == Exit::Usage && args.len() == 2 => {
             fail.report(TOOL.name);
@@ -62,6 +71,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Ok(Exit::Done);
     }
     let paths = Paths::from_env();
+    if let Some(name) = service {
+        return watched_service(action, &name, &paths);
+    }
+    if action == UNGUARD {
+        let removed = dsau_cluster::node::unguard(&paths);
+        removed.map_err(|error| Fail::new(Exit::Failed, "cannot remove the drop-ins of units").because(error))?;
+        return Ok(Exit::Done);
+    }
     if action == VOTES {
         return match control::keep_votes(&paths) {
             Ok(()) => Ok(Exit::Done),
@@ -110,6 +127,19 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Ok(()) => Exit::Done,
         Err(Refusal { status, why }) => refused(status, &why),
     })
+}
+
+fn watched_service(action: &str, name: &str, paths: &Paths) -> Result<Exit, Fail> {
+    let step: fn(&WatchedService) -> Result<(), WatchError> = match action {
+        "start-service" => WatchedService::start,
+        "stop-service" => WatchedService::stop,
+        "watch" => |service| Err(service.watch()),
+        _ => return Err(Fail::usage(format!("{action} takes no argument"))),
+    };
+    let package = std::env::var("SG_PACKAGE").ok();
+    let done = WatchedService::find(paths, package.as_deref(), name).and_then(|service| step(&service));
+    done.map(|()| Exit::Done)
+        .map_err(|error| Fail::new(Exit::Failed, error))
 }
 
 /// Pacemaker keeps the text after this word and shows it in crm_mon.

@@ -1,11 +1,12 @@
 //! What a change of the configuration has to check and wait for if it concerns modular packages.
 
 use super::ProposalError;
+use crate::configuration::Configuration;
 use crate::control::apply::Change;
 use crate::control::{ClusterNodes, ControlError, Progress, running_on};
 use crate::engine::EngineState;
 use crate::files;
-use crate::model::{PackageConfig, Part};
+use crate::model::{PackageConfig, Part, ServiceCommand};
 use crate::node::protocol::Request;
 use crate::node::{Member, MemberError};
 use crate::package::NodeRequest;
@@ -17,18 +18,34 @@ fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
 /// Refuses a configuration that a node could not read: it would be unable to start the cluster. A member that is down has passed
 /// this check if the applied configuration needs the current version already.
 pub(super) fn check_versions(nodes: &ClusterNodes, change: &Change, absent: &[String]) -> Result<(), ProposalError> {
+    let modular = |it: &Configuration| files::newer_syntax(&it.cluster, &it.packages).map(|(what, _)| what);
+    let health_check = |it: &Configuration| {
+        let package = it.packages.iter().find(|package| package.has_health_check())?;
+        Some(format!("the health check of package {}", package.name))
+    };
+    check_feature(nodes, change, absent, &NodeRequest::Version, modular)?;
+    check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)
+}
+
+/// `usage`: what in a configuration needs the feature. `request`: one that only versions with the feature understand.
+fn check_feature(
+    nodes: &ClusterNodes,
+    change: &Change,
+    absent: &[String],
+    request: &NodeRequest,
+    usage: impl Fn(&Configuration) -> Option<String>,
+) -> Result<(), ProposalError> {
     let after = &change.after.1;
-    let Some((what, _)) = files::newer_syntax(&after.cluster, &after.packages) else {
+    let Some(what) = usage(after) else {
         return Ok(());
     };
-    let mut before = change.before.iter().map(|(_, before)| before);
-    let was_checked = before.any(|before| files::newer_syntax(&before.cluster, &before.packages).is_some());
+    let was_checked = change.before.iter().any(|(_, before)| usage(before).is_some());
     if let Some(node) = absent.first().filter(|_| !was_checked) {
         let node = node.clone();
         return Err(ProposalError::UnknownVersion { what, node });
     }
     for member in &nodes.members {
-        match ask(member, NodeRequest::Version) {
+        match ask(member, request.clone()) {
             _ if after.cluster.node(&member.name).is_none() => {}
             Err(error) if error.is_unknown_request() => {
                 let node = member.name.clone();
@@ -59,7 +76,8 @@ pub(super) fn validate(
                 file: file.clone(),
                 node: node.clone(),
             };
-            if let Err(error) = ask(member, request) {
+            let watchable = check_watchable(member, package, change, &mut lacking);
+            if let Err(error) = watchable.and_then(|()| ask(member, request)) {
                 let pos = Some(package.name.pos.clone());
                 return Ok(Err(ProposalError::Node { pos, error }));
             }
@@ -77,6 +95,39 @@ pub(super) fn validate(
         lacking.extend(checked??);
     }
     Ok(lacking)
+}
+
+/// Refuses a unit whose failure the package would not notice. One that is already applied like this only gets a warning.
+fn check_watchable(
+    member: &Member,
+    package: &PackageConfig,
+    change: &Change,
+    warnings: &mut Vec<String>,
+) -> Result<(), MemberError> {
+    let unchecked = |package: &PackageConfig| -> Vec<String> {
+        let units = package
+            .services
+            .iter()
+            .filter(|service| service.command == Some(ServiceCommand::Unit));
+        units
+            .filter(|_| !package.has_health_check())
+            .map(|service| service.name.to_string())
+            .collect()
+    };
+    let applied = change
+        .before
+        .iter()
+        .filter_map(|(_, before)| before.package(&package.name));
+    let applied: Vec<String> = applied.flat_map(unchecked).collect();
+    for unit in unchecked(package) {
+        let is_applied = applied.contains(&unit);
+        match ask(member, NodeRequest::Watchable { unit }) {
+            Err(error) if error.is_unknown_request() => {}
+            Err(error) if is_applied => warnings.push(format!("package {}: {error}", package.name)),
+            answer => answer?,
+        }
+    }
+    Ok(())
 }
 
 /// The running packages whose modules change, before and after.

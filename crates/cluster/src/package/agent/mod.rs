@@ -16,8 +16,9 @@ use super::running::{Running, Selection};
 use super::script::{self, HaltReason, ScriptEnd, Verb};
 use super::settings::Settings;
 use super::state::{FAILURE, Phase, Record, SELECTION, StateDir};
-use super::{address, evidence, report, resources, settings, supervisor, tool};
-use crate::model::Part;
+use super::{address, evidence, report, resources, settings, storage, supervisor, tool, units};
+use crate::configuration::Configuration;
+use crate::model::{PackageConfig, Part};
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
 
@@ -123,7 +124,7 @@ impl Agent {
     }
 
     /// Generates the control script of a modular package from its applied file.
-    fn prepare_modules(&self) -> Result<(), Refusal> {
+    fn prepare_modules(&self, log: &PackageLog) -> Result<(), Refusal> {
         let Parameters { package, node, .. } = &self.parameters;
         let Some(config) = settings::package(&self.paths, package).filter(|config| config.is_modular()) else {
             return refuse(
@@ -136,8 +137,48 @@ impl Agent {
         let selection: Option<Selection> = self.state.load(SELECTION).filter(|_| is_recent);
         self.state.remove(SELECTION)?;
         let running = Running::of(&config, node, selection.unwrap_or_default());
+        if let Err(why) = self.clear_node(&config, &running, log) {
+            log.line(&format!("Package start failed: {why}"));
+            return refuse(Status::Generic, why);
+        }
         resources::reset(&self.paths, &running)?;
         Ok(running.save(&self.state, package)?)
+    }
+
+    /// Makes sure that nothing of the application runs on this node before the storage is mounted.
+    fn clear_node(&self, config: &PackageConfig, running: &Running, log: &PackageLog) -> Result<(), String> {
+        let configuration = Configuration::load(&self.paths);
+        let parts = config.parts(None);
+        let names = units::names(&parts);
+        // Units may have been installed or changed since. A full disk must not prevent a failover.
+        if !names.is_empty()
+            && let Err(error) = units::guard_units(&self.paths, configuration.as_ref(), &self.parameters.node, true)
+        {
+            log.line(&format!(
+                "WARNING: cannot keep the units from starting outside of the package: {error}"
+            ));
+        }
+        for name in names {
+            let stopped =
+                units::stop(&self.state, name).map_err(|error| format!("cannot stop unit {name}: {error}"))?;
+            for unit in stopped {
+                log.line(&format!(
+                    "WARNING: unit {unit} was running outside of the package, and has been stopped"
+                ));
+            }
+        }
+        storage::foreign_writer(&running.parts, &self.parameters.log).map_or(Ok(()), Err)
+    }
+
+    /// After a partial start, the administrator may start the omitted units by hand.
+    fn permit_omitted_units(&self) -> io::Result<()> {
+        let config = settings::package(&self.paths, &self.parameters.package);
+        match (config, Running::load(&self.state)) {
+            (Some(config), Some(running)) if running.selection != Selection::default() => {
+                units::permit_omitted(&self.state, &running.parts, &config.parts(None))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Runs the run script, unless the package is up already.
@@ -151,7 +192,7 @@ impl Agent {
         self.validate()?;
         let log = self.log()?;
         if self.parameters.modular {
-            self.prepare_modules()?;
+            self.prepare_modules(&log)?;
         }
         let mut record = Record {
             phase: Phase::Starting,
@@ -218,6 +259,7 @@ impl Agent {
         self.state.write(&record)?;
         self.supervisor_does(&Request::Started)
             .or_else(|why| refuse(Status::Generic, why))?;
+        self.permit_omitted_units()?;
         report::owns(&self.parameters, true);
         Ok(())
     }
@@ -302,8 +344,14 @@ impl Agent {
         };
         self.state.write(&record)?;
         let _ = self.supervisor_does(&Request::Halting);
-        if Running::load(&self.state).is_some_and(|running| running.failure.is_some()) {
-            report::change_failure(&self.parameters, None);
+        if let Some(running) = Running::load(&self.state) {
+            if running.failure.is_some() {
+                report::change_failure(&self.parameters, None);
+            }
+            // The control script of an earlier version would wait for systemd forever at shutdown.
+            let _ = running.save(&self.state, &self.parameters.package);
+            units::stop_omitted(&self.state, &running.parts)
+                .or_else(|error| refuse(Status::Generic, error.to_string()))?;
         }
         self.check_script(&self.parameters.halt_script, Status::Generic)?;
         let log = self.log()?;
@@ -354,6 +402,7 @@ impl Agent {
         }
         let down = Running::load(&self.state).and_then(|running| resources::failure(&self.paths, &running));
         let checked = down
+            .or_else(|| storage::failure(&self.state))
             .map_or_else(|| self.check_services(), Err)
             .or_else(|why| refuse(Status::Generic, why));
         if let Err(refusal) = checked.and_then(|()| self.restore_addresses()) {

@@ -11,7 +11,7 @@ use crate::package::protocol::{Reply, Request, ServiceStatus};
 use crate::package::running::{Running, Selection};
 use crate::package::script::{HaltReason, ScriptEnd, Verb};
 use crate::package::state::{Phase, Record};
-use crate::package::{report, settings};
+use crate::package::{report, settings, units};
 use dsau_base::sys::replace;
 
 /// A service that ends within this time counts as a wrong change, not as a failure of the package.
@@ -61,7 +61,8 @@ impl Agent {
         };
         change.log.line("Reconfiguring the running package");
         let _ = self.supervisor_does(&Request::Changing);
-        let result = change.reach(&wanted);
+        let stopped = units::stop_omitted(&self.state, &before.parts).map_err(|error| io::Error::other(error).into());
+        let result = stopped.and_then(|()| change.reach(&wanted));
         let mut is_whole = true;
         if let Err(error) = &result {
             change
@@ -80,6 +81,7 @@ impl Agent {
         (running.attempted, running.failure) = (wanted.attempted, failure);
         running.save(&self.state, package)?;
         self.state.write(&Record { script: None, ..record })?;
+        self.permit_omitted_units()?;
         if !is_whole {
             report::failed(&self.parameters, &self.paths, "a failed change could not be undone");
         } else if resumed.is_err()

@@ -1,0 +1,166 @@
+//! Nodes that are missing when a cluster forms.
+//!
+//! Such a node may be running packages in a cluster of its own. It counts as down only on evidence of the present: its fence device
+//! reports it off, it answers over ssh and runs nothing, it is fenced, or the administrator says so. The list of
+//! [halted nodes](HaltedNodes) is no evidence; it only decides which nodes are worth waiting for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::configuration::Configuration;
+use crate::engine::{EngineState, Votes};
+use crate::model::Node;
+use crate::node::protocol::{Reply, Request};
+use crate::node::{HaltedNodes, Power, connect, power_state, root_ssh, this_node};
+use crate::plan;
+use dsau_base::sys::Paths;
+
+/// What a start does about nodes that are not there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Absent {
+    /// Waits for them. After half of the time, a majority goes on if each of them is down or can be fenced.
+    Awaited,
+    /// An administrator starts the others without them, and has confirmed that these, which cannot be fenced, run nothing.
+    Excluded(BTreeSet<String>),
+}
+
+/// What is known now about a node that is not in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// It is powered off, or answers and runs nothing.
+    Down,
+    /// It may be running packages. With the reason, if its fence devices do not answer either.
+    Unknown(Option<String>),
+}
+
+/// Whether a device can cut a node off. A watchdog cannot: it does not reset a node that has quorum in a cluster of its own.
+pub fn can_be_fenced(node: &Node) -> bool {
+    node.lock_lun.is_some() || node.fencing.iter().any(|device| !plan::is_watchdog(device))
+}
+
+/// Asks the fence devices of these nodes, and then the nodes themselves.
+pub fn presence<'a>(nodes: &[&'a Node], paths: &Paths) -> BTreeMap<&'a str, Presence> {
+    let ask = |node: &Node| match power_state(paths, node) {
+        Power::Off => Presence::Down,
+        _ if is_idle(node, paths) => Presence::Down,
+        Power::Failed(why) => Presence::Unknown(Some(why)),
+        Power::On | Power::Unknown => Presence::Unknown(None),
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(|| ask(node))).collect();
+        let answers = threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or(Presence::Unknown(None)));
+        nodes.iter().map(|node| node.name.as_str()).zip(answers).collect()
+    })
+}
+
+/// Of two nodes that start at the same time, each asks only after its own Pacemaker has started, so at most one finds the other idle.
+fn is_idle(node: &Node, paths: &Paths) -> bool {
+    let (members, _) = connect([(node.name.as_str(), node.ips())], &this_node(), &root_ssh(), paths);
+    let reply = members.first().map(|member| member.ask(&Request::Probe));
+    matches!(reply, Some(Ok(Reply::Node(info))) if !info.pacemaker && info.packages.is_empty())
+}
+
+/// Whether the nodes that are present may form the cluster. The result: the missing nodes that are down; the others are fenced.
+/// `voting`: missing nodes that are members of Corosync, and therefore cannot be in another cluster.
+pub(super) fn decide(
+    configuration: &Configuration,
+    (state, votes, voting): (&EngineState, &Votes, &[u32]),
+    absent: &Absent,
+    waited: bool,
+    is_down: impl FnOnce(&[&Node]) -> BTreeSet<String>,
+) -> Option<BTreeSet<String>> {
+    let halted = HaltedNodes::known(state);
+    let mut missing = state.nodes.iter().filter(|node| !node.online);
+    let is_awaited = *absent == Absent::Awaited;
+    let all_halted = |halted: &BTreeSet<String>| missing.all(|node| halted.contains(&node.name));
+    if is_awaited && (votes.total < votes.quorum || !(waited || halted.as_ref().is_some_and(all_halted))) {
+        return None;
+    }
+    let silent = state
+        .nodes
+        .iter()
+        .filter(|node| !node.online && node.unclean && !voting.contains(&node.id));
+    let silent: Vec<&Node> = silent
+        .filter_map(|node| configuration.cluster.node(&node.name))
+        .collect();
+    // After a power failure, fencing powers on a node that was running before.
+    let is_spared = |node: &&Node| {
+        !is_awaited || !can_be_fenced(node) || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
+    };
+    let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
+    if let Absent::Excluded(confirmed) = absent {
+        down.extend(confirmed.iter().cloned());
+    }
+    let may_fence = waited || !is_awaited;
+    let is_settled = |node: &&Node| down.contains(&*node.name) || (may_fence && can_be_fenced(node));
+    silent.iter().all(is_settled).then_some(down)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// n3 is missing. `told`: the halted nodes that n1 remembers. `fencing`: the lines of each node. `off`: what the device says.
+    fn decision(told: &str, fencing: &str, off: bool, absent: &Absent, waited: bool, total: u32) -> Option<String> {
+        let xml = format!(
+            "<pacemaker-result><nodes><node name=\"n1\" id=\"1\" online=\"true\"/><node name=\"n2\" id=\"2\" online=\"true\"/>\
+             <node name=\"n3\" id=\"3\" online=\"false\" unclean=\"true\"/></nodes><node_attributes>\
+             <node name=\"n1\"><attribute name=\"sg-halted\" value=\"{told}\"/></node>\
+             <node name=\"n2\"><attribute name=\"sg-halted\" value=\"5\"/></node></node_attributes></pacemaker-result>"
+        );
+        let node = |n| format!("NODE_NAME n{n}\nNETWORK_INTERFACE eth0\nHEARTBEAT_IP 192.0.2.{n}\n{fencing}\n");
+        let file = format!("CLUSTER_NAME c\n{}{}{}", node(1), node(2), node(3));
+        let configuration = Configuration {
+            cluster: crate::files::read_cluster("c", file.as_bytes()).unwrap().config,
+            packages: Vec::new(),
+        };
+        let votes = Votes {
+            total,
+            quorum: 2,
+            ..Votes::default()
+        };
+        let state = crate::engine::parse(&xml).unwrap();
+        let is_down = |nodes: &[&Node]| nodes.iter().filter(|_| off).map(|node| node.name.to_string()).collect();
+        let down = decide(&configuration, (&state, &votes, &[]), absent, waited, is_down);
+        down.map(|down| Vec::from_iter(down).join(" "))
+    }
+
+    const DEVICE: &str = "FENCE_AGENT fence_ipmilan";
+
+    #[test]
+    fn memory_of_a_halt_is_no_evidence() {
+        for told in ["9 n3", "9", "0"] {
+            for fencing in [DEVICE, "FENCE_AGENT fence_watchdog", ""] {
+                for (absent, waited) in [
+                    (Absent::Awaited, false),
+                    (Absent::Awaited, true),
+                    (Absent::Excluded(BTreeSet::new()), false),
+                ] {
+                    let fences = fencing == DEVICE && (waited || absent != Absent::Awaited);
+                    let found = decision(told, fencing, false, &absent, waited, 2);
+                    assert_eq!(
+                        found,
+                        fences.then(String::new),
+                        "{told}, {fencing}, {absent:?}, {waited}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn halted_node_that_is_off_is_not_awaited() {
+        let found = |told, waited, total| decision(told, DEVICE, true, &Absent::Awaited, waited, total);
+        assert_eq!(found("9 n3", false, 2).as_deref(), Some("n3"));
+        assert_eq!(found("9", false, 2), None, "it was running, and may be booting");
+        assert_eq!(found("9", true, 2).as_deref(), Some(""), "it is fenced");
+        assert_eq!(found("9 n3", true, 1), None, "no majority");
+    }
+
+    #[test]
+    fn administrator_confirms_a_node_without_device() {
+        let absent = Absent::Excluded(BTreeSet::from(["n3".to_string()]));
+        assert_eq!(decision("9", "", false, &absent, false, 1).as_deref(), Some("n3"));
+    }
+}

@@ -1,0 +1,243 @@
+//! The services of a modular package that have no process of their own: systemd units and health checks.
+//!
+//! Such a service is started by a step of the control script. A watcher then stands for it under the supervisor, and exits when it
+//! has failed. In maintenance mode the watcher only notes the failure, so that the administrator can repair it by hand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::running::Running;
+use super::state::{RECORDS, StateDir};
+use super::units::{self, UnitError};
+use super::{settings, tool};
+use crate::action::is_unmanaged;
+use crate::engine::attributes;
+use crate::model::{HealthCheck, Part, ServiceCommand};
+use crate::unit::{SystemctlError, Unit, systemctl};
+use dsau_base::sys::Paths;
+
+const UNIT_INTERVAL: Duration = Duration::from_secs(2);
+const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
+const HEALTH_RETRY: Duration = Duration::from_secs(1);
+
+/// Why a watched service is down.
+#[derive(Debug, thiserror::Error)]
+pub enum WatchError {
+    /// No package that is up on this node has it.
+    #[error("{0} is not a unit or health check of a package on this node")]
+    Unknown(String),
+    /// systemd refuses.
+    #[error(transparent)]
+    Unit(#[from] UnitError),
+    /// It was seen to be down.
+    #[error("service {0} {1}")]
+    Down(String, String),
+}
+
+/// What a watcher has observed. It outlives the watcher, and ends with the package.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Observed {
+    /// Why the service is down: `was killed by signal 9`.
+    pub failure: Option<String>,
+    /// It went down in maintenance mode, and must not be restarted.
+    pub in_maintenance: bool,
+    /// The units that were seen with a process.
+    had_process: BTreeSet<String>,
+    /// It is active, and neither it nor a service behind it has a process.
+    is_empty: bool,
+}
+
+impl Observed {
+    pub fn load(state: &StateDir, service: &str) -> Observed {
+        state.load(&format!("{RECORDS}/{service}")).unwrap_or_default()
+    }
+
+    /// Without the record, the service is still watched.
+    fn save(&self, state: &StateDir, service: &str) {
+        if *self != Observed::load(state, service) {
+            let _ = std::fs::create_dir_all(state.file(RECORDS));
+            let _ = state.save(&format!("{RECORDS}/{service}"), self);
+        }
+    }
+}
+
+/// A unit or health check of a package that is starting or up on this node.
+pub struct WatchedService {
+    package: String,
+    name: String,
+    health: Option<HealthCheck>,
+    parts: Vec<Part>,
+    state: StateDir,
+    paths: Paths,
+}
+
+impl WatchedService {
+    /// Finds the service; without a package, in all of them.
+    pub fn find(paths: &Paths, package: Option<&str>, service: &str) -> Result<WatchedService, WatchError> {
+        let of_package = |package: String| {
+            let state = StateDir::new(paths, &package);
+            state.read().ok()??;
+            let parts = Running::load(&state)?.parts;
+            let health = parts.iter().find_map(|part| match part {
+                Part::Service { name, command, .. } if name == service => match command {
+                    ServiceCommand::Unit => Some(None),
+                    ServiceCommand::Health(check) => Some(Some(check.clone())),
+                    ServiceCommand::Line(_) => None,
+                },
+                _ => None,
+            })?;
+            Some(WatchedService {
+                package,
+                name: service.to_string(),
+                health,
+                parts,
+                state,
+                paths: paths.clone(),
+            })
+        };
+        let names = StateDir::packages(paths).into_iter();
+        let found = names
+            .filter(|name| package.is_none_or(|package| package == name))
+            .find_map(of_package);
+        found.ok_or_else(|| WatchError::Unknown(service.to_string()))
+    }
+
+    fn down(&self, why: String) -> WatchError {
+        WatchError::Down(self.name.clone(), why)
+    }
+
+    /// Whether the unit is down now. Of a health check, only the last result of its watcher is known.
+    pub(super) fn is_down(&self) -> bool {
+        let mut observed = Observed::load(&self.state, &self.name);
+        match self.health {
+            Some(_) => observed.failure.is_some(),
+            None => self
+                .look(&mut observed, &mut BTreeMap::new())
+                .is_ok_and(|failure| failure.is_some()),
+        }
+    }
+
+    /// Starts the unit, or waits until the health check passes.
+    pub fn start(&self) -> Result<(), WatchError> {
+        let mut observed = Observed::default();
+        if let Some(check) = &self.health {
+            self.await_health(check).map_or(Ok(()), |why| Err(self.down(why)))?;
+        } else {
+            let all = units::names(&self.parts);
+            let earlier = all.iter().copied().take_while(|other| *other != self.name);
+            units::start(&self.state, &self.name, &earlier.collect::<Vec<_>>())?;
+            let _ = self.look(&mut observed, &mut BTreeMap::new());
+        }
+        observed.save(&self.state, &self.name);
+        Ok(())
+    }
+
+    /// Stops the unit.
+    pub fn stop(&self) -> Result<(), WatchError> {
+        Observed::default().save(&self.state, &self.name);
+        if self.health.is_none() {
+            units::stop(&self.state, &self.name)?;
+            self.warn(None);
+        }
+        Ok(())
+    }
+
+    /// Restarts the unit if the previous watcher saw it fail, and returns when the service has failed.
+    pub fn watch(&self) -> WatchError {
+        let mut observed = Observed::load(&self.state, &self.name);
+        if observed.failure.take().is_some() && self.health.is_none() {
+            let _ = systemctl(&["reset-failed", "--", &self.name]);
+            // If it fails, the first look says why.
+            let _ = systemctl(&["restart", "--", &self.name]);
+        }
+        let (mut restarts, mut is_warned) = (BTreeMap::new(), false);
+        loop {
+            // It is read before the look: a service that was repaired just before the mode ended is up.
+            let was_unmanaged = observed.in_maintenance && is_unmanaged(&self.package);
+            observed.failure = match &self.health {
+                Some(check) => self.await_health(check),
+                None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
+            };
+            let is_excused = observed.failure.is_some() && (was_unmanaged || is_unmanaged(&self.package));
+            observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
+            observed.save(&self.state, &self.name);
+            match &observed.failure {
+                Some(why) if !is_excused && !is_shutting_down() => return self.down(why.clone()),
+                None if self.is_blind(&observed) != is_warned => {
+                    is_warned = !is_warned;
+                    self.warn(is_warned.then(|| format!("the unit {} has no process to watch", self.name)));
+                }
+                _ => {}
+            }
+            std::thread::sleep(self.health.as_ref().map_or(UNIT_INTERVAL, |_| HEALTH_INTERVAL));
+        }
+    }
+
+    /// Why the unit, or a service behind it, is down. `restarts`: their counters at the previous look.
+    fn look(
+        &self,
+        observed: &mut Observed,
+        restarts: &mut BTreeMap<String, u32>,
+    ) -> Result<Option<String>, SystemctlError> {
+        let unit = Unit::show(&self.name)?;
+        let members = unit.members()?;
+        let is_busy = |member: &Unit| member.is_running() || member.has_job();
+        observed.is_empty = (unit.has_exited() || unit.is_wrapper()) && !members.iter().any(is_busy);
+        for member in std::iter::once(unit.clone()).chain(members) {
+            let id = member.id().to_string();
+            if member.is_running() {
+                observed.had_process.insert(id.clone());
+            }
+            let (had_process, is_self) = (observed.had_process.contains(&id), id == unit.id());
+            // A wrapper need not start all of its members.
+            let mut failure = member.failure(had_process).filter(|_| is_self || had_process);
+            if restarts
+                .insert(id.clone(), member.restarts())
+                .is_some_and(|before| before < member.restarts())
+            {
+                failure.get_or_insert_with(|| "was restarted by systemd".to_string());
+            }
+            if let Some(why) = failure {
+                return Ok(Some(if is_self { why } else { format!("is down: {id} {why}") }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the package would not notice that the application of this unit has died.
+    fn is_blind(&self, observed: &Observed) -> bool {
+        let is_checked = || settings::package(&self.paths, &self.package).is_some_and(|it| it.has_health_check());
+        observed.is_empty && !is_checked()
+    }
+
+    /// Sets or deletes the warning that cmviewcl shows. It is advice only, so a failure is ignored.
+    fn warn(&self, text: Option<String>) {
+        let name = attributes::warning(&self.package);
+        let _ = match text {
+            Some(text) => tool::run(&["attrd_updater", "--name", &name, "--update", &text]),
+            None => tool::run(&["attrd_updater", "--name", &name, "--delete"]),
+        };
+    }
+
+    /// Repeats the check until it passes, or has failed for its whole timeout; returns why in that case.
+    fn await_health(&self, check: &HealthCheck) -> Option<String> {
+        let line = crate::files::expand(&check.command, &self.package);
+        let begun = Instant::now();
+        loop {
+            let limit = check.timeout.saturating_sub(begun.elapsed()).max(check.timeout / 2);
+            let why = tool::run_within(limit, &["/bin/sh", "-c", &line]).err()?;
+            if begun.elapsed() >= check.timeout {
+                let why: String = why.to_string().chars().take(150).collect();
+                return Some(format!("has been unhealthy for {} s: {why}", check.timeout.as_secs()));
+            }
+            std::thread::sleep(HEALTH_RETRY);
+        }
+    }
+}
+
+/// At shutdown, systemd may stop what a service needs before the cluster halts the package.
+fn is_shutting_down() -> bool {
+    systemctl(&["show", "--property=SystemState"]).is_ok_and(|text| text.trim() == "SystemState=stopping")
+}

@@ -1,0 +1,262 @@
+//! systemd units as the cluster sees them, through systemctl(1).
+
+pub(crate) mod guard;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::engine::run_program;
+
+/// The unit that joins the cluster at boot, and halts the node before the machine goes down.
+pub(crate) const NODE_UNIT: &str = "cmcluster.service";
+const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,Type,Result,NRestarts,\
+                          ExecMainCode,ExecMainStatus,Triggers,TriggeredBy,ConsistsOf,After";
+/// For commands that wait for no job.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A job is limited by the timeouts of its unit and of the package.
+const JOB_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const REEXECUTION: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(100);
+
+/// systemctl has failed: its first message.
+#[derive(Debug, thiserror::Error)]
+#[error("systemctl {verb}: {why}")]
+pub struct SystemctlError {
+    verb: String,
+    why: String,
+}
+
+/// Whether systemd is the init process, by the test of sd_booted(3).
+pub(crate) fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+/// Runs systemctl and returns its output.
+pub(crate) fn systemctl(args: &[&str]) -> Result<String, SystemctlError> {
+    let verb = args.first().copied().unwrap_or_default();
+    let waits = ["start", "restart"].contains(&verb);
+    let limit = if waits { JOB_TIMEOUT } else { QUERY_TIMEOUT };
+    let why = match run_program(Path::new("systemctl"), args, "", limit) {
+        Ok(Some(output)) if output.status == 0 => return Ok(output.stdout),
+        Ok(Some(output)) => output.stderr.lines().next().unwrap_or("no error message").to_string(),
+        Ok(None) => "timed out".to_string(),
+        Err(error) => dsau_base::diag::plain(&error.to_string()),
+    };
+    let verb = verb.to_string();
+    Err(SystemctlError { verb, why })
+}
+
+/// The properties of a unit at one moment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unit(BTreeMap<String, String>);
+
+impl Unit {
+    pub fn show(name: &str) -> Result<Unit, SystemctlError> {
+        let show = || systemctl(&["show", PROPERTIES, "--", name]);
+        // systemd does not answer while it executes itself again.
+        let again = |_| {
+            std::thread::sleep(REEXECUTION);
+            show()
+        };
+        show().or_else(again).map(|text| Unit::parse(&text))
+    }
+
+    pub fn parse(text: &str) -> Unit {
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        Unit(pairs.map(|(name, value)| (name.into(), value.into())).collect())
+    }
+
+    fn get(&self, property: &str) -> &str {
+        self.0.get(property).map_or("", String::as_str)
+    }
+
+    fn has(&self, property: &str, unit: &str) -> bool {
+        self.get(property).split_whitespace().any(|other| other == unit)
+    }
+
+    /// Its full name; for an alias, that of the real unit.
+    pub fn id(&self) -> &str {
+        self.get("Id")
+    }
+
+    pub fn is_service(&self) -> bool {
+        self.id().ends_with(".service")
+    }
+
+    /// Whether it is installed and not masked.
+    pub fn is_loaded(&self) -> bool {
+        self.get("LoadState") == "loaded"
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.get("UnitFileState").starts_with("enabled")
+    }
+
+    /// Whether a start or stop is queued or in progress. `systemctl restart` passes through the state inactive with its job queued.
+    pub fn has_job(&self) -> bool {
+        !matches!(self.get("Job"), "" | "0")
+    }
+
+    /// Whether it neither runs nor is about to.
+    pub fn is_stopped(&self) -> bool {
+        matches!(self.get("ActiveState"), "inactive" | "failed") && !self.has_job()
+    }
+
+    /// Whether it has processes, if it is a service.
+    pub fn is_running(&self) -> bool {
+        self.get("SubState") == "running"
+    }
+
+    /// Whether it counts as active although its processes have exited (`RemainAfterExit=`).
+    pub fn has_exited(&self) -> bool {
+        self.get("SubState") == "exited" && !self.has_job()
+    }
+
+    /// Whether its state says nothing about any process.
+    pub fn is_wrapper(&self) -> bool {
+        self.get("Type") == "oneshot" || self.id().ends_with(".target")
+    }
+
+    /// How often systemd has restarted it by itself.
+    pub fn restarts(&self) -> u32 {
+        self.get("NRestarts").parse().unwrap_or_default()
+    }
+
+    /// Whether it waits for the end of the boot, and therefore cannot be ordered before [`NODE_UNIT`].
+    pub fn follows_boot(&self) -> bool {
+        ["multi-user.target", "graphical.target", "default.target", NODE_UNIT]
+            .iter()
+            .any(|unit| self.has("After", unit))
+    }
+
+    /// Why it is down, if it is. `had_process`: it was seen running since the package started.
+    pub fn failure(&self, had_process: bool) -> Option<String> {
+        let (code, status) = (self.get("ExecMainCode"), self.get("ExecMainStatus"));
+        // With `RemainAfterExit=`, a program that exits with 0 has done its work. A start script has left a daemon.
+        let is_daemon = had_process && self.get("Type") == "forking";
+        let has_died = self.has_exited() && !self.is_wrapper() && (is_daemon || !matches!(status, "" | "0"));
+        if !(self.is_stopped() || has_died || self.get("SubState").starts_with("auto-restart")) {
+            return None;
+        }
+        // The codes are those of waitid(2).
+        Some(match (self.get("Result"), code) {
+            ("success", _) if has_died => "has no process left".to_string(),
+            ("success", _) => "has stopped".to_string(),
+            ("exit-code", "1") if status != "0" => format!("exited with status {status}"),
+            ("signal" | "core-dump", "2" | "3") => format!("was killed by signal {status}"),
+            (result, _) => format!("has failed with the result '{result}'"),
+        })
+    }
+
+    fn listed(&self, property: &str) -> Result<Vec<Unit>, SystemctlError> {
+        self.get(property).split_whitespace().map(Unit::show).collect()
+    }
+
+    /// The services behind a wrapper, such as the instances of Debian's postgresql.service.
+    pub fn members(&self) -> Result<Vec<Unit>, SystemctlError> {
+        let mut members = Vec::new();
+        if self.is_wrapper() {
+            members = self.listed("ConsistsOf")?;
+            members.retain(|member| member.is_service() && member.is_loaded());
+        }
+        Ok(members)
+    }
+
+    /// The sockets, timers and paths that start it.
+    pub fn triggers(&self) -> Result<Vec<Unit>, SystemctlError> {
+        let mut triggers = self.listed("TriggeredBy")?;
+        // systemd knows only of those that it has loaded.
+        if let Some(stem) = self.id().strip_suffix(".service") {
+            for name in ["socket", "timer", "path"].map(|kind| format!("{stem}.{kind}")) {
+                if !self.has("TriggeredBy", &name) {
+                    triggers.push(Unit::show(&name)?);
+                }
+            }
+        }
+        triggers.retain(|trigger| trigger.is_loaded() && trigger.has("Triggers", self.id()));
+        Ok(triggers)
+    }
+
+    /// This unit and all that belong to it, in the order in which they are stopped.
+    pub fn family(&self) -> Result<Vec<Unit>, SystemctlError> {
+        let mut family = Vec::new();
+        for unit in std::iter::once(self.clone()).chain(self.members()?) {
+            family.extend(unit.triggers()?);
+            family.push(unit);
+        }
+        family.extend(self.listed("Triggers")?);
+        Ok(family)
+    }
+}
+
+/// Stops a unit and waits until it has stopped.
+pub(crate) fn stop(name: &str) -> Result<(), SystemctlError> {
+    let mut is_queued = false;
+    loop {
+        let unit = Unit::show(name)?;
+        if unit.is_stopped() {
+            return Ok(());
+        }
+        if Unit::show(NODE_UNIT)?.has_job() {
+            // The guard orders this stop after that of the node's unit, which is waiting for it.
+            systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", name])?;
+        } else if !is_queued || !unit.has_job() {
+            systemctl(&["stop", "--no-block", "--", name])?;
+        }
+        is_queued = true;
+        std::thread::sleep(POLL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_is_read_from_the_state() {
+        let failure = |properties: &str, had_process| {
+            let text = format!("Id=a.service Type=simple Result=success {properties}").replace(' ', "\n");
+            Unit::parse(&text).failure(had_process).unwrap_or_default()
+        };
+        for (properties, had_process, expected) in [
+            ("ActiveState=active SubState=running", true, ""),
+            ("ActiveState=inactive Job=17", true, ""),
+            ("ActiveState=activating SubState=start Job=17", true, ""),
+            ("ActiveState=active SubState=exited Type=oneshot", true, ""),
+            (
+                "ActiveState=active SubState=exited ExecMainCode=1 ExecMainStatus=0",
+                true,
+                "",
+            ),
+            ("ActiveState=active SubState=exited Type=forking", false, ""),
+            (
+                "ActiveState=active SubState=exited Type=forking",
+                true,
+                "has no process left",
+            ),
+            (
+                "ActiveState=inactive ExecMainCode=2 ExecMainStatus=15",
+                true,
+                "has stopped",
+            ),
+            (
+                "ActiveState=activating SubState=auto-restart Result=exit-code ExecMainCode=1 ExecMainStatus=3",
+                true,
+                "exited with status 3",
+            ),
+            (
+                "ActiveState=failed Result=signal ExecMainCode=2 ExecMainStatus=9",
+                true,
+                "was killed by signal 9",
+            ),
+            (
+                "ActiveState=failed Result=watchdog",
+                true,
+                "has failed with the result 'watchdog'",
+            ),
+        ] {
+            assert_eq!(failure(properties, had_process), expected, "{properties}");
+        }
+    }
+}
