@@ -89,11 +89,15 @@ pub(super) fn decide(
         !is_awaited || !can_be_fenced(node) || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
     };
     let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
-    if let Absent::Excluded(confirmed) = absent {
-        down.extend(confirmed.iter().cloned());
-    }
+    let is_confirmed = |node: &Node| matches!(absent, Absent::Excluded(confirmed) if confirmed.contains(&*node.name));
+    // For a node with a watchdog, Pacemaker still waits until it would have reset itself.
+    let unfenced = silent
+        .iter()
+        .filter(|node| is_confirmed(node) && node.fencing.is_empty());
+    down.extend(unfenced.map(|node| node.name.to_string()));
     let may_fence = waited || !is_awaited;
-    let is_settled = |node: &&Node| down.contains(&*node.name) || (may_fence && can_be_fenced(node));
+    let is_settled =
+        |node: &&Node| down.contains(&*node.name) || is_confirmed(node) || (may_fence && can_be_fenced(node));
     silent.iter().all(is_settled).then_some(down)
 }
 
@@ -162,5 +166,7 @@ mod tests {
     fn administrator_confirms_a_node_without_device() {
         let absent = Absent::Excluded(BTreeSet::from(["n3".to_string()]));
         assert_eq!(decision("9", "", false, &absent, false, 1).as_deref(), Some("n3"));
+        let watchdog = "FENCE_AGENT fence_watchdog";
+        assert_eq!(decision("9", watchdog, false, &absent, false, 1).as_deref(), Some(""));
     }
 }
