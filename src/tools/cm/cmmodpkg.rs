@@ -8,6 +8,7 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::{ControlError, Packages, running_on};
 use dsau_cluster::model::PackageConfig;
+use dsau_cluster::node::MemberError;
 use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::package::{NodeRequest, ServiceStatus};
 
@@ -88,21 +89,29 @@ fn modify(
     }
 }
 
-/// The node on which a package will fail when its maintenance mode ends. Warns of each service that is down there.
+/// The node on which a package will fail when its maintenance mode ends. Warns of each reason.
 fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) -> Result<Option<String>, ControlError> {
     let Some((node, false)) = running.maintenance_mode(package)? else {
         return Ok(None);
     };
-    let Some(Ok(Reply::Services { mut packages })) = site.connect(&[&node]).0.ask_all(&Request::Services).pop() else {
-        return Ok(None);
-    };
-    let mut down = packages.remove(&*package.name).unwrap_or_default();
-    down.retain(|service| service.status == ServiceStatus::Failed);
-    for service in &down {
-        let (name, package) = (&service.name, &package.name);
-        super::warner(&TOOL)(&format!("service {name} is down on {node}, so package {package} fails"));
+    let (owner, _) = site.connect(&[&node]);
+    let name = package.name.to_string();
+    let mut faults = Vec::new();
+    if let Some(Ok(Reply::Services { mut packages })) = owner.ask_all(&Request::Services).pop() {
+        let services = packages.remove(&name).into_iter().flatten();
+        let down = services.filter(|service| service.status == ServiceStatus::Failed);
+        faults.extend(down.map(|service| format!("service {} is down", service.name)));
     }
-    Ok((!down.is_empty()).then_some(node))
+    let action = NodeRequest::Storage { package: name.clone() };
+    match owner.tell_all(&Request::Package { action }) {
+        Err(error) if error.is_unknown_request() => {}
+        Err(MemberError::Refused { why, .. }) => faults.push(why),
+        _ => {}
+    }
+    for fault in &faults {
+        super::warner(&TOOL)(&format!("package {name} will fail on {node}: {fault}"));
+    }
+    Ok((!faults.is_empty()).then_some(node))
 }
 
 fn reset_restarts(

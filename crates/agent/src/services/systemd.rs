@@ -115,6 +115,13 @@ impl Systemd {
             // Ubuntu generates the addresses of the socket from sshd_config.
             self.systemctl("daemon-reload", &[])?;
         }
+        if self.service.is_clustered && self.service.is_active() {
+            // The cluster would take a pause between stop and start for a failure.
+            let units = [socket.id.as_str(), &self.service.id];
+            return self
+                .systemctl("restart", &units[usize::from(!self.has_new_units)..])
+                .map(drop);
+        }
         if self.is_sshd || self.has_new_units {
             // systemd refuses to start a socket whose service is running.
             if self.service.is_active() {

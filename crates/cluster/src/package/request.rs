@@ -10,7 +10,7 @@ use super::protocol::Request;
 use super::running::{Running, Selection};
 use super::state::{SELECTION, StateDir};
 use super::validate::{self, ValidationError};
-use super::{ServiceError, send, settings};
+use super::{ServiceError, send, settings, storage};
 use crate::files;
 use crate::model::PackageConfig;
 use crate::node::this_node;
@@ -29,8 +29,15 @@ pub enum NodeRequest {
     HealthChecks,
     /// Check that the state of a unit shows whether its application is running.
     Watchable {
+        /// The text of the package file.
+        file: String,
         /// systemd_unit
         unit: String,
+    },
+    /// Check that the file systems of a package that is up can be used.
+    Storage {
+        /// PACKAGE_NAME
+        package: String,
     },
     /// Set the restart counter of a service to zero.
     ResetRestarts {
@@ -89,6 +96,9 @@ pub enum RequestError {
     /// The recorded reason why it could not be changed.
     #[error("{0}")]
     ChangeFailed(String),
+    /// A file system cannot be used.
+    #[error("{0}")]
+    Storage(String),
     /// Pacemaker has not had it changed in time.
     #[error("the change to package {0} is still pending")]
     Pending(String),
@@ -107,7 +117,11 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
     let read = |file: &String| files::read_package("", file.as_bytes()).map_err(|_| RequestError::Unreadable);
     match request {
         NodeRequest::Version | NodeRequest::HealthChecks => {}
-        NodeRequest::Watchable { unit } => validate::check_watchable(unit)?,
+        NodeRequest::Watchable { file, unit } => validate::check_watchable(&read(file)?.config, unit)?,
+        NodeRequest::Storage { package } => {
+            let state = StateDir::new(paths, &applied(package)?.name);
+            storage::failure(&state).map_or(Ok(()), |why| Err(RequestError::Storage(why)))?;
+        }
         NodeRequest::ResetRestarts { package, service } => {
             let request = Request::ResetRestarts { name: service.clone() };
             send(paths, package, &request, Some(super::START_TIMEOUT))?;

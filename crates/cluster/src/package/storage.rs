@@ -88,7 +88,7 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
         let path = links.find_map(|link| written(link.path()))?;
         let process = mounts::describe(pid);
         Some(format!(
-            "process {process}, which the package has not started, is writing to {}",
+            "process {process} is writing to {}, below a mount point of the package",
             path.display()
         ))
     })

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::running::Running;
 use super::state::{PERMITS, StateDir};
 use crate::configuration::Configuration;
-use crate::model::{PackageConfig, Part, ServiceCommand};
+use crate::model::{FileSystem, PackageConfig, Part, ServiceCommand};
 use crate::unit::guard::{self, Owner};
 use crate::unit::{self, SystemctlError, Unit, systemctl};
 use dsau_base::sys::{Paths, replace};
@@ -53,23 +53,70 @@ pub(super) fn is_permitted(state: &StateDir, name: &str) -> bool {
     permit_of(state, name).exists()
 }
 
-/// The packages of this node, each with its units.
-fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a PackageConfig, Vec<String>)> {
+/// The packages of this node that have units or disks, each with those parts.
+fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a PackageConfig, Vec<Part>)> {
     let packages = configuration.packages.iter();
     let packages = packages.filter(|package| package.nodes_in(&configuration.cluster).contains(&node));
-    let units = |package: &PackageConfig| names(&package.parts(None)).into_iter().map(String::from).collect();
-    let mut found: Vec<(_, Vec<String>)> = packages.map(|package| (package, units(package))).collect();
-    found.retain(|(_, units)| !units.is_empty());
+    let mut found: Vec<(_, Vec<Part>)> = packages.map(|package| (package, package.parts(None))).collect();
+    found.retain(|(_, parts)| !names(parts).is_empty() || file_systems(parts).any(FileSystem::is_disk));
     found
 }
 
-fn stamp(paths: &Paths, packages: &[(&PackageConfig, Vec<String>)]) -> String {
-    let line = |(package, units): &(&PackageConfig, Vec<String>)| format!("{}: {}\n", package.name, units.join(" "));
+fn file_systems(parts: &[Part]) -> impl Iterator<Item = &FileSystem> {
+    parts.iter().filter_map(|part| match part {
+        Part::FileSystem(fs) => Some(fs),
+        _ => None,
+    })
+}
+
+fn stamp(paths: &Paths, packages: &[(&PackageConfig, Vec<Part>)]) -> String {
+    let line = |(package, parts): &(&PackageConfig, Vec<Part>)| {
+        let parts: Vec<String> = parts.iter().map(ToString::to_string).collect();
+        format!("{}: {}\n", package.name, parts.join(", "))
+    };
     packages.iter().map(line).collect::<String>() + &Owner::Package.guarded(paths).join("\n")
 }
 
+/// Adds the drop-ins of a package. Returns its units that are running.
+fn add_drop_ins(
+    drop_ins: &mut BTreeMap<String, String>,
+    state: &StateDir,
+    package: &str,
+    parts: &[Part],
+) -> Result<Vec<String>, SystemctlError> {
+    let starter = format!("the cluster package {package}");
+    // systemd would mount a disk that fstab(5) has for any unit that needs the directory, even if it then skips that unit. The package
+    // calls mount(8), so there is never a permit.
+    for fs in file_systems(parts).filter(|fs| fs.is_disk()) {
+        let point = fs::canonicalize(&fs.directory).unwrap_or_else(|_| fs.directory.clone().into());
+        for kind in ["mount", "automount"] {
+            let name = format!("{}.{kind}", unit::escape_path(&point.to_string_lossy()));
+            drop_ins.insert(name, guard::condition(&starter, &state.file("mount")));
+        }
+    }
+    let mut running = Vec::new();
+    for (index, part) in parts.iter().enumerate() {
+        let Some(name) = names(std::slice::from_ref(part)).pop() else {
+            continue;
+        };
+        let unit = Unit::show(name)?;
+        let mut condition = guard::condition(&starter, &permit_of(state, name));
+        condition.extend(file_systems(&parts[..index]).map(|fs| guard::needs_mount(&fs.directory)));
+        for member in unit.family()? {
+            let is_named = member.id() == unit.id();
+            // A unit that the file names keeps its own permit, even if it belongs to another one, too.
+            if is_named || !drop_ins.contains_key(member.id()) {
+                let supervision = guard::supervision(&member, is_named || unit.is_wrapper());
+                drop_ins.insert(member.id().to_string(), condition.clone() + &supervision);
+            }
+            running.extend((!member.is_stopped()).then(|| member.id().to_string()));
+        }
+    }
+    Ok(running)
+}
+
 /// Makes the guards on this node match a configuration, and stops units that run outside of their package. Without `force`, this
-/// is skipped if neither the units of the configuration nor the set of drop-ins has changed.
+/// is skipped if neither the parts of the packages nor the set of drop-ins has changed.
 pub fn guard_units(
     paths: &Paths,
     configuration: Option<&Configuration>,
@@ -87,32 +134,20 @@ pub fn guard_units(
     lock.lock()?;
     guard::revoke(&paths.at(STAMP))?;
     let (mut drop_ins, mut strays, mut is_complete) = (BTreeMap::new(), Vec::new(), true);
-    for (package, units) in &packages {
+    for (package, parts) in &packages {
         let state = StateDir::new(paths, &package.name);
-        // A package that is starting or halting sees to its units itself.
         let package_lock = state.try_lock()?;
-        is_complete &= package_lock.is_some();
-        let is_up = state.read()?.is_some();
-        let started = Running::load(&state).filter(|_| is_up).map(|running| running.parts);
-        let mut running = Vec::new();
-        for name in units {
-            let (unit, permit) = (Unit::show(name)?, permit_of(&state, name));
-            let condition = guard::condition(&format!("the cluster package {}", package.name), &permit);
-            for member in unit.family()? {
-                let is_watched = member.id() == unit.id() || unit.is_wrapper();
-                // A unit that the file names keeps its own permit, even if it belongs to another one, too.
-                let text = condition.clone() + &guard::supervision(&member, is_watched);
-                if member.id() == unit.id() || !drop_ins.contains_key(member.id()) {
-                    drop_ins.insert(member.id().to_string(), text);
-                }
-                running.extend((!is_up && !member.is_stopped()).then(|| member.id().to_string()));
-            }
-            // An earlier version has started it.
-            if package_lock.is_some() && started.as_ref().is_some_and(|parts| names(parts).contains(&&**name)) {
-                guard::permit(&permit)?;
+        let running = add_drop_ins(&mut drop_ins, &state, &package.name, parts)?;
+        match (package_lock, state.read()?.and(Running::load(&state))) {
+            // A package that is starting or halting sees to its units itself.
+            (None, _) => is_complete = false,
+            (Some(lock), None) => strays.push((lock, &package.name, running)),
+            // An earlier version may have started it.
+            (Some(_), Some(started)) => {
+                let mut units = names(&started.parts).into_iter();
+                units.try_for_each(|name| guard::permit(&permit_of(&state, name)))?;
             }
         }
-        strays.extend(package_lock.map(|lock| (lock, &package.name, running)));
     }
     let installed = Owner::Package.install(paths, &drop_ins);
     for (_lock, package, units) in strays {
@@ -136,8 +171,7 @@ pub(super) fn stop(state: &StateDir, name: &str) -> Result<Vec<String>, UnitErro
     guard::revoke(&permit_of(state, name))?;
     let mut stopped = Vec::new();
     for member in Unit::show(name)?.family()? {
-        if !member.is_stopped() {
-            unit::stop(member.id())?;
+        if unit::stop(member.id())? {
             stopped.push(member.id().to_string());
         }
         // This fails for a unit that is not loaded, which has not failed.
@@ -146,18 +180,21 @@ pub(super) fn stop(state: &StateDir, name: &str) -> Result<Vec<String>, UnitErro
     Ok(stopped)
 }
 
-/// Starts a unit, after the sockets and timers that would be active on a single machine. `started`: the units of the package that
-/// are up already; a process of any other unit was not started by the package, and is never taken over.
-pub(super) fn start(state: &StateDir, name: &str, started: &[&str]) -> Result<(), UnitError> {
-    let unit = Unit::show(name)?;
-    let own = started.iter().map(|other| Unit::show(other));
-    let own = own.collect::<Result<Vec<Unit>, _>>()?;
-    for member in unit.family()? {
-        if !member.is_stopped() && own.iter().all(|other| other.id() != member.id()) {
-            unit::stop(member.id())?;
+/// Starts a unit, after the sockets and timers that would be active on a single machine. All units among `parts` are permitted,
+/// because it may require another one. What runs of a unit that had no permit was not started by the package, and is stopped.
+pub(super) fn start(state: &StateDir, name: &str, parts: &[Part]) -> Result<(), UnitError> {
+    let (own, new): (Vec<&str>, Vec<&str>) = names(parts).into_iter().partition(|name| is_permitted(state, name));
+    let own = own.into_iter().map(Unit::show).collect::<Result<Vec<Unit>, _>>()?;
+    for other in &new {
+        for member in Unit::show(other)?.family()? {
+            if own.iter().all(|unit| unit.id() != member.id()) {
+                unit::stop(member.id())?;
+            }
         }
     }
-    guard::permit(&permit_of(state, name))?;
+    new.iter()
+        .try_for_each(|other| guard::permit(&permit_of(state, other)))?;
+    let unit = Unit::show(name)?;
     for trigger in unit.triggers()?.iter().filter(|trigger| trigger.is_enabled()) {
         systemctl(&["start", "--", trigger.id()])?;
     }
@@ -180,11 +217,11 @@ pub(super) fn permit_omitted(state: &StateDir, running: &[Part], all: &[Part]) -
     Ok(())
 }
 
-/// Stops the units that are permitted although the package has not started them.
-pub(super) fn stop_omitted(state: &StateDir, running: &[Part]) -> Result<(), UnitError> {
+/// Stops the units that are permitted, except those among `kept`.
+pub(super) fn stop_permitted(state: &StateDir, kept: &[Part]) -> Result<(), UnitError> {
     for permit in fs::read_dir(state.file(PERMITS)).into_iter().flatten().flatten() {
         let name = permit.file_name().to_string_lossy().into_owned();
-        if !names(running).contains(&name.as_str()) {
+        if !names(kept).contains(&name.as_str()) {
             stop(state, &name)?;
         }
     }

@@ -50,6 +50,9 @@ pub enum ValidationError {
     /// The unit stays active when its application dies; with what to do.
     #[error("the unit {0} has no process to watch; {1}")]
     NoProcess(String, String),
+    /// Stopping the target leaves these services running.
+    #[error("the unit {0} starts {1}, which it does not stop; name these units in the package")]
+    LooseServices(String, String),
     /// systemd cannot be asked.
     #[error(transparent)]
     Systemctl(#[from] SystemctlError),
@@ -147,10 +150,23 @@ fn check_unit(name: &str, is_ours: bool) -> Result<(), ValidationError> {
     }
 }
 
-/// Fails if the state of a unit says nothing about any process.
-pub(super) fn check_watchable(name: &str) -> Result<(), ValidationError> {
+/// Fails if the package could not halt what a unit starts, or would not notice that its application has died.
+pub(super) fn check_watchable(config: &PackageConfig, name: &str) -> Result<(), ValidationError> {
     let unit = Unit::show(name)?;
-    if !unit.is_wrapper() {
+    let parts = config.parts(None);
+    let is_listed = |service: &&str| {
+        let mut listed = units::names(&parts).into_iter();
+        listed.any(|other| other.trim_end_matches(".service") == service.trim_end_matches(".service"))
+    };
+    let loose: Vec<&str> = unit
+        .loose_services()
+        .into_iter()
+        .filter(|service| !is_listed(service))
+        .collect();
+    if !loose.is_empty() {
+        return Err(ValidationError::LooseServices(name.to_string(), loose.join(", ")));
+    }
+    if !unit.is_wrapper() || config.has_health_check() {
         return Ok(());
     }
     let members = unit.members()?;

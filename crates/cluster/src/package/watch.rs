@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::running::Running;
-use super::state::{RECORDS, StateDir};
+use super::state::{Phase, RECORDS, StateDir};
 use super::units::{self, UnitError};
 use super::{settings, tool};
 use crate::action::is_unmanaged;
@@ -123,11 +123,10 @@ impl WatchedService {
     pub fn start(&self) -> Result<(), WatchError> {
         let mut observed = Observed::default();
         if let Some(check) = &self.health {
-            self.await_health(check).map_or(Ok(()), |why| Err(self.down(why)))?;
+            self.await_health(check, || false)
+                .map_or(Ok(()), |why| Err(self.down(why)))?;
         } else {
-            let all = units::names(&self.parts);
-            let earlier = all.iter().copied().take_while(|other| *other != self.name);
-            units::start(&self.state, &self.name, &earlier.collect::<Vec<_>>())?;
+            units::start(&self.state, &self.name, &self.parts)?;
             let _ = self.look(&mut observed, &mut BTreeMap::new());
         }
         observed.save(&self.state, &self.name);
@@ -139,6 +138,16 @@ impl WatchedService {
         Observed::default().save(&self.state, &self.name);
         if self.health.is_none() {
             units::stop(&self.state, &self.name)?;
+            // When a start is undone, its first unit may have started later ones.
+            let is_self = |part: &Part| units::names(std::slice::from_ref(part)) == [&self.name];
+            if self
+                .state
+                .read()
+                .is_ok_and(|record| record.is_some_and(|record| record.phase == Phase::Starting))
+            {
+                let earlier = self.parts.split(is_self).next().unwrap_or_default();
+                units::stop_permitted(&self.state, earlier)?;
+            }
             self.warn(None);
         }
         Ok(())
@@ -157,7 +166,7 @@ impl WatchedService {
             // It is read before the look: a service that was repaired just before the mode ended is up.
             let was_unmanaged = observed.in_maintenance && is_unmanaged(&self.package);
             observed.failure = match &self.health {
-                Some(check) => self.await_health(check),
+                Some(check) => self.await_health(check, || is_unmanaged(&self.package)),
                 None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
             };
             let is_excused = observed.failure.is_some() && (was_unmanaged || is_unmanaged(&self.package));
@@ -221,15 +230,24 @@ impl WatchedService {
         };
     }
 
-    /// Repeats the check until it passes, or has failed for its whole timeout; returns why in that case.
-    fn await_health(&self, check: &HealthCheck) -> Option<String> {
+    /// Repeats the check until it passes, or has failed for its whole timeout; returns why in that case. The time does not count
+    /// while `is_suspended`.
+    fn await_health(&self, check: &HealthCheck, is_suspended: impl Fn() -> bool) -> Option<String> {
         let line = crate::files::expand(&check.command, &self.package);
-        let begun = Instant::now();
+        let mut begun = Instant::now();
         loop {
             let limit = check.timeout.saturating_sub(begun.elapsed()).max(check.timeout / 2);
             let why = tool::run_within(limit, &["/bin/sh", "-c", &line]).err()?;
-            if begun.elapsed() >= check.timeout {
-                let why: String = why.to_string().chars().take(150).collect();
+            let why: String = why.to_string().chars().take(150).collect();
+            if is_suspended() {
+                begun = Instant::now();
+                let failure = Some(format!("is unhealthy: {why}"));
+                Observed {
+                    failure,
+                    ..Observed::default()
+                }
+                .save(&self.state, &self.name);
+            } else if begun.elapsed() >= check.timeout {
                 return Some(format!("has been unhealthy for {} s: {why}", check.timeout.as_secs()));
             }
             std::thread::sleep(HEALTH_RETRY);

@@ -75,10 +75,15 @@ pub(crate) fn condition(starter: &str, permit: &Path) -> String {
     )
 }
 
+/// The further condition for a unit that needs a file system.
+pub(crate) fn needs_mount(directory: &str) -> String {
+    format!("ConditionPathIsMountPoint={}\n", directory.replace('%', "%%"))
+}
+
 /// What a service needs in addition: at shutdown it runs until the cluster halts it, and the cluster counts its restarts.
 pub(crate) fn supervision(unit: &Unit, is_watched: bool) -> String {
     let mut text = String::new();
-    if unit.is_service() && !unit.follows_boot() {
+    if unit.is_service() && !unit.follows_node() {
         text += &format!("Before={NODE_UNIT}\n");
     }
     if unit.is_service() && is_watched {

@@ -1,23 +1,24 @@
 //! systemd units as the cluster sees them, through systemctl(1).
 
 pub(crate) mod guard;
+mod stop;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use crate::engine::run_program;
+pub(crate) use stop::stop;
 
 /// The unit that joins the cluster at boot, and halts the node before the machine goes down.
 pub(crate) const NODE_UNIT: &str = "cmcluster.service";
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,Type,Result,NRestarts,\
-                          ExecMainCode,ExecMainStatus,Triggers,TriggeredBy,ConsistsOf,After";
+                          ExecMainCode,ExecMainStatus,Triggers,TriggeredBy,ConsistsOf,Wants,Requires,After,ControlGroup";
 /// For commands that wait for no job.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A job is limited by the timeouts of its unit and of the package.
 const JOB_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const REEXECUTION: Duration = Duration::from_secs(3);
-const POLL: Duration = Duration::from_millis(100);
 
 /// systemctl has failed: its first message.
 #[derive(Debug, thiserror::Error)]
@@ -123,11 +124,9 @@ impl Unit {
         self.get("NRestarts").parse().unwrap_or_default()
     }
 
-    /// Whether it waits for the end of the boot, and therefore cannot be ordered before [`NODE_UNIT`].
-    pub fn follows_boot(&self) -> bool {
-        ["multi-user.target", "graphical.target", "default.target", NODE_UNIT]
-            .iter()
-            .any(|unit| self.has("After", unit))
+    /// Whether it is ordered after [`NODE_UNIT`], and therefore cannot be ordered before it.
+    pub fn follows_node(&self) -> bool {
+        self.has("After", NODE_UNIT)
     }
 
     /// Why it is down, if it is. `had_process`: it was seen running since the package started.
@@ -163,6 +162,17 @@ impl Unit {
         Ok(members)
     }
 
+    /// The services that a target starts and does not stop.
+    pub fn loose_services(&self) -> Vec<&str> {
+        let wanted = ["Wants", "Requires"]
+            .into_iter()
+            .flat_map(|property| self.get(property).split_whitespace());
+        let is_target = self.id().ends_with(".target");
+        wanted
+            .filter(|name| is_target && name.ends_with(".service") && !self.has("ConsistsOf", name))
+            .collect()
+    }
+
     /// The sockets, timers and paths that start it.
     pub fn triggers(&self) -> Result<Vec<Unit>, SystemctlError> {
         let mut triggers = self.listed("TriggeredBy")?;
@@ -190,28 +200,26 @@ impl Unit {
     }
 }
 
-/// Stops a unit and waits until it has stopped.
-pub(crate) fn stop(name: &str) -> Result<(), SystemctlError> {
-    let mut is_queued = false;
-    loop {
-        let unit = Unit::show(name)?;
-        if unit.is_stopped() {
-            return Ok(());
-        }
-        if Unit::show(NODE_UNIT)?.has_job() {
-            // The guard orders this stop after that of the node's unit, which is waiting for it.
-            systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", name])?;
-        } else if !is_queued || !unit.has_job() {
-            systemctl(&["stop", "--no-block", "--", name])?;
-        }
-        is_queued = true;
-        std::thread::sleep(POLL);
-    }
+/// The name of the mount unit of a directory without its suffix, as `systemd-escape --path` makes it.
+pub(crate) fn escape_path(path: &str) -> String {
+    let escape = |(index, byte): (usize, u8)| match byte {
+        b'/' => "-".to_string(),
+        b'.' if index > 0 => ".".to_string(),
+        _ if byte.is_ascii_alphanumeric() || b":_".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    path.trim_matches('/').bytes().enumerate().map(escape).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn paths_are_escaped_as_by_systemd() {
+        assert_eq!(escape_path("/var/lib/my-db.1/a b"), r"var-lib-my\x2ddb.1-a\x20b");
+        assert_eq!(escape_path("/.db"), r"\x2edb");
+    }
 
     #[test]
     fn failure_is_read_from_the_state() {

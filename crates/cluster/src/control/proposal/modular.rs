@@ -104,24 +104,23 @@ fn check_watchable(
     change: &Change,
     warnings: &mut Vec<String>,
 ) -> Result<(), MemberError> {
-    let unchecked = |package: &PackageConfig| -> Vec<String> {
+    let units = |package: &PackageConfig| -> Vec<String> {
         let units = package
             .services
             .iter()
             .filter(|service| service.command == Some(ServiceCommand::Unit));
-        units
-            .filter(|_| !package.has_health_check())
-            .map(|service| service.name.to_string())
-            .collect()
+        units.map(|service| service.name.to_string()).collect()
     };
     let applied = change
         .before
         .iter()
         .filter_map(|(_, before)| before.package(&package.name));
-    let applied: Vec<String> = applied.flat_map(unchecked).collect();
-    for unit in unchecked(package) {
-        let is_applied = applied.contains(&unit);
-        match ask(member, NodeRequest::Watchable { unit }) {
+    let applied = applied.filter(|applied| package.has_health_check() || !applied.has_health_check());
+    let applied: Vec<String> = applied.flat_map(units).collect();
+    let file = change.after.0.packages.get(&*package.name).cloned().unwrap_or_default();
+    for unit in units(package) {
+        let (is_applied, file) = (applied.contains(&unit), file.clone());
+        match ask(member, NodeRequest::Watchable { file, unit }) {
             Err(error) if error.is_unknown_request() => {}
             Err(error) if is_applied => warnings.push(format!("package {}: {error}", package.name)),
             answer => answer?,

@@ -147,18 +147,9 @@ impl Agent {
 
     /// Makes sure that nothing of the application runs on this node before the storage is mounted.
     fn clear_node(&self, config: &PackageConfig, running: &Running, log: &PackageLog) -> Result<(), String> {
-        let configuration = Configuration::load(&self.paths);
         let parts = config.parts(None);
-        let names = units::names(&parts);
-        // Units may have been installed or changed since. A full disk must not prevent a failover.
-        if !names.is_empty()
-            && let Err(error) = units::guard_units(&self.paths, configuration.as_ref(), &self.parameters.node, true)
-        {
-            log.line(&format!(
-                "WARNING: cannot keep the units from starting outside of the package: {error}"
-            ));
-        }
-        for name in names {
+        self.guard_units(&parts, log);
+        for name in units::names(&parts) {
             let stopped =
                 units::stop(&self.state, name).map_err(|error| format!("cannot stop unit {name}: {error}"))?;
             for unit in stopped {
@@ -168,6 +159,18 @@ impl Agent {
             }
         }
         storage::foreign_writer(&running.parts, &self.parameters.log).map_or(Ok(()), Err)
+    }
+
+    /// Renews the guards, because units may have been installed or changed. A full disk must not prevent a failover.
+    fn guard_units(&self, parts: &[Part], log: &PackageLog) {
+        let configuration = Configuration::load(&self.paths).filter(|_| !units::names(parts).is_empty());
+        if let Some(configuration) = configuration
+            && let Err(error) = units::guard_units(&self.paths, Some(&configuration), &self.parameters.node, true)
+        {
+            log.line(&format!(
+                "WARNING: cannot keep the units from starting outside of the package: {error}"
+            ));
+        }
     }
 
     /// After a partial start, the administrator may start the omitted units by hand.
@@ -350,7 +353,7 @@ impl Agent {
             }
             // The control script of an earlier version would wait for systemd forever at shutdown.
             let _ = running.save(&self.state, &self.parameters.package);
-            units::stop_omitted(&self.state, &running.parts)
+            units::stop_permitted(&self.state, &running.parts)
                 .or_else(|error| refuse(Status::Generic, error.to_string()))?;
         }
         self.check_script(&self.parameters.halt_script, Status::Generic)?;

@@ -11,7 +11,7 @@ use crate::package::protocol::{Reply, Request, ServiceStatus};
 use crate::package::running::{Running, Selection};
 use crate::package::script::{HaltReason, ScriptEnd, Verb};
 use crate::package::state::{Phase, Record};
-use crate::package::{report, settings, units};
+use crate::package::{report, settings, storage, units};
 use dsau_base::sys::replace;
 
 /// A service that ends within this time counts as a wrong change, not as a failure of the package.
@@ -23,6 +23,9 @@ pub enum ChangeError {
     /// What could not be started.
     #[error("cannot start the {0}")]
     Start(Box<Part>),
+    /// A new file system would hide files that are in use.
+    #[error("{0}; halt the package first")]
+    InUse(String),
     /// What could not be halted.
     #[error("cannot halt the {0}")]
     Halt(Box<Part>),
@@ -61,7 +64,8 @@ impl Agent {
         };
         change.log.line("Reconfiguring the running package");
         let _ = self.supervisor_does(&Request::Changing);
-        let stopped = units::stop_omitted(&self.state, &before.parts).map_err(|error| io::Error::other(error).into());
+        self.guard_units(&wanted.parts, &change.log);
+        let stopped = units::stop_permitted(&self.state, &before.parts).map_err(|error| io::Error::other(error).into());
         let result = stopped.and_then(|()| change.reach(&wanted));
         let mut is_whole = true;
         if let Err(error) = &result {
@@ -119,6 +123,9 @@ impl Change<'_> {
         self.save()?;
         let _ = self.agent.configure_services(&self.running.parts);
         for part in new {
+            if let Some(why) = storage::foreign_writer(std::slice::from_ref(&part), &self.agent.parameters.log) {
+                return Err(ChangeError::InUse(why));
+            }
             // It is recorded first: if this process is killed, the halt covers it.
             self.running.parts.push(part.clone());
             let place = |part: &Part| wanted.parts.iter().position(|other| other == part);

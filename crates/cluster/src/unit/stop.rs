@@ -1,0 +1,73 @@
+//! Stops a unit with all its processes.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::{NODE_UNIT, SystemctlError, Unit, systemctl};
+
+const POLL: Duration = Duration::from_millis(100);
+/// How long processes that outlive their unit have for each signal.
+const GRACE: Duration = Duration::from_secs(10);
+/// Where systemd's hierarchy is with version 2 and version 1 of control groups.
+const HIERARCHIES: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/systemd"];
+
+/// Returns when the unit has stopped and no process of it is left. False: there was nothing to stop.
+pub(crate) fn stop(name: &str) -> Result<bool, SystemctlError> {
+    let mut unit = Unit::show(name)?;
+    let mut is_queued = false;
+    while !unit.is_stopped() {
+        if Unit::show(NODE_UNIT)?.has_job() {
+            // The guard orders this stop after that of the node's unit, which is waiting for it.
+            systemctl(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", name])?;
+        } else if !is_queued || !unit.has_job() {
+            systemctl(&["stop", "--no-block", "--", name])?;
+        }
+        is_queued = true;
+        std::thread::sleep(POLL);
+        unit = Unit::show(name)?;
+    }
+    // With `KillMode=process`, which all start scripts have, systemd leaves the other processes running.
+    let group = unit.get("ControlGroup");
+    let left = || {
+        let groups = HIERARCHIES.iter().filter(|_| group.ends_with(unit.id()));
+        groups
+            .flat_map(|top| processes(Path::new(&format!("{top}{group}"))))
+            .collect::<Vec<Pid>>()
+    };
+    let was_running = is_queued || !left().is_empty();
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        let (mut signalled, begun) = (Vec::new(), Instant::now());
+        while begun.elapsed() < GRACE {
+            let pids = left();
+            if pids.is_empty() {
+                return Ok(was_running);
+            }
+            for pid in pids.iter().filter(|pid| !signalled.contains(*pid)) {
+                // It may have exited meanwhile.
+                let _ = kill(*pid, signal);
+            }
+            signalled = pids;
+            std::thread::sleep(POLL);
+        }
+    }
+    Err(SystemctlError {
+        verb: "stop".to_string(),
+        why: format!("processes of {name} cannot be killed"),
+    })
+}
+
+/// The processes in a control group and in those below it.
+fn processes(group: &Path) -> Vec<Pid> {
+    let text = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
+    // A process of another PID namespace is listed as 0.
+    let pids = text.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 1);
+    let entries = fs::read_dir(group).into_iter().flatten().flatten();
+    let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    pids.map(Pid::from_raw)
+        .chain(below.flat_map(|entry| processes(&entry.path())))
+        .collect()
+}
