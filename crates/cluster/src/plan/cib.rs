@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::dependency::Relations;
 use super::fencing;
 use super::ids;
 use super::network::SubnetMonitors;
@@ -63,8 +64,9 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
     constraints.push(no_probes_on_halted_nodes());
     let fenced = unfenced_nodes(cluster).is_empty();
     for package in packages {
-        resources.push(package::resource(cluster, package, fenced));
-        constraints.extend(package::constraints(cluster, package, packages, &monitors));
+        let relations = Relations { package, all: packages };
+        resources.push(package::resource(cluster, relations, fenced));
+        constraints.extend(package::constraints(cluster, relations, &monitors));
     }
     let options = options(cluster, packages).into_iter();
     let options = options.map(|(name, value)| (name, value.to_string()));

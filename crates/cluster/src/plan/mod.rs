@@ -7,6 +7,7 @@
 //! | `cib` | Pacemaker's configuration: options, nodes |
 //! | `fencing` | fence devices, the lock device, watchdogs |
 //! | `package` | the resource of a package and where it may run |
+//! | `dependency` | constraints between packages, and which may move which |
 //! | `network` | resources that watch the subnets of packages |
 //! | `by_node` | parameters that are not the same on all nodes |
 //! | `difference` | a patch that makes a running configuration this one |
@@ -19,6 +20,7 @@
 mod by_node;
 mod cib;
 mod corosync;
+mod dependency;
 mod difference;
 mod fencing;
 mod ids;

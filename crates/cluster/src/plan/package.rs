@@ -1,14 +1,15 @@
-//! The resource of a package, where it may run, and what it depends on.
+//! The resource of a package, and where it may run.
 
 use std::time::Duration;
 
 use super::cib::PACKAGES;
+use super::dependency::{LEAD, Relations, YIELD, rank};
 use super::network::SubnetMonitors;
 use super::xml::Element;
 use crate::files;
 use crate::model::{
-    ClusterConfig, Comparison, Dependency, DependencyLocation, FailbackPolicy, FailoverPolicy, GenericResource,
-    PACKAGE_LIMIT, PackageConfig, PackageType, Weight,
+    ClusterConfig, Comparison, FailbackPolicy, FailoverPolicy, GenericResource, PACKAGE_LIMIT, PackageConfig,
+    PackageType, Weight,
 };
 
 /// How much longer than the script Pacemaker waits for the agent, which ends the script itself.
@@ -24,7 +25,8 @@ const NOT_CHOSEN: &str = "-999999";
 
 /// The resource: `ocf:dsau:package`, as a clone when the package runs on several nodes at once. The outer one has the name of
 /// the package and its settings. `fenced`: every node can be reset.
-pub(super) fn resource(cluster: &ClusterConfig, package: &PackageConfig, fenced: bool) -> Element {
+pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced: bool) -> Element {
+    let package = relations.package;
     let name = package.name.as_str();
     let seconds = |time: Option<Duration>| time.map_or(0, |time| time.as_secs()).to_string();
     let subnets: Vec<String> = package
@@ -106,7 +108,7 @@ pub(super) fn resource(cluster: &ClusterConfig, package: &PackageConfig, fenced:
             ))
             .with([operations])
     };
-    let meta = Element::pairs("meta_attributes", &format!("sg-{name}-meta"), meta(package));
+    let meta = Element::pairs("meta_attributes", &format!("sg-{name}-meta"), meta(relations));
     match package.kind {
         PackageType::Failover => {
             let weights = weights(cluster, package);
@@ -126,7 +128,8 @@ fn modules_digest(package: &PackageConfig) -> String {
     digest.as_ref()[..12].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn meta(package: &PackageConfig) -> Vec<(&'static str, String)> {
+fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
+    let package = relations.package;
     let mut meta = vec![
         // A package that failed on a node does not try it again until the node is enabled for it.
         ("migration-threshold", "1".to_string()),
@@ -140,21 +143,22 @@ fn meta(package: &PackageConfig) -> Vec<(&'static str, String)> {
     }
     if package.kind == PackageType::Failover {
         let stickiness = match package.failback_policy {
-            FailbackPolicy::Manual => "INFINITY",
+            FailbackPolicy::Manual => "INFINITY".to_string(),
+            FailbackPolicy::Automatic if relations.is_follower() => (YIELD + 50).to_string(),
             // More than the difference between the scores of alternate nodes, less than the lead of the primary.
-            FailbackPolicy::Automatic => "50",
+            FailbackPolicy::Automatic => "50".to_string(),
         };
-        meta.push(("resource-stickiness", stickiness.to_string()));
+        meta.push(("resource-stickiness", stickiness));
     } else {
         // An instance waits for what it needs on its own node only.
         meta.push(("interleave", "true".to_string()));
     }
-    // In Serviceguard, 1 is the strongest priority; in Pacemaker, the highest number is.
-    let priority = package
-        .priority
-        .as_ref()
-        .map(|priority| ("priority", (3001 - priority.value).to_string()));
-    meta.extend(priority);
+    meta.extend(
+        package
+            .priority
+            .is_some()
+            .then(|| ("priority", rank(package).to_string())),
+    );
     meta
 }
 
@@ -181,7 +185,8 @@ pub(super) fn weight_name(capacity: &str) -> String {
 }
 
 /// The nodes a package may run on, with their scores.
-fn scores<'a>(cluster: &'a ClusterConfig, package: &'a PackageConfig) -> Vec<(&'a str, u32)> {
+fn scores<'a>(cluster: &'a ClusterConfig, relations: Relations<'a>) -> Vec<(&'a str, u32)> {
+    let package = relations.package;
     let mut nodes = package.nodes_in(cluster);
     if package.kind != PackageType::Failover {
         return nodes.into_iter().map(|node| (node, 0)).collect();
@@ -196,6 +201,7 @@ fn scores<'a>(cluster: &'a ClusterConfig, package: &'a PackageConfig) -> Vec<(&'
     let balanced = package.failover_policy == FailoverPolicy::MinPackageNode;
     let returns = package.failback_policy == FailbackPolicy::Automatic;
     let score = |(index, node): (usize, &'a str)| match (index, balanced) {
+        (0, _) if relations.leads_failback() => (node, LEAD),
         (0, true) if returns => (node, 1000),
         // Any difference between the scores would outweigh the number of packages.
         (_, true) => (node, 0),
@@ -205,13 +211,13 @@ fn scores<'a>(cluster: &'a ClusterConfig, package: &'a PackageConfig) -> Vec<(&'
     nodes.into_iter().enumerate().map(score).collect()
 }
 
-/// All constraints of a package but [`no_auto`]. `packages`: all of the cluster.
+/// All constraints of a package but [`no_auto`].
 pub(super) fn constraints(
     cluster: &ClusterConfig,
-    package: &PackageConfig,
-    packages: &[PackageConfig],
+    relations: Relations<'_>,
     monitors: &SubnetMonitors<'_>,
 ) -> Vec<Element> {
+    let package = relations.package;
     let name = package.name.as_str();
     let at = |(node, score): (&str, u32)| {
         Element::with_id("rsc_location", format!("sg-{name}-at-{node}"))
@@ -219,7 +225,7 @@ pub(super) fn constraints(
             .set("node", node)
             .set("score", score)
     };
-    let mut constraints: Vec<Element> = scores(cluster, package).into_iter().map(at).collect();
+    let mut constraints: Vec<Element> = scores(cluster, relations).into_iter().map(at).collect();
     let off = [
         ("off", format!("sg-off-{name}"), Some("1")),
         ("own", format!("sg-own-{name}"), None),
@@ -242,16 +248,7 @@ pub(super) fn constraints(
     }
     let needed = package.resources().filter(|resource| resource.before_start);
     constraints.extend(needed.flat_map(|resource| resource_bans(name, resource)));
-    constraints.extend(
-        package
-            .dependencies
-            .iter()
-            .enumerate()
-            .flat_map(|(index, need)| dependency(name, index, need)),
-    );
-    let indirect = indirect_needs(package, packages);
-    let after = |(index, other): (usize, &str)| order(format!("sg-{name}-after-{}", index + 1), other, name);
-    constraints.extend(indirect.into_iter().enumerate().map(after));
+    constraints.extend(relations.constraints());
     constraints
 }
 
@@ -287,35 +284,6 @@ fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
     [down, ban(name, &format!("{id}-unset"), NOT_CHOSEN, unset)]
 }
 
-/// The indirect dependencies of a package. Without an order constraint for these, too, Pacemaker plans to monitor a package that it
-/// cannot start while one of them is down, and reports a failed transition.
-fn indirect_needs<'a>(package: &'a PackageConfig, packages: &'a [PackageConfig]) -> Vec<&'a str> {
-    let needs = |name: &str| {
-        let package = packages.iter().find(|package| *package.name == name);
-        let needs = package.into_iter().flat_map(|package| &package.dependencies);
-        needs.filter(|need| need.up).map(|need| need.package.as_str())
-    };
-    let direct: Vec<&str> = needs(&package.name).collect();
-    let mut all = direct.clone();
-    let mut next = 0;
-    while let Some(name) = all.get(next).copied() {
-        for other in needs(name) {
-            if !all.contains(&other) && other != *package.name {
-                all.push(other);
-            }
-        }
-        next += 1;
-    }
-    all.split_off(direct.len())
-}
-
-fn order(id: String, first: &str, then: &str) -> Element {
-    Element::with_id("rsc_order", id)
-        .set("first", first)
-        .set("then", then)
-        .set("kind", "Mandatory")
-}
-
 /// Keeps a package from starting by itself. It spares the node that runs it, and one that has a permit. Pacemaker can lack the
 /// attributes for some seconds; what keeps the package where it is counts more than this.
 pub(super) fn no_auto(name: &str) -> Element {
@@ -327,7 +295,12 @@ pub(super) fn no_auto(name: &str) -> Element {
 }
 
 /// Forbids nodes on which all these attributes have a value, or are not defined where none is given.
-fn ban<const N: usize>(name: &str, id: &str, score: &str, conditions: [(&str, String, Option<&str>); N]) -> Element {
+pub(super) fn ban<const N: usize>(
+    name: &str,
+    id: &str,
+    score: &str,
+    conditions: [(&str, String, Option<&str>); N],
+) -> Element {
     let id = format!("sg-{name}-{id}");
     let expression = |(part, attribute, value): (&str, String, Option<&str>)| {
         let expression = Element::with_id("expression", format!("{id}-{part}")).set("attribute", attribute);
@@ -341,22 +314,4 @@ fn ban<const N: usize>(name: &str, id: &str, score: &str, conditions: [(&str, St
         .set("boolean-op", "and")
         .with(conditions.into_iter().map(expression));
     Element::with_id("rsc_location", id).set("rsc", name).with([rule])
-}
-
-fn dependency(name: &str, index: usize, dependency: &Dependency) -> Vec<Element> {
-    let id = format!("sg-{name}-needs-{}", index + 1);
-    let other = dependency.package.as_str();
-    let together = |score: &str| {
-        Element::with_id("rsc_colocation", format!("{id}-place"))
-            .set("rsc", name)
-            .set("with-rsc", other)
-            .set("score", score)
-    };
-    let after = order(format!("{id}-order"), other, name);
-    match (dependency.up, dependency.location) {
-        (false, _) => vec![together("-INFINITY")],
-        (true, DependencyLocation::SameNode) => vec![together("INFINITY"), after],
-        (true, DependencyLocation::DifferentNode) => vec![together("-INFINITY"), after],
-        (true, _) => vec![after],
-    }
 }

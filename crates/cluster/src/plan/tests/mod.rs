@@ -1,5 +1,6 @@
 mod any_names;
 mod change;
+mod dependencies;
 mod golden;
 mod placement;
 mod quorum;

@@ -14,7 +14,7 @@ pub(super) struct Simulation {
 
 impl Simulation {
     /// All nodes are up and reach all subnets; nothing runs yet.
-    fn new(nodes: usize, packages: &[PackageConfig]) -> Simulation {
+    pub(super) fn new(nodes: usize, packages: &[PackageConfig]) -> Simulation {
         Simulation::of(&cluster(nodes, FENCED, ""), packages)
     }
 
@@ -33,13 +33,24 @@ impl Simulation {
     }
 
     /// Sets or deletes a transient attribute of a node.
-    fn attribute(&mut self, node: &str, name: &str, value: Option<&str>) {
+    pub(super) fn attribute(&mut self, node: &str, name: &str, value: Option<&str>) {
         let status = self.cib.children.last_mut().unwrap();
         let states = status
             .children
             .iter_mut()
             .filter(|state| state.get("uname") == Some(node));
+        let mut states: Vec<_> = states.collect();
+        // A node that was down has lost them.
+        for state in states
+            .iter_mut()
+            .filter(|state| state.child("transient_attributes").is_none())
+        {
+            let set = Element::with_id("instance_attributes", format!("status-{}", state.id()));
+            let attributes = Element::with_id("transient_attributes", state.id()).with([set]);
+            state.children.push(attributes);
+        }
         let sets = states
+            .into_iter()
             .flat_map(|state| &mut state.children)
             .filter(|child| child.name == "transient_attributes");
         for set in sets.flat_map(|attributes| &mut attributes.children) {
@@ -54,7 +65,18 @@ impl Simulation {
         }
     }
 
-    /// Lets the scheduler act until nothing is left to do, and tells where the packages run: `web@n1 db@-`.
+    /// As [`Simulation::run`], until nothing changes: a dependent starts only when its node has noted the package that it needs.
+    pub(super) fn settle(&mut self, events: &[&str]) -> String {
+        let mut places = self.run(events);
+        for _ in 0..self.packages.len() + 2 {
+            if std::mem::replace(&mut places, self.run(&[])) == places {
+                return places;
+            }
+        }
+        panic!("the packages keep moving: {places}");
+    }
+
+    /// Lets the scheduler make one transition, and tells where the packages run: `web@n1 db@-`.
     pub(super) fn run(&mut self, events: &[&str]) -> String {
         let out = tempfile::NamedTempFile::new().unwrap();
         let out_path = out.path().to_str().unwrap();
@@ -66,10 +88,10 @@ impl Simulation {
         let (fine, said) = tool("crm_simulate", &args, &self.cib.to_string());
         assert!(fine, "{said}");
         self.cib = Element::parse(&std::fs::read_to_string(out_path).unwrap()).unwrap();
-        let revised = said.split("Revised Cluster Status").nth(1).unwrap();
+        let revised = said.split("Revised ").nth(1).unwrap();
         let mut places = Vec::new();
         for package in self.packages.clone() {
-            let line = revised.lines().find(|line| line.contains(&format!("* {package}\t")));
+            let line = revised.lines().find(|line| line.contains(&format!(" {package}\t")));
             let state = line.unwrap().split("):").nth(1).unwrap().trim();
             let node = state
                 .strip_prefix("Started ")
@@ -245,11 +267,11 @@ fn dependent_package_follows_the_one_it_needs() {
     };
     let db = package("db", "NODE_NAME n1\nNODE_NAME n3\n");
     let mut cluster = Simulation::new(3, &[db.clone(), package("web", &needs("SAME_NODE"))]);
-    assert_eq!(cluster.run(&[]), "db@n1 web@n1");
-    assert_eq!(cluster.run(&["--node-down", "n1"]), "db@n3 web@n3");
-    assert_eq!(cluster.run(&["--node-down", "n3"]), "db@- web@-");
+    assert_eq!(cluster.settle(&[]), "db@n1 web@n1");
+    assert_eq!(cluster.settle(&["--node-down", "n1"]), "db@n3 web@n3");
+    assert_eq!(cluster.settle(&["--node-down", "n3"]), "db@- web@-");
     let mut cluster = Simulation::new(3, &[db, package("web", &needs("ANY_NODE"))]);
-    assert_eq!(cluster.run(&[]), "db@n1 web@n2");
+    assert_eq!(cluster.settle(&[]), "db@n1 web@n2");
 }
 
 #[test]

@@ -1,0 +1,164 @@
+//! The constraints between packages, and which of two packages may move the other.
+//!
+//! Pacemaker adds the scores of a dependent to those of the package that it needs, unless no node would be left. So a dependent
+//! that must not drag gets a negative score on all nodes but the one where that package runs: once it has failed there, it has no node
+//! left and no say. Unlike the `influence` of a colocation, this works with Pacemaker 2.0.
+
+use super::package::ban;
+use super::xml::Element;
+use crate::engine::attributes;
+use crate::model::{Dependency, DependencyLocation, FailbackPolicy, PackageConfig, PackageType};
+
+/// What a package loses on a node where it has to yield: more than the scores that a chain of packages has for a node. Its stickiness
+/// must exceed this, because Pacemaker can lack the attributes of all nodes for some seconds.
+pub(super) const YIELD: u32 = 20_000;
+/// The score of the primary node of a package that takes its dependents along when it fails back.
+pub(super) const LEAD: u32 = 900_000;
+
+/// A package among all of the cluster.
+#[derive(Clone, Copy)]
+pub(super) struct Relations<'a> {
+    pub package: &'a PackageConfig,
+    pub all: &'a [PackageConfig],
+}
+
+/// Higher is stronger; every PRIORITY is stronger than none.
+pub(super) fn rank(package: &PackageConfig) -> u16 {
+    package.priority.as_ref().map_or(0, |priority| 3001 - priority.value)
+}
+
+fn is_beside(need: &Dependency) -> bool {
+    need.up && need.location == DependencyLocation::SameNode
+}
+
+impl<'a> Relations<'a> {
+    /// The package of a dependency, if both are failover packages: no other kind can be moved.
+    fn movable(&self, need: &Dependency) -> Option<&'a PackageConfig> {
+        let other = self.all.iter().find(|other| other.name == need.package)?;
+        (other.kind == PackageType::Failover && self.package.kind == PackageType::Failover).then_some(other)
+    }
+
+    /// The packages that must run on its node, directly or not.
+    fn dependents(&self) -> Vec<&'a PackageConfig> {
+        let mut found = vec![self.package];
+        let mut next = 0;
+        while let Some(needed) = found.get(next).copied() {
+            for other in self.all {
+                let mut needs = other.dependencies.iter();
+                if needs.any(|need| is_beside(need) && need.package == needed.name)
+                    && !found.iter().any(|known| known.name == other.name)
+                {
+                    found.push(other);
+                }
+            }
+            next += 1;
+        }
+        found.split_off(1)
+    }
+
+    /// Whether it has to run where the other package is. In a chain, a package drags on behalf of its strongest dependent.
+    fn follows(&self, need: &Dependency) -> bool {
+        let strongest = || {
+            self.dependents()
+                .into_iter()
+                .map(rank)
+                .fold(rank(self.package), u16::max)
+        };
+        is_beside(need) && self.movable(need).is_some_and(|other| strongest() <= rank(other))
+    }
+
+    /// Whether another package decides where it runs.
+    pub fn is_follower(&self) -> bool {
+        self.package.dependencies.iter().any(|need| self.follows(need))
+    }
+
+    /// Whether it has dependents, and fails back although they run.
+    pub fn leads_failback(&self) -> bool {
+        let dependents = self.dependents();
+        self.package.failback_policy == FailbackPolicy::Automatic
+            && !self.is_follower()
+            && !dependents.is_empty()
+            && dependents.into_iter().all(|other| rank(other) < rank(self.package))
+    }
+
+    /// The constraints of all its dependencies.
+    pub fn constraints(&self) -> Vec<Element> {
+        let name = self.package.name.as_str();
+        let needs = self.package.dependencies.iter().enumerate();
+        let mut constraints: Vec<Element> = needs.flat_map(|(index, need)| self.direct(index, need)).collect();
+        let after = |(index, other): (usize, &str)| order(format!("sg-{name}-after-{}", index + 1), other, name);
+        constraints.extend(self.indirect_needs().into_iter().enumerate().map(after));
+        constraints
+    }
+
+    fn direct(&self, index: usize, need: &Dependency) -> Vec<Element> {
+        let (name, other) = (self.package.name.as_str(), need.package.as_str());
+        let part = format!("needs-{}", index + 1);
+        let id = format!("sg-{name}-{part}");
+        // Pacemaker places `first` before `then`.
+        let place = |first: &str, then: &str, score: &str| {
+            Element::with_id("rsc_colocation", format!("{id}-place"))
+                .set("rsc", then)
+                .set("with-rsc", first)
+                .set("score", score)
+        };
+        // `value`: "1" for the node of `first`, none for all others.
+        let yields = |first: &str, then: &str, value: Option<&str>| {
+            let condition = [("own", attributes::owner(first), value)];
+            let mut location = ban(name, &format!("{part}-yield"), &format!("-{YIELD}"), condition);
+            location.attributes.retain(|(attribute, _)| attribute != "rsc");
+            location.set("rsc", then)
+        };
+        let after = order(format!("{id}-order"), other, name);
+        let movable = self.movable(need);
+        match (need.up, need.location) {
+            (false, _) => {
+                let outranks = movable.is_some_and(|other| rank(self.package) > rank(other));
+                let (first, then) = if outranks { (name, other) } else { (other, name) };
+                let mut constraints = vec![place(first, then, "-INFINITY")];
+                constraints.extend(movable.map(|_| yields(first, then, Some("1"))));
+                constraints
+            }
+            (true, DependencyLocation::SameNode) => {
+                let mut constraints = vec![place(other, name, "INFINITY"), after];
+                constraints.extend(self.follows(need).then(|| yields(other, name, None)));
+                constraints
+            }
+            (true, DependencyLocation::DifferentNode) => {
+                let mut constraints = vec![place(other, name, "-INFINITY"), after];
+                constraints.extend(movable.map(|_| yields(other, name, Some("1"))));
+                constraints
+            }
+            (true, _) => vec![after],
+        }
+    }
+
+    /// Its indirect dependencies. Without an order constraint for these, too, Pacemaker plans to monitor a package that it cannot start
+    /// while one of them is down, and reports a failed transition.
+    fn indirect_needs(&self) -> Vec<&'a str> {
+        let needs = |name: &str| {
+            let package = self.all.iter().find(|package| *package.name == name);
+            let needs = package.into_iter().flat_map(|package| &package.dependencies);
+            needs.filter(|need| need.up).map(|need| need.package.as_str())
+        };
+        let mut all: Vec<&str> = needs(&self.package.name).collect();
+        let direct = all.len();
+        let mut next = 0;
+        while let Some(name) = all.get(next).copied() {
+            for other in needs(name) {
+                if !all.contains(&other) && other != *self.package.name {
+                    all.push(other);
+                }
+            }
+            next += 1;
+        }
+        all.split_off(direct)
+    }
+}
+
+fn order(id: String, first: &str, then: &str) -> Element {
+    Element::with_id("rsc_order", id)
+        .set("first", first)
+        .set("then", then)
+        .set("kind", "Mandatory")
+}
