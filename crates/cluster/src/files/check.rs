@@ -167,12 +167,25 @@ fn lock(config: &ClusterConfig, notes: &mut Notes) {
             notes.warnings.push(problem(&lun.pos, warning).with_hint(Some(hint)));
         }
     } else if config.nodes.len() == 2 {
-        let (at, hint) = (&config.nodes[1].name.pos, "specify one with QS_HOST".to_string());
+        let at = &config.nodes[1].name.pos;
         if unfenced_nodes(config).is_empty() {
             let warning = "without a quorum server, a node that starts alone waits for the other one";
+            let hint = "specify one with QS_HOST".to_string();
             notes.warnings.push(problem(at, warning).with_hint(Some(hint)));
         } else {
             let wrong = "A Quorum Server or a lock lun is required for clusters of only two nodes.";
+            // The warning about keywords without effect is not shown for a file with errors.
+            let mut inert = config
+                .inert
+                .iter()
+                .chain(config.nodes.iter().flat_map(|node| &node.inert));
+            let ignored = inert.find(|inert| inert.keyword.contains("_CLUSTER_LOCK_") || inert.keyword == "QS_ADDR");
+            let ignored =
+                ignored.map(|it| format!("{} on line {} has no effect here; ", it.keyword, it.value.pos.line));
+            let hint = format!(
+                "{}specify QS_HOST, or give both nodes a FENCE_AGENT or a CLUSTER_LOCK_LUN",
+                ignored.unwrap_or_default()
+            );
             notes.errors.push(problem(at, wrong).with_hint(Some(hint)));
         }
     }

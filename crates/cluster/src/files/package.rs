@@ -38,6 +38,8 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     };
     let name = value_of("PACKAGE_NAME").next().unwrap_or_default();
     let has_toolkit = value_of("MODULE_NAME").any(|module| !module.starts_with("sg/") && !module.starts_with("dsau/"));
+    let named = entries.iter().filter(|entry| entry.keyword == "MODULE_NAME");
+    let named: Vec<Spanned<String>> = named.map(|entry| entry.spanned(entry.string())).collect();
     if reader.modules.is_none() {
         let modular: Vec<Entry> = entries.extract_if(.., |entry| is_modular_only(entry)).collect();
         reader.notes.errors.extend(refuse_modular(&modular));
@@ -59,6 +61,7 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
     if let Some(modules) = modules {
         config.make_modular(modules);
     }
+    notes.warnings.extend(idle_modules(&config, &named));
     if config.kind == PackageType::SystemMultiNode {
         if let PackageNodes::Named(nodes) = &config.nodes
             && let Some(node) = nodes.first()
@@ -76,6 +79,37 @@ pub fn read_package(file: &str, bytes: &[u8]) -> Result<Checked<PackageConfig>, 
         check::package(&config, &start, &mut notes);
     }
     notes.finish(config, bytes)
+}
+
+/// One warning for the modules that are not built in and have no script in OPERATION_SEQUENCE.
+fn idle_modules(config: &PackageConfig, named: &[Spanned<String>]) -> Option<Problem> {
+    let scripts: Vec<_> = config.modules.iter().flat_map(Modules::toolkit_scripts).collect();
+    let is_run = |module: &str| {
+        // The script of `tkit/nfs/nfs` is in a directory `tkit/nfs`, or has the name of the module.
+        let (directory, name) = module.rsplit_once('/').unwrap_or((module, module));
+        let is_own = |script: &&Spanned<PathBuf>| {
+            script.to_string_lossy().contains(&format!("/{directory}/"))
+                || script.file_stem().is_some_and(|stem| stem == name)
+        };
+        let mut known = modules::BASE_MODULES.iter().chain(modules::MODULES);
+        known.any(|known| known.name == module) || scripts.iter().any(is_own)
+    };
+    let idle: Vec<_> = named
+        .iter()
+        .filter(|module| !module.is_empty() && !is_run(module))
+        .collect();
+    let names: Vec<&str> = idle.iter().map(|module| module.as_str()).collect();
+    let (noun, subject) = if names.len() == 1 {
+        ("module", "it does")
+    } else {
+        ("modules", "they do")
+    };
+    let warning = format!(
+        "nothing runs the {noun} {}: the package will lack what {subject}",
+        names.join(", ")
+    );
+    let hint = "name the script of a toolkit with operation_sequence, or do its work in an external_script";
+    Some(problem(&idle.first()?.pos, warning).with_hint(Some(hint.to_string())))
 }
 
 fn is_modular_only(entry: &Entry) -> bool {

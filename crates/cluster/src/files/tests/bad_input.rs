@@ -131,8 +131,25 @@ fn two_nodes_without_lock() {
     bad_cluster(
         "QS_HOST qs.example.org",
         "",
-        "c:11:11: A Quorum Server or a lock lun is required for clusters of only two nodes. (specify one with QS_HOST)",
+        "c:11:11: A Quorum Server or a lock lun is required for clusters of only two nodes. \
+         (specify QS_HOST, or give both nodes a FENCE_AGENT or a CLUSTER_LOCK_LUN)",
     );
+    let text = CLUSTER_FILE.replace("QS_HOST qs.example.org", "FIRST_CLUSTER_LOCK_VG /dev/vglock");
+    let said = said(&read_cluster("c", text.as_bytes()).unwrap_err());
+    assert!(said[0].contains("(FIRST_CLUSTER_LOCK_VG on line "), "{said:?}");
+}
+
+#[test]
+fn module_that_nothing_runs_is_reported() {
+    let warnings = |script: &str| {
+        let text = format!(
+            "package_name p\nnode_name *\nmodule_name sg/all\nmodule_name acme/db/db\nmodule_name sg/xdc\n\
+             operation_sequence $SGCONF/scripts/{script}\n"
+        );
+        said(&read_package("p", text.as_bytes()).unwrap().warnings).concat()
+    };
+    assert!(warnings("acme/web/web.sh").starts_with("p:4:13: nothing runs the modules acme/db/db, sg/xdc:"));
+    assert!(warnings("acme/db/tkit_module.sh").starts_with("p:5:13: nothing runs the module sg/xdc:"));
 }
 
 #[test]
