@@ -161,6 +161,13 @@ fn mistakes_change_nothing_on_any_node() {
             );
         }
     }
+    // A disk is known under any name, and on any node.
+    lab.ok("n3", "mount /dev/shared0 /mnt");
+    let disk = "package_name db\nnode_name n1\nfs_name LABEL=shared0\nfs_directory /srv/db\n";
+    lab.write("n1", "/root/db.conf", disk);
+    let ran = lab.sh("n1", "cmapplyconf -f -P /root/db.conf");
+    let said = "LABEL=shared0 of package db is in use on node n3: /dev/shared0 is mounted at /mnt";
+    assert!(ran.code == 1 && ran.err.contains(said), "{}", ran.all());
     // A good file beside a bad one is not applied either.
     lab.ok(
         "n1",

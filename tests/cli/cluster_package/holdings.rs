@@ -122,6 +122,17 @@ fn address_of_another_package_is_refused() {
 }
 
 #[test]
+fn returning_processes_do_not_stop_the_halt() {
+    let script = r#"
+        template "LV[0]=$disk; FS[0]=$R/a; FS_UMOUNT_COUNT=1"
+        $agent start
+        while :; do (cd a && exec sleep 0.5) & sleep 0.02; done & parent=$!
+        $agent stop
+        released; grep '^State:.[RSD]' /proc/$parent/status"#;
+    scenario(&Node::new(), script);
+}
+
+#[test]
 fn lazy_unmount_is_not_a_release() {
     let script = r#"
         control "mount $disk $R/a" "umount -l $R/a || :"

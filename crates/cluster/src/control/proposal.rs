@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::apply::{self, Change};
 use super::check::{check_fencing, check_needs, check_nodes, check_reach, check_scripts};
-use super::{ClusterNodes, ControlError, Progress, distribute};
+use super::{ClusterNodes, ControlError, Progress, disks, distribute};
 use crate::applied::Applied;
 use crate::configuration::{Configuration, FileNames};
 use crate::files::{self, Checked, Problem};
@@ -148,7 +148,7 @@ pub struct Proposal {
     pub change: Change,
     /// Members that are down. They get the configuration when they start.
     pub absent: Vec<String>,
-    /// Devices and programs of modular packages that nodes lack, a sentence for each.
+    /// Devices and programs of packages that nodes lack, a sentence for each.
     pub lacking: Vec<String>,
     texts: Texts,
     paths: Paths,
@@ -242,7 +242,8 @@ impl Proposal {
         };
         let mut lacking = Vec::new();
         if !texts.is_undo {
-            lacking = modular::validate(&nodes, &change, is_concerned)?;
+            lacking = disks::check_change(&nodes, &change, is_concerned, warn)?;
+            lacking.extend(modular::validate(&nodes, &change, is_concerned)?);
             lacking.iter().for_each(|sentence| warn(sentence));
             if change.after.1.packages.iter().any(PackageConfig::is_modular)
                 && let Some((_, state)) = nodes.running()

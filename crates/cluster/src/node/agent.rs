@@ -81,6 +81,15 @@ impl NodeAgent {
                 let packages = package::running_services(&self.paths);
                 return Reply::Services { packages };
             }
+            Request::Storage { sources } => {
+                let storage = package::disks::resolve(&self.paths, sources);
+                return Reply::Storage { storage };
+            }
+            Request::DiskUses => {
+                let uses = package::disks::uses(&self.paths);
+                let packages = package::running_services(&self.paths).into_keys().collect();
+                return Reply::DiskUses { uses, packages };
+            }
             Request::History => match History::new(&self.paths).read() {
                 Ok(events) => return Reply::History { events },
                 Err(error) => Err(format!("cannot read the history: {error}")),

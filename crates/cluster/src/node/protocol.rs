@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineTool, ToolOutput, tool_time_limit};
 use crate::history::{Command, Event};
+use crate::package::disks::{Source, Storage, Use};
 use crate::package::{NodeRequest, ServiceState};
 
 /// Grows when an older agent would misunderstand a request.
@@ -32,6 +33,13 @@ pub enum Request {
         /// Its path.
         device: String,
     },
+    /// Report which disks the names of packages stand for here.
+    Storage {
+        /// Where they are named.
+        sources: Vec<Source>,
+    },
+    /// Report what uses the disks of this node.
+    DiskUses,
     /// Check that the quorum server answers.
     CheckQuorumServer {
         /// Its name or address.
@@ -196,6 +204,18 @@ pub enum Reply {
     Services {
         /// By package.
         packages: BTreeMap<String, Vec<ServiceState>>,
+    },
+    /// To [`Request::Storage`].
+    Storage {
+        /// For each source.
+        storage: Vec<Storage>,
+    },
+    /// To [`Request::DiskUses`].
+    DiskUses {
+        /// Of all disks.
+        uses: Vec<Use>,
+        /// The packages that are up here.
+        packages: Vec<String>,
     },
     /// To [`Request::History`].
     History {

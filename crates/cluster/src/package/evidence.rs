@@ -10,7 +10,7 @@ use std::path::Path;
 /// The most that is read of a script or a log.
 const MAX_BYTES: u64 = 4 << 20;
 
-fn read_from(path: &Path, offset: u64) -> String {
+pub(super) fn read_from(path: &Path, offset: u64) -> String {
     let mut bytes = Vec::new();
     if fs::metadata(path).is_ok_and(|file| file.is_file()) {
         let _ = File::open(path).and_then(|mut file| {
@@ -65,12 +65,20 @@ pub(super) fn first_error(log: &Path) -> Option<String> {
     )
 }
 
+/// A path as the mount table has it: without symbolic links.
+fn as_mounted(point: &str) -> String {
+    let point = fs::canonicalize(point).unwrap_or_else(|_| point.into());
+    point.to_string_lossy().into_owned()
+}
+
 /// What a script has logged, in the words of Serviceguard's template and of ours.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Logged {
     pub mount_points: BTreeSet<String>,
     /// Those of them where the script found its file system mounted already.
     pub adopted: BTreeSet<String>,
+    /// The mount points whose users it has killed.
+    pub busy: BTreeSet<String>,
     /// In the order of activation; DRBD resources as `drbd:NAME`.
     pub volume_groups: Vec<String>,
 }
@@ -102,11 +110,11 @@ impl Logged {
                 .map(|(_, point)| point)
                 .or(between(" is mounted at ", " already"))
             {
-                // The mount table has the path without symbolic links.
-                let point = fs::canonicalize(point).unwrap_or_else(|_| point.into());
-                let point = point.to_string_lossy().into_owned();
+                let point = as_mounted(point);
                 logged.adopted.extend(mounting.is_none().then(|| point.clone()));
                 logged.mount_points.insert(point);
+            } else if let Some(point) = message.strip_prefix("Killing the processes that use ") {
+                logged.busy.insert(as_mounted(point));
             } else if let Some(rest) = message.strip_prefix("Activating volume group ") {
                 let name = rest.split(' ').next().unwrap_or_default().trim_end_matches('.');
                 logged.volume_groups.push(name.trim_start_matches("/dev/").to_string());

@@ -6,6 +6,7 @@
 pub mod address;
 mod agent;
 pub mod deploy;
+pub mod disks;
 mod evidence;
 mod holdings;
 mod limits;
@@ -27,6 +28,7 @@ mod storage;
 pub mod supervisor;
 mod tool;
 mod units;
+mod users;
 mod validate;
 mod watch;
 

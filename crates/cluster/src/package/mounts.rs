@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -68,14 +68,21 @@ pub(super) fn is_topmost(table: &[Mount], mount: &Mount) -> bool {
 
 /// The mount points that the system mounts by itself, from the text of fstab(5).
 pub(super) fn automatic(fstab: &str) -> BTreeSet<String> {
-    let point = |line: &str| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let options: Vec<&str> = fields.get(3)?.split(',').collect();
+    automatic_entries(fstab).into_iter().map(|(_, point)| point).collect()
+}
+
+/// The same, each after its source.
+pub(super) fn automatic_entries(fstab: &str) -> Vec<(String, String)> {
+    let entry = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let (source, point) = (fields.next()?, fields.next()?.trim_end_matches('/'));
+        let options: Vec<&str> = fields.nth(1).unwrap_or_default().split(',').collect();
         let manual = options.contains(&"noauto") && !options.contains(&"x-systemd.automount");
-        (!manual && !fields[0].starts_with('#'))
-            .then(|| mount_table::unescape(fields[1].trim_end_matches('/').as_bytes()).to_string())
+        let unescape = |field: &str| mount_table::unescape(field.as_bytes()).to_string();
+        let point = if point.is_empty() { "/" } else { point };
+        (!manual && !source.starts_with('#')).then(|| (unescape(source), unescape(point)))
     };
-    fstab.lines().filter_map(point).collect()
+    fstab.lines().filter_map(entry).collect()
 }
 
 fn processes() -> impl Iterator<Item = i32> {
@@ -93,14 +100,36 @@ pub(super) fn describe(pid: i32) -> String {
     format!("{pid} ({})", command.trim())
 }
 
-/// One process of each other mount namespace that has the device mounted, with all mounts of that namespace.
-pub(super) fn other_namespaces(device: &str) -> Vec<(i32, Vec<Mount>)> {
+/// One process of each other mount namespace, with all mounts of that namespace.
+pub(super) fn namespaces() -> impl Iterator<Item = (i32, Vec<Mount>)> {
     let mut seen = BTreeSet::from_iter(namespace("self"));
-    let first = processes().filter(|pid| namespace(&pid.to_string()).is_some_and(|namespace| seen.insert(namespace)));
-    let tables = first.map(|pid| (pid, convert(Mounts::of_process(pid).unwrap_or_default())));
-    tables
+    let is_first = move |pid: &i32| namespace(&pid.to_string()).is_some_and(|namespace| seen.insert(namespace));
+    let first = processes().filter(is_first);
+    first.map(|pid| (pid, convert(Mounts::of_process(pid).unwrap_or_default())))
+}
+
+/// Those of them that have the device mounted.
+pub(super) fn other_namespaces(device: &str) -> Vec<(i32, Vec<Mount>)> {
+    namespaces()
         .filter(|(_, table)| table.iter().any(|mount| mount.device == device))
         .collect()
+}
+
+/// The processes that have a block device open for writing, each with its path. multipathd(8) holds all paths open, and writes to none.
+pub(super) fn device_writers() -> impl Iterator<Item = (i32, String)> {
+    let device = |link: fs::DirEntry| {
+        let path = fs::read_link(link.path())
+            .ok()
+            .filter(|path| path.starts_with("/dev"))?;
+        // The mode of the link is that of the open file.
+        let writes = link.metadata().ok()?.mode() & 0o200 != 0;
+        (writes && fs::metadata(&path).ok()?.file_type().is_block_device()).then(|| path.to_string_lossy().into_owned())
+    };
+    let others = processes().filter(|pid| !describe(*pid).ends_with("(multipathd)"));
+    others.flat_map(move |pid| {
+        let links = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+        links.filter_map(device).map(move |path| (pid, path))
+    })
 }
 
 /// The links in /proc to the files and directories that a process has open or mapped.
@@ -112,14 +141,18 @@ fn open_files(pid: i32) -> impl Iterator<Item = PathBuf> {
     single.into_iter().chain(listed.map(|entry| entry.path()))
 }
 
+/// Whether a process uses something below a mount point.
+pub(super) fn uses(pid: i32, point: &str) -> bool {
+    open_files(pid).any(|link| fs::read_link(link).is_ok_and(|target| target.starts_with(point)))
+}
+
 /// The processes that use something below a mount point. Unlike `fuser -m`, this spares those that reach the same device through
 /// another mount point, which for a bind mount may be all processes of the machine.
 pub(super) fn users(point: &str) -> Vec<i32> {
     let own = namespace("self");
-    let below = |link: PathBuf| fs::read_link(link).is_ok_and(|target| target.starts_with(point));
     let others = processes().filter(|pid| *pid != 1 && pid.unsigned_abs() != std::process::id());
     others
-        .filter(|pid| namespace(&pid.to_string()) == own && open_files(*pid).any(below))
+        .filter(|pid| namespace(&pid.to_string()) == own && uses(*pid, point))
         .collect()
 }
 

@@ -2,24 +2,23 @@
 
 use std::cell::Cell;
 use std::net::IpAddr;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-
 use super::address::{self, AddressError};
+use super::evidence::Logged;
 use super::holdings::{Claim, Disk, StartRecord};
 use super::log::PackageLog;
 use super::mounts::{self, Mount};
 use super::tool::{self, ToolError};
+use super::users::Users;
 use dsau_base::sys::Paths;
 
 /// Unmounting writes all cached data first.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How often the processes that keep a file system busy are killed, and the pause after each round.
-const KILL_ROUNDS: usize = 10;
-const KILL_PAUSE: Duration = Duration::from_millis(300);
+/// How often the processes that keep a file system busy are killed.
+const KILL_ROUNDS: usize = 20;
 
 /// What cannot be released.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +52,8 @@ pub(super) struct Release<'a> {
     others: Vec<(String, StartRecord)>,
     /// The mount table before the script ran.
     before: Vec<Mount>,
+    /// The length of the log before the script ran.
+    log_length: u64,
     unmounted_any: Cell<bool>,
 }
 
@@ -66,22 +67,28 @@ impl<'a> Release<'a> {
             holdings,
             others: Vec::new(),
             before: mounts::table(),
+            log_length: log
+                .output()
+                .and_then(|file| file.metadata())
+                .map_or(0, |file| file.len()),
             unmounted_any: Cell::new(false),
         }
     }
 
     /// Unmounts what makes a script fail although it knows nothing about it: mounts below those of the package, and further mounts
-    /// of its disks. True if there was something, so that the script is worth running again.
+    /// of its disks. Also a file system whose users the script has killed in vain. True if there was something,
+    /// so that the script is worth running again.
     pub fn clear_obstacles(&mut self) -> bool {
         self.others = StartRecord::of_others(self.paths, self.package);
         let table = mounts::table();
         let own = |mount: &Mount| self.own_claim(mount) > Some(Claim::Presumed);
+        let busy = self.logged().busy;
         for mount in table.iter().rev().filter(|mount| own(mount)) {
             let bound = |other: &Mount| other.device == mount.device && other.id != mount.id;
             // A script cannot tell who uses a bind mount.
             let is_bind = mount.root != "/" && table.iter().any(bound);
             let below = mounts::children(&table, mount).into_iter().filter(|below| !own(below));
-            for obstacle in below.chain(is_bind.then_some(mount)) {
+            for obstacle in below.chain((is_bind || busy.contains(&mount.point)).then_some(mount)) {
                 if let Err(error) = self.unmount(&table, obstacle, true) {
                     self.log.line(&error.to_string());
                 }
@@ -116,6 +123,14 @@ impl<'a> Release<'a> {
         disks.try_for_each(|disk| self.release_disk(disk))?;
         let mut groups = self.holdings.volume_groups.iter().rev();
         groups.try_for_each(|group| self.deactivate(group))
+    }
+
+    /// What the halt script has logged.
+    fn logged(&self) -> Logged {
+        let read = |file: std::fs::File| {
+            Logged::since(format!("/proc/self/fd/{}", file.as_raw_fd()).as_ref(), self.log_length)
+        };
+        self.log.output().map(read).unwrap_or_default()
     }
 
     /// The claim of this package, unless another one has one that is as strong.
@@ -174,6 +189,7 @@ impl<'a> Release<'a> {
         below
             .into_iter()
             .try_for_each(|below| self.unmount(table, below, force))?;
+        let mut users = Users::new(point, self.log);
         for round in 0.. {
             if !mounts::table().contains(mount) {
                 break;
@@ -188,12 +204,7 @@ impl<'a> Release<'a> {
                 let (device, point) = (mount.source.clone(), point.to_string());
                 return Err(ReleaseError::Mounted { device, point, why });
             }
-            for pid in mounts::users(point) {
-                let process = mounts::describe(pid);
-                self.log.line(&format!("Killing process {process}, which uses {point}"));
-                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-            }
-            std::thread::sleep(KILL_PAUSE);
+            users.kill();
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::applied::AppliedError;
-use crate::control::ControlError;
+use crate::control::{ControlError, DiskConflict};
 use crate::files::Problem;
 use crate::model::Pos;
 use crate::node::MemberError;
@@ -30,6 +30,9 @@ pub enum ProposalError {
     /// What the nodes have does not fit; at least one sentence.
     #[error("{}", .0.join("\n"))]
     Nodes(Vec<String>),
+    /// The change could destroy the data on a disk; at least one conflict.
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    Disks(Vec<DiskConflict>),
     /// What a node says about a place in a file.
     #[error("{}{error}", pos.as_ref().map(|pos| format!("{pos}: ")).unwrap_or_default())]
     Node {
@@ -81,6 +84,7 @@ impl ProposalError {
         match self {
             ProposalError::NotConfigured => Some("apply a cluster file first: 'cmapplyconf -C FILE'".to_string()),
             ProposalError::Node { error, .. } => error.hint(),
+            ProposalError::Disks(conflicts) => conflicts.first().map(|conflict| conflict.hint.clone()),
             ProposalError::ChangedMeanwhile(_) => {
                 Some("check the current configuration with 'cmgetconf', and try again".to_string())
             }

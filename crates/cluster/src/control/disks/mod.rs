@@ -1,0 +1,265 @@
+//! A disk belongs to one package: asks the nodes what the packages' disks are and who uses them, and refuses what could damage one.
+
+mod rules;
+
+use super::apply::Change;
+use super::{ClusterNodes, Progress, ProposalError};
+use crate::configuration::Configuration;
+use crate::model::{ClusterConfig, PackageConfig, PackageType};
+use crate::node::protocol::{Reply, Request};
+use crate::node::{Member, MemberError, connect, root_ssh, this_node};
+use crate::package::disks::{Name, Source, Storage, StorageNames, Use};
+use dsau_base::sys::Paths;
+use rules::{Claim, Owner, Survey};
+
+pub use rules::DiskConflict;
+
+/// Somebody who has disks, and the nodes that have to resolve their names.
+struct Claimant<'a> {
+    owner: Owner,
+    source: Source,
+    nodes: Vec<&'a str>,
+    /// It is part of the configuration in force, and not of the proposed one.
+    is_applied: bool,
+}
+
+impl<'a> Claimant<'a> {
+    fn package(cluster: &'a ClusterConfig, package: &'a PackageConfig, is_applied: bool) -> Self {
+        Claimant {
+            owner: Owner::Package {
+                name: package.name.to_string(),
+                moves: package.kind == PackageType::Failover,
+            },
+            source: Source::of(package),
+            nodes: package.nodes_in(cluster),
+            is_applied,
+        }
+    }
+
+    /// All packages and the lock LUN.
+    fn all(configuration: &'a Configuration, is_applied: bool) -> Vec<Self> {
+        let Configuration { cluster, packages } = configuration;
+        let locks = cluster.nodes.iter().filter_map(|node| {
+            let device = node.lock_lun.as_ref()?.to_string_lossy().into_owned();
+            Some(Claimant {
+                owner: Owner::Lock,
+                source: named(vec![Name::Device(device)]),
+                nodes: vec![node.name.as_str()],
+                is_applied,
+            })
+        });
+        let packages = packages
+            .iter()
+            .map(|package| Claimant::package(cluster, package, is_applied));
+        packages.chain(locks).collect()
+    }
+}
+
+fn named(names: Vec<Name>) -> Source {
+    Source::Names(StorageNames {
+        names,
+        ..StorageNames::default()
+    })
+}
+
+/// What a node has said about the storage of a claimant.
+struct Answer<'a> {
+    node: &'a str,
+    claimant: &'a Claimant<'a>,
+    storage: Storage,
+}
+
+/// A node of an earlier version gives no answer.
+fn ask(member: &Member, request: &Request) -> Result<Option<Reply>, MemberError> {
+    match member.ask(request) {
+        Err(error) if error.is_unknown_request() => Ok(None),
+        reply => reply.map(Some),
+    }
+}
+
+fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result<Vec<Answer<'a>>, MemberError> {
+    let own = |member: &Member| -> Vec<&Claimant<'_>> {
+        let has_storage = |claimant: &&Claimant<'_>| claimant.source != named(Vec::new());
+        let is_here = |claimant: &&Claimant<'_>| claimant.nodes.contains(&member.name.as_str());
+        claimants.iter().filter(has_storage).filter(is_here).collect()
+    };
+    let replies = nodes.for_each(|member| {
+        let sources: Vec<Source> = own(member).iter().map(|claimant| claimant.source.clone()).collect();
+        if sources.is_empty() {
+            Ok(None)
+        } else {
+            ask(member, &Request::Storage { sources })
+        }
+    });
+    let mut answers = Vec::new();
+    for (member, reply) in nodes.members.iter().zip(replies) {
+        if let Some(Reply::Storage { storage }) = reply? {
+            let node = member.name.as_str();
+            let pairs = own(member).into_iter().zip(storage);
+            answers.extend(pairs.map(|(claimant, storage)| Answer {
+                node,
+                claimant,
+                storage,
+            }));
+        }
+    }
+    Ok(answers)
+}
+
+/// The claims in the answers and, if a package has a disk, the uses on all nodes.
+fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> Result<Survey, MemberError> {
+    let mut survey = Survey::default();
+    for Answer {
+        node,
+        claimant,
+        storage,
+    } in answers
+    {
+        let claims = if claimant.is_applied {
+            &mut survey.applied
+        } else {
+            &mut survey.claims
+        };
+        claims.extend(storage.volumes.iter().cloned().map(|(name, volume)| Claim {
+            owner: claimant.owner.clone(),
+            node: node.to_string(),
+            name,
+            volume,
+        }));
+    }
+    if survey.claims.iter().all(|claim| claim.owner == Owner::Lock) {
+        return Ok(survey);
+    }
+    for (member, reply) in nodes
+        .members
+        .iter()
+        .zip(nodes.for_each(|member| ask(member, &Request::DiskUses)))
+    {
+        let node = &member.name;
+        match reply? {
+            Some(Reply::DiskUses { uses, packages }) => {
+                survey
+                    .uses
+                    .extend(uses.into_iter().map(|used: Use| (node.clone(), used)));
+                survey
+                    .running
+                    .extend(packages.into_iter().map(|package| (node.clone(), package)));
+            }
+            _ => warn(&format!(
+                "node {node} has an older version of dsau, so its disks are not checked"
+            )),
+        }
+    }
+    Ok(survey)
+}
+
+/// Refuses the conflicts that a change brings about, and warns of those that exist already. Returns what nodes lack for the storage
+/// of the packages that the change concerns on them.
+pub(super) fn check_change(
+    nodes: &ClusterNodes,
+    change: &Change,
+    is_concerned: impl Fn(&PackageConfig, &str) -> bool,
+    warn: Progress<'_>,
+) -> Result<Vec<String>, ProposalError> {
+    let after = &change.after.1;
+    let mut claimants = Claimant::all(after, false);
+    claimants.extend(change.before.iter().flat_map(|(_, before)| Claimant::all(before, true)));
+    let answers = resolve(nodes, &claimants)?;
+    let mut survey = survey(nodes, &answers, warn)?;
+    survey.uses.retain(|(node, _)| after.cluster.node(node).is_some());
+    survey.added = change.added().into_iter().map(String::from).collect();
+    let (new, known): (Vec<_>, Vec<_>) = survey.conflicts().into_iter().partition(|conflict| conflict.is_new);
+    if !new.is_empty() {
+        return Err(ProposalError::Disks(new));
+    }
+    known
+        .iter()
+        .for_each(|conflict| warn(&format!("{conflict}; {}", conflict.hint)));
+    let mut lacking = Vec::new();
+    for Answer {
+        node,
+        claimant,
+        storage,
+    } in answers.iter().filter(|answer| !answer.claimant.is_applied)
+    {
+        let package = claimant.owner.package().and_then(|name| after.package(name));
+        let Some(package) = package.filter(|package| is_concerned(package, node)) else {
+            continue;
+        };
+        let name = &package.name;
+        lacking.extend(
+            storage
+                .missing
+                .iter()
+                .map(|what| format!("package {name}: node {node}: {what}")),
+        );
+        if !storage.computed.is_empty() {
+            let settings = storage.computed.join(", ");
+            warn(&format!(
+                "package {name}: node {node}: the control script computes {settings}, so that storage is not checked"
+            ));
+        }
+    }
+    Ok(lacking)
+}
+
+/// The nodes among these that answer.
+fn reachable(cluster: &ClusterConfig, is_wanted: impl Fn(&str) -> bool, paths: &Paths) -> ClusterNodes {
+    let nodes = cluster.nodes.iter().filter(|node| is_wanted(&node.name));
+    let targets = nodes.map(|node| (node.name.as_str(), node.ips()));
+    let mut nodes = ClusterNodes {
+        name: cluster.name.to_string(),
+        members: connect(targets, &this_node(), &root_ssh(), paths).0,
+    };
+    let mut answered = nodes.ask_all(&Request::Probe).into_iter();
+    nodes
+        .members
+        .retain(|_| answered.next().is_some_and(|reply| reply.is_ok()));
+    nodes
+}
+
+/// Checks the storage of a failover package that is not applied yet, before it is mounted to be filled.
+pub fn check_new_storage(
+    configuration: &Configuration,
+    package: &str,
+    names: Vec<Name>,
+    paths: &Paths,
+) -> Result<Vec<DiskConflict>, MemberError> {
+    let mut claimants = Claimant::all(configuration, false);
+    claimants.extend(Claimant::all(configuration, true));
+    claimants.push(Claimant {
+        owner: Owner::Package {
+            name: package.to_string(),
+            moves: true,
+        },
+        source: named(names),
+        nodes: configuration
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| node.name.as_str())
+            .collect(),
+        is_applied: false,
+    });
+    let nodes = reachable(&configuration.cluster, |_| true, paths);
+    let mut conflicts = survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.conflicts();
+    conflicts.retain(|conflict| conflict.is_new);
+    Ok(conflicts)
+}
+
+/// The use of a disk that keeps a package from starting on a node. `is_up`: the nodes to ask.
+pub fn start_conflict(
+    cluster: &ClusterConfig,
+    package: &PackageConfig,
+    node: &str,
+    is_up: impl Fn(&str) -> bool,
+    paths: &Paths,
+) -> Result<Option<DiskConflict>, MemberError> {
+    let mut claimant = Claimant::package(cluster, package, false);
+    if claimant.source == named(Vec::new()) {
+        return Ok(None);
+    }
+    claimant.nodes.retain(|other| *other == node);
+    let (nodes, claimants) = (reachable(cluster, is_up, paths), [claimant]);
+    Ok(survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.start_conflict())
+}

@@ -1,0 +1,110 @@
+//! When two names, on one node or on two, stand for the same storage.
+
+use serde::{Deserialize, Serialize};
+
+/// What is known of one device, volume group or DRBD resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// The node and its device number: `n1/8:16`.
+    pub number: Option<String>,
+    /// What outlasts its content and is unique in the world: a WWID, or the UUID of a volume group. Also the name of a DRBD resource.
+    pub fixed: Option<String>,
+    /// The UUID of its file system, physical volume, partition or partition table; empty if it can be read and has none.
+    pub content: Option<String>,
+    /// Its name in a package, or in LVM. It decides only if nothing else does.
+    pub name: Option<String>,
+}
+
+fn equal<T: PartialEq>(one: &Option<T>, other: &Option<T>) -> Option<bool> {
+    Some(one.as_ref()? == other.as_ref()?)
+}
+
+impl Identity {
+    /// None if both are blank, or one is unknown.
+    fn has_content_of(&self, other: &Identity) -> Option<bool> {
+        equal(&self.content, &other.content).filter(|same| !same || self.content.as_deref() != Some(""))
+    }
+
+    /// A snapshot has the content of its origin, and is another device.
+    fn is(&self, other: &Identity) -> bool {
+        let evidence = equal(&self.fixed, &other.fixed).or(self.has_content_of(other));
+        equal(&self.number, &other.number) == Some(true) || evidence.or(equal(&self.name, &other.name)) == Some(true)
+    }
+}
+
+/// Storage with all that it consists of.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Volume {
+    /// Itself.
+    pub identity: Identity,
+    /// What it takes up entirely: the physical volumes of a group, the devices of a DRBD resource.
+    pub parts: Vec<Identity>,
+    /// What it is built on, and may share with others: the disk of a partition, the group of a logical volume.
+    pub below: Vec<Identity>,
+}
+
+impl Volume {
+    fn whole(&self) -> impl Iterator<Item = &Identity> {
+        [&self.identity].into_iter().chain(&self.parts)
+    }
+
+    /// Records that it is built on another one.
+    pub(super) fn rest_on(&mut self, lower: Volume) {
+        self.below.push(lower.identity);
+        self.below.extend(lower.parts);
+        self.below.extend(lower.below);
+    }
+
+    /// Whether writing to one can damage the other. Two partitions of a disk do not overlap.
+    pub fn overlaps(&self, other: &Volume) -> bool {
+        let covers = |one: &Volume, other: &Volume| {
+            let mut theirs = other.whole().chain(&other.below);
+            theirs.any(|theirs| one.whole().any(|own| own.is(theirs)))
+        };
+        covers(self, other) || covers(other, self)
+    }
+
+    /// Whether it is known to have other data. The copies of a disk that a storage array replicates have the same.
+    pub fn differs_from(&self, other: &Volume) -> bool {
+        let (one, other) = (&self.identity, &other.identity);
+        let fixed = equal(&one.fixed, &other.fixed);
+        fixed != Some(true) && one.has_content_of(other).or(fixed) == Some(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `-` stands for an unknown value.
+    fn disk(number: &str, fixed: &str, content: &str) -> Volume {
+        let known = |value: &str| (value != "-").then(|| value.to_string());
+        Volume {
+            identity: Identity {
+                number: known(number),
+                fixed: known(fixed),
+                content: known(content),
+                name: None,
+            },
+            ..Volume::default()
+        }
+    }
+
+    #[test]
+    fn strongest_evidence_decides() {
+        for (one, other, overlaps, differs) in [
+            (disk("n1/8:0", "-", ""), disk("n1/8:0", "-", ""), true, false),
+            (disk("n1/8:0", "-", ""), disk("n2/8:0", "-", ""), false, false),
+            (disk("n1/8:0", "-", "a"), disk("n2/8:16", "x", "a"), true, false),
+            (disk("n1/8:0", "-", "a"), disk("n2/8:0", "-", "b"), false, true),
+            (disk("n1/8:0", "-", "a"), disk("n2/8:0", "-", ""), false, true),
+            (disk("n1/8:0", "-", "a"), disk("-", "-", "-"), false, false),
+            (disk("n1/8:0", "x", "a"), disk("n2/8:0", "x", "stale"), true, false),
+            (disk("n1/8:0", "x", "a"), disk("n2/8:0", "copy", "a"), false, false),
+            (disk("n1/8:0", "x", ""), disk("n2/8:0", "y", ""), false, true),
+        ] {
+            let found = (one.overlaps(&other), one.differs_from(&other));
+            assert_eq!(found, (overlaps, differs), "{one:?} {other:?}");
+        }
+    }
+}

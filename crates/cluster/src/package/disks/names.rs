@@ -1,0 +1,323 @@
+//! The names of the storage of a package: from its modules, or from the text of its control script.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::files;
+use crate::model::Modules;
+use crate::package::evidence::read_from;
+
+/// How many files a script may include, directly or not.
+const MAX_INCLUDES: usize = 16;
+
+/// Storage as a package names it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Name {
+    /// The first argument of mount(8).
+    Device(String),
+    /// A volume group without `/dev/`, or `drbd:NAME`.
+    Group(String),
+}
+
+impl Name {
+    /// A volume group as control scripts write it.
+    pub fn group(name: &str) -> Name {
+        Name::Group(name.trim_start_matches("/dev/").trim_end_matches('/').to_string())
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Name::Device(name) => write!(f, "the device {name}"),
+            Name::Group(name) => match name.strip_prefix("drbd:") {
+                Some(resource) => write!(f, "the DRBD resource {resource}"),
+                None => write!(f, "the volume group {name}"),
+            },
+        }
+    }
+}
+
+/// All that a package says about its storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageNames {
+    /// Volume groups and what is mounted.
+    pub names: Vec<Name>,
+    /// The types of the file systems.
+    pub types: Vec<String>,
+    /// Settings of a script whose values are known only when it runs.
+    pub computed: Vec<String>,
+}
+
+impl StorageNames {
+    pub(super) fn of_modules(modules: &Modules) -> StorageNames {
+        let groups = modules.volume_groups.iter().map(|name| Name::group(name));
+        let devices = modules.file_systems.iter().map(|fs| Name::Device(fs.source()));
+        let types = modules.file_systems.iter().map(|fs| fs.kind.clone());
+        StorageNames {
+            names: groups.chain(devices).collect(),
+            types: types.filter(|kind| !kind.is_empty()).collect(),
+            computed: Vec::new(),
+        }
+    }
+
+    /// The values of `VG`, `LV` and `FS_TYPE` in a script and the files that it includes. The script is read, never run.
+    pub(super) fn of_script(package: &str, script: &Path) -> StorageNames {
+        let mut reader = Reader {
+            package,
+            script,
+            variables: BTreeMap::new(),
+            includes: 0,
+        };
+        reader.read(script);
+        let mut found = StorageNames::default();
+        for ((variable, index), value) in reader.variables {
+            match (variable.as_str(), value) {
+                ("VG" | "LV", None) => found.computed.push(format!("{variable}[{index}]")),
+                (_, Some(value)) if value.is_empty() => {}
+                ("VG", Some(value)) => found.names.push(Name::group(&value)),
+                ("LV", Some(value)) => found.names.push(Name::Device(value)),
+                ("FS_TYPE", Some(value)) => found.types.push(value),
+                _ => {}
+            }
+        }
+        found
+    }
+}
+
+/// Follows the assignments of a shell script.
+struct Reader<'a> {
+    package: &'a str,
+    script: &'a Path,
+    /// By name and index. None: the value depends on a command or a condition.
+    variables: BTreeMap<(String, String), Option<String>>,
+    includes: usize,
+}
+
+impl Reader<'_> {
+    fn read(&mut self, file: &Path) {
+        let mut depth = 0_usize;
+        for command in commands(&read_from(file, 0)) {
+            let mut words = command.iter().map(String::as_str).peekable();
+            let mut is_declaration = false;
+            while let Some(word) = words.next() {
+                match word {
+                    "if" | "while" | "until" | "{" => depth += 1,
+                    "case" | "for" => {
+                        depth += 1;
+                        break;
+                    }
+                    "fi" | "done" | "esac" | "}" => depth = depth.saturating_sub(1),
+                    "function" => drop(words.next()),
+                    "then" | "else" | "do" => {}
+                    "export" | "typeset" | "declare" | "readonly" => is_declaration = true,
+                    "." | "source" => {
+                        words.next().into_iter().for_each(|name| self.include(name));
+                        break;
+                    }
+                    _ if self.assign(word, depth > 0) || is_declaration => {}
+                    // The name of a function, or a pattern of `case`.
+                    _ if word.ends_with(')') || words.peek() == Some(&"()") => {}
+                    _ => break,
+                }
+            }
+        }
+    }
+
+    /// A path that is computed, as with `dirname`, is looked for beside the script.
+    fn include(&mut self, word: &str) {
+        let last = word.rsplit('/').next().unwrap_or_default().trim_matches('"');
+        let path = self.expand(word).or_else(|| self.expand(last));
+        if let Some(path) = path.filter(|_| self.includes < MAX_INCLUDES) {
+            self.includes += 1;
+            self.read(&self.script.with_file_name("").join(path));
+        }
+    }
+
+    /// False if the word is not an assignment.
+    fn assign(&mut self, word: &str, is_conditional: bool) -> bool {
+        let Some((target, value)) = word.split_once('=') else {
+            return false;
+        };
+        let (name, index) = element(target.trim_end_matches('+'));
+        if name.is_empty() || !name.chars().all(is_in_name) {
+            return false;
+        }
+        let values = match value.strip_prefix('(').and_then(|list| list.strip_suffix(')')) {
+            Some(list) => {
+                let known = self.variables.keys().filter(|(known, _)| known == name).count();
+                let first = if target.ends_with('+') { known } else { 0 };
+                let item =
+                    |(at, item): (usize, &String)| match item.strip_prefix('[').and_then(|it| it.split_once("]=")) {
+                        Some((index, item)) => (index.to_string(), self.expand(item)),
+                        None => ((first + at).to_string(), self.expand(item)),
+                    };
+                commands(list).concat().iter().enumerate().map(item).collect()
+            }
+            None => {
+                // An index that is computed is some other one each time.
+                let is_number = index.parse::<usize>().is_ok();
+                let index = if is_number {
+                    index.to_string()
+                } else {
+                    format!("{index}#{}", self.variables.len())
+                };
+                vec![(index, self.expand(value))]
+            }
+        };
+        for (index, value) in values {
+            self.variables
+                .insert((name.to_string(), index), value.filter(|_| !is_conditional));
+        }
+        true
+    }
+
+    /// A word without its quotes, and with the values of its variables.
+    fn expand(&self, mut word: &str) -> Option<String> {
+        let (mut text, mut is_quoted) = (String::new(), false);
+        while let Some(c) = word.chars().next() {
+            word = &word[c.len_utf8()..];
+            match c {
+                '"' => is_quoted = !is_quoted,
+                '\'' if !is_quoted => {
+                    let (literal, rest) = word.split_once('\'')?;
+                    text.push_str(literal);
+                    word = rest;
+                }
+                '\\' => {
+                    let mut rest = word.chars();
+                    text.extend(rest.next());
+                    word = rest.as_str();
+                }
+                '`' => return None,
+                '$' => {
+                    let (variable, rest) = match word.strip_prefix('{') {
+                        Some(braced) => braced.split_once('}')?,
+                        None => word.split_at(word.find(|c| !is_in_name(c)).unwrap_or(word.len())),
+                    };
+                    text.push_str(&self.value(variable)?);
+                    word = rest;
+                }
+                c => text.push(c),
+            }
+        }
+        Some(text)
+    }
+
+    fn value(&self, variable: &str) -> Option<String> {
+        let (name, index) = element(variable);
+        match self.variables.get(&(name.to_string(), index.to_string())) {
+            Some(value) => value.clone(),
+            None if name == "0" => Some(self.script.to_string_lossy().into_owned()),
+            None => Some(files::expand(&format!("${{{variable}}}"), self.package)).filter(|it| !it.starts_with('$')),
+        }
+    }
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+/// The name and index of `LV[1]`, or of `LV`.
+fn element(variable: &str) -> (&str, &str) {
+    let indexed = variable.strip_suffix(']').and_then(|rest| rest.split_once('['));
+    indexed.unwrap_or((variable, "0"))
+}
+
+/// The words of each command, with their quotes and without comments.
+fn commands(text: &str) -> Vec<Vec<String>> {
+    let (mut commands, mut words, mut word) = (Vec::new(), Vec::new(), String::new());
+    // What closes the quotes and brackets that are open.
+    let mut open: Vec<char> = Vec::new();
+    let mut chars = text.chars().chain(['\n']).peekable();
+    while let Some(c) = chars.next() {
+        let inner = open.last().copied();
+        let is_quoted = matches!(inner, Some('"' | '\'' | '`'));
+        match c {
+            _ if inner == Some(c) => drop(open.pop()),
+            _ if inner == Some('\'') => {}
+            '\\' => {
+                word.extend(chars.next().filter(|c| *c != '\n').into_iter().flat_map(|c| ['\\', c]));
+                continue;
+            }
+            '#' if !is_quoted && word.chars().next_back().is_none_or(char::is_whitespace) => {
+                while chars.next_if(|c| *c != '\n').is_some() {}
+                continue;
+            }
+            '"' | '`' => open.push(c),
+            '\'' if !is_quoted => open.push(c),
+            '(' if !is_quoted || word.ends_with('$') => open.push(')'),
+            '{' if word.ends_with('$') => open.push('}'),
+            _ if inner.is_none() && (c.is_whitespace() || ";&|".contains(c)) => {
+                words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty()));
+                if c != ' ' && c != '\t' && !words.is_empty() {
+                    commands.push(std::mem::take(&mut words));
+                }
+                continue;
+            }
+            _ => {}
+        }
+        word.push(c);
+    }
+    commands
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The names, and then the computed settings.
+    fn read(script: &str) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("run"), script).unwrap();
+        std::fs::write(dir.path().join("vars"), "LV[7]=/dev/included\n. $0\n").unwrap();
+        let found = StorageNames::of_script("web", &dir.path().join("run"));
+        let names = found
+            .names
+            .into_iter()
+            .map(|(Name::Device(name) | Name::Group(name))| name);
+        names.chain(found.computed).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn settings_are_read_without_running_them() {
+        for (script, names) in [
+            (
+                "#LV[0]=/dev/a\n  LV[1]=\"/dev/b\"; FS[1]=/b # it's LV[2]=/dev/c\nVG[0]=/dev/vg",
+                "/dev/b vg",
+            ),
+            ("LV[0]=/dev/old\nFS[0]=/a LV[0]='LABEL=a b' VG[0]=\"\"", "LABEL=a b"),
+            (
+                "G=vg_$SG_PACKAGE\nexport VG[0]=$G\nLV[0]=/dev/${VG[0]}/lv",
+                "/dev/vg_web/lv vg_web",
+            ),
+            (
+                "declare -a LV=(/dev/a # one\n \"/dev/b\")\nLV+=(/dev/c)",
+                "/dev/a /dev/b /dev/c",
+            ),
+            ("LV[i++]=/dev/a\nLV[i++]=/dev/b\necho LV[0]=/dev/c", "/dev/a /dev/b"),
+            (
+                "LV[0]=$(findfs LABEL=a); LV[1]=`x`; LV[2]=$UNSET; LV[3]=/dev/d",
+                "/dev/d LV[0] LV[1] LV[2]",
+            ),
+            (
+                "case $1 in\na) LV[0]=/dev/a ;;\nesac\nf() { :; }\nLV[1]=/dev/b",
+                "/dev/b LV[0]",
+            ),
+            ("[ -r x ] && . \"$(dirname \"$0\")/vars\"", "/dev/included"),
+        ] {
+            assert_eq!(read(script), names, "{script}");
+        }
+    }
+
+    #[test]
+    fn template_hides_no_setting() {
+        let template = files::control_script();
+        assert_eq!(read(&template), "");
+        assert_eq!(read(&format!("{template}LV[0]=/dev/last\n")), "/dev/last");
+    }
+}

@@ -1,0 +1,372 @@
+//! Finds out what a name stands for on this node: from sysfs, blkid(8), LVM and DRBD. Nothing is activated or written.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Read;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{major, minor};
+
+use super::{Name, StorageNames, Volume};
+use crate::node::this_node;
+use crate::package::tool;
+use dsau_base::sys::Paths;
+
+/// The ways to name a device by its content or its partition.
+const TAGS: [&str; 4] = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="];
+/// The major number of DRBD's devices.
+const DRBD: &str = "147:";
+
+/// A physical volume of LVM.
+struct Member {
+    group: String,
+    /// That of the group.
+    uuid: String,
+    device: String,
+}
+
+/// A volume of a DRBD resource.
+struct Replica {
+    resource: String,
+    index: usize,
+    device: String,
+    backing: String,
+}
+
+/// One look at the node. Each tool is asked once.
+pub(super) struct Probe<'a> {
+    paths: &'a Paths,
+    node: String,
+    members: OnceCell<Option<Vec<Member>>>,
+    replicas: OnceCell<Vec<Replica>>,
+    /// By device number. An entry exists while it is being filled in, which ends a cycle.
+    devices: RefCell<BTreeMap<String, Volume>>,
+}
+
+/// `8:16`, if the path is that of a block device.
+pub(super) fn number_of(path: &Path) -> Option<String> {
+    let file = fs::metadata(path).ok()?;
+    let number = || format!("{}:{}", major(file.rdev()), minor(file.rdev()));
+    file.file_type().is_block_device().then(number)
+}
+
+fn attribute(dir: &Path, name: &str) -> Option<String> {
+    Some(fs::read_to_string(dir.join(name)).ok()?.trim().to_string())
+}
+
+/// The group and the volume in a name of the device mapper, which doubles their own hyphens.
+fn split_mapped(name: &str) -> Option<(String, String)> {
+    let name = name.replace("--", "/");
+    let (group, volume) = name.split_once('-')?;
+    Some((group.replace('/', "-"), volume.replace('/', "-")))
+}
+
+/// See [`super::Identity::content`].
+fn content(device: &Path) -> Option<String> {
+    let Ok(output) = tool::run(&["blkid", "-p", "-o", "export", "--", device.to_str()?]) else {
+        // blkid has one status for a blank device and for one that it cannot read.
+        let mut start = vec![0; 128 << 10];
+        fs::File::open(device).ok()?.read_exact(&mut start).ok()?;
+        return start.iter().all(|byte| *byte == 0).then(String::new);
+    };
+    let value = |key: &str| output.lines().find_map(|line| line.strip_prefix(key));
+    let uuid = ["UUID=", "PTUUID=", "PART_ENTRY_UUID="].into_iter().find_map(value);
+    uuid.map(str::to_lowercase)
+}
+
+impl<'a> Probe<'a> {
+    pub fn new(paths: &'a Paths) -> Probe<'a> {
+        Probe {
+            paths,
+            node: this_node(),
+            members: OnceCell::new(),
+            replicas: OnceCell::new(),
+            devices: RefCell::default(),
+        }
+    }
+
+    /// What the names stand for. Directories and network file systems are left out.
+    pub fn volumes(&self, storage: &StorageNames) -> Vec<(Name, Volume)> {
+        let volume = |name: &Name| {
+            let volume = match name {
+                Name::Device(device) => {
+                    let mut volume = self.named(device)?;
+                    volume.identity.name.get_or_insert_with(|| device.clone());
+                    volume
+                }
+                Name::Group(group) => match group.strip_prefix("drbd:") {
+                    Some(resource) => self.resource(resource),
+                    None => self.group(group),
+                },
+            };
+            Some((name.clone(), volume))
+        };
+        storage.names.iter().filter_map(volume).collect()
+    }
+
+    /// The first argument of mount(8); none if it is not a disk. Of one that is absent, only its name is known.
+    pub fn named(&self, name: &str) -> Option<Volume> {
+        if let Some(tag) = TAGS.iter().find(|tag| name.starts_with(**tag)) {
+            let found = tool::run(&["findfs", name]).ok();
+            return found.and_then(|path| self.present(Path::new(&path))).or_else(|| {
+                let mut absent = Volume::default();
+                absent.identity.content = (*tag == "UUID=").then(|| name[tag.len()..].trim_matches('"').to_lowercase());
+                Some(absent)
+            });
+        }
+        let path = Path::new(name);
+        if !path.is_absolute() || name.starts_with("//") || path.is_dir() {
+            return None;
+        }
+        self.present(path).or_else(|| {
+            let parts: Vec<&str> = name.strip_prefix("/dev/")?.split('/').collect();
+            let absent = match parts[..] {
+                ["mapper", mapped] => split_mapped(mapped).map(|(group, volume)| self.logical(&group, &volume)),
+                [group, volume] => Some(self.logical(group, volume)),
+                [first, ..] if first.starts_with("drbd") => self.replica(|device| device == name),
+                _ => None,
+            };
+            Some(absent.unwrap_or_default())
+        })
+    }
+
+    /// A block device or an image file.
+    fn present(&self, path: &Path) -> Option<Volume> {
+        if let Some(number) = number_of(path) {
+            return Some(self.device(&number, Some(path)));
+        }
+        let file = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
+        let mut image = Volume::default();
+        image.identity.number = Some(format!("{}/{}/{}", self.node, file.dev(), file.ino()));
+        image.identity.content = content(path);
+        Some(image)
+    }
+
+    /// The block device with this number, and all below it.
+    fn device(&self, number: &str, path: Option<&Path>) -> Volume {
+        if let Some(known) = self.devices.borrow().get(number) {
+            return known.clone();
+        }
+        self.devices.borrow_mut().insert(number.to_string(), Volume::default());
+        let dir = self.paths.at("/sys/dev/block").join(number);
+        let mapping = attribute(&dir, "dm/uuid").unwrap_or_default();
+        let stacked = if mapping.starts_with("LVM-") {
+            let names = attribute(&dir, "dm/name").and_then(|name| split_mapped(&name));
+            names.map(|(group, volume)| self.logical(&group, &volume))
+        } else if number.starts_with(DRBD) {
+            self.replica(|device| number_of(Path::new(device)).as_deref() == Some(number))
+        } else {
+            None
+        };
+        let mut volume = stacked.unwrap_or_default();
+        let partition = attribute(&dir, "partition");
+        let slaves = fs::read_dir(dir.join("slaves")).into_iter().flatten().flatten();
+        let lower = slaves
+            .map(|slave| slave.path())
+            .chain(partition.as_ref().map(|_| dir.join("..")));
+        let lower: Vec<Volume> = lower
+            .filter_map(|dir| Some(self.device(&attribute(&dir, "dev")?, None)))
+            .collect();
+        // kpartx(8) maps the partitions of a multipath device as `part1-mpath-...`.
+        let partition = partition.or_else(|| Some(mapping.strip_prefix("part")?.split_once('-')?.0.to_string()));
+        let inherited = lower.first().and_then(|lower| lower.identity.fixed.clone());
+        let fixed = match partition {
+            Some(partition) => inherited.map(|disk| format!("{disk}#{partition}")),
+            None if mapping.starts_with("mpath-") => inherited,
+            // Serial numbers and vendors' identifiers repeat among virtual machines.
+            None => ["wwid", "device/wwid"]
+                .into_iter()
+                .filter_map(|name| attribute(&dir, name))
+                .find(|id| ["naa.", "eui.", "uuid."].iter().any(|kind| id.starts_with(kind))),
+        };
+        let path = path.map(Path::to_path_buf).or_else(|| self.path_of(number));
+        volume.identity.fixed = volume.identity.fixed.or(fixed);
+        volume.identity.number = Some(format!("{}/{number}", self.node));
+        volume.identity.content = path.and_then(|path| content(&path));
+        lower.into_iter().for_each(|lower| volume.rest_on(lower));
+        self.devices.borrow_mut().insert(number.to_string(), volume.clone());
+        volume
+    }
+
+    fn path_of(&self, number: &str) -> Option<PathBuf> {
+        let files = fs::read_dir(self.paths.at("/dev")).ok()?.flatten();
+        files
+            .map(|file| file.path())
+            .find(|path| number_of(path).as_deref() == Some(number))
+    }
+
+    /// The device of a mount, whose source may have been renamed since. Btrfs has numbers of its own.
+    pub fn mounted(&self, number: &str, source: &str) -> Option<Volume> {
+        let source = Path::new(source);
+        let own = source.is_absolute().then(|| number_of(source)).flatten();
+        if number.starts_with("0:") {
+            own.map(|own| self.device(&own, Some(source)))
+        } else {
+            Some(self.device(number, (own.as_deref() == Some(number)).then_some(source)))
+        }
+    }
+
+    /// None if LVM cannot be asked. Groups that other nodes own are included.
+    fn members(&self) -> Option<&[Member]> {
+        let list = || {
+            let columns = "vg_name,vg_uuid,pv_name";
+            let args = [
+                "pvs",
+                "--foreign",
+                "--readonly",
+                "--noheadings",
+                "--separator",
+                "|",
+                "-o",
+                columns,
+            ];
+            let member = |line: &str| match line.trim().split('|').map(String::from).collect::<Vec<_>>().try_into() {
+                Ok::<[String; 3], _>([group, uuid, device]) => Some(Member { group, uuid, device }),
+                Err(_) => None,
+            };
+            Some(tool::run(&args).ok()?.lines().filter_map(member).collect())
+        };
+        self.members.get_or_init(list).as_deref()
+    }
+
+    fn group(&self, name: &str) -> Volume {
+        let mut volume = Volume::default();
+        volume.identity.name = Some(format!("/dev/{name}"));
+        for member in self.members().into_iter().flatten().filter(|it| it.group == name) {
+            volume.identity.fixed = Some(format!("lvm:{}", member.uuid));
+            if let Some(disk) = self.present(Path::new(&member.device)) {
+                volume.parts.push(disk.identity);
+                volume.below.extend(disk.below);
+            }
+        }
+        volume
+    }
+
+    /// A logical volume, active or not.
+    fn logical(&self, group: &str, name: &str) -> Volume {
+        let mut volume = Volume::default();
+        let lower = self.group(group);
+        volume.identity.fixed = lower.identity.fixed.as_ref().map(|group| format!("{group}/{name}"));
+        volume.identity.name = Some(format!("/dev/{group}/{name}"));
+        volume.rest_on(lower);
+        volume
+    }
+
+    fn replicas(&self) -> &[Replica] {
+        self.replicas.get_or_init(|| {
+            let ask = |args: &[&str]| tool::run(&[&["drbdadm"], args].concat()).unwrap_or_default();
+            let mut replicas = Vec::new();
+            for resource in ask(&["sh-resources"]).split_whitespace() {
+                let (devices, backing) = (ask(&["sh-dev", resource]), ask(&["sh-ll-dev", resource]));
+                let is_path = |line: &&str| line.starts_with('/') || *line == "none";
+                let pairs = devices.lines().filter(is_path).zip(backing.lines().filter(is_path));
+                replicas.extend(pairs.enumerate().map(|(index, (device, backing))| Replica {
+                    resource: resource.to_string(),
+                    index,
+                    device: device.to_string(),
+                    backing: backing.to_string(),
+                }));
+            }
+            replicas
+        })
+    }
+
+    /// The DRBD device for whose path this holds, primary or not.
+    fn replica(&self, is_wanted: impl Fn(&str) -> bool) -> Option<Volume> {
+        let replica = self.replicas().iter().find(|replica| is_wanted(&replica.device))?;
+        let mut volume = Volume::default();
+        volume.identity.fixed = Some(format!("drbd:{}/{}", replica.resource, replica.index));
+        let backing = Some(&replica.backing).filter(|backing| !backing.starts_with("/dev/drbd"));
+        if let Some(backing) = backing.and_then(|backing| self.named(backing)) {
+            volume.rest_on(backing);
+        }
+        Some(volume)
+    }
+
+    fn resource(&self, name: &str) -> Volume {
+        let mut volume = Volume::default();
+        volume.identity.fixed = Some(format!("drbd:{name}"));
+        let own = self.replicas().iter().filter(|replica| replica.resource == name);
+        for device in own.filter_map(|replica| self.named(&replica.device)) {
+            volume.parts.push(device.identity);
+            volume.below.extend(device.below);
+        }
+        volume
+    }
+
+    /// Whether LVM answers, and does not know this group.
+    pub fn lacks_group(&self, name: &str) -> bool {
+        self.members()
+            .is_some_and(|members| !members.iter().any(|member| member.group == name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn partitions_and_paths_belong_to_their_disk() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::under(root.path());
+        let add = |name: &str, number: &str, attributes: &[(&str, &str)]| {
+            let dir = paths.at("/sys/devices").join(name);
+            for (file, value) in [("dev", number)].iter().chain(attributes) {
+                fs::create_dir_all(dir.join(file).parent().unwrap()).unwrap();
+                fs::write(dir.join(file), value).unwrap();
+            }
+            fs::create_dir_all(paths.at("/sys/dev/block")).unwrap();
+            symlink(dir, paths.at("/sys/dev/block").join(number)).unwrap();
+        };
+        add("sda", "8:0", &[("device/wwid", "naa.1")]);
+        add("sda/sda1", "8:1", &[("partition", "1")]);
+        add("sda/sda2", "8:2", &[("partition", "2")]);
+        add("sdb", "8:16", &[("device/wwid", "naa.1")]);
+        add("dm-0", "253:0", &[("dm/uuid", "mpath-31"), ("slaves/sdb/dev", "8:16")]);
+        add(
+            "dm-1",
+            "253:1",
+            &[("dm/uuid", "part1-mpath-31"), ("slaves/dm-0/dev", "253:0")],
+        );
+        let probe = Probe::new(&paths);
+        let overlaps = |one, other| probe.device(one, None).overlaps(&probe.device(other, None));
+        assert!(overlaps("8:1", "8:0") && overlaps("8:1", "253:0") && overlaps("8:1", "253:1"));
+        assert!(!overlaps("8:1", "8:2") && !overlaps("8:2", "253:1"));
+    }
+
+    #[test]
+    fn inactive_volumes_belong_to_their_group() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::under(root.path());
+        let disk = root.path().join("disk").to_string_lossy().into_owned();
+        fs::write(&disk, "").unwrap();
+        let probe = Probe::new(&paths);
+        let member = Member {
+            group: "my-vg".into(),
+            uuid: "u".into(),
+            device: disk.clone(),
+        };
+        probe.members.get_or_init(|| Some(vec![member]));
+        let replica = Replica {
+            resource: "r0".into(),
+            index: 0,
+            device: "/dev/drbd999".into(),
+            backing: "/dev/my-vg/b".into(),
+        };
+        probe.replicas.get_or_init(|| vec![replica]);
+        let named = |name: &str| probe.named(name).unwrap();
+        let (volume, group, resource) = (named("/dev/my-vg/a"), probe.group("my-vg"), probe.resource("r0"));
+        for same in [&named("/dev/mapper/my--vg-a"), &group, &named(&disk)] {
+            assert!(volume.overlaps(same), "{same:?}");
+        }
+        for same in [&named("/dev/drbd999"), &group, &named("/dev/my-vg/b")] {
+            assert!(resource.overlaps(same), "{same:?}");
+        }
+        assert!(!volume.overlaps(&named("/dev/my-vg/b")) && !volume.overlaps(&resource));
+        assert_eq!((probe.named("server:/export"), probe.named("/")), (None, None));
+    }
+}

@@ -1,0 +1,78 @@
+//! Ends the processes that keep a file system busy, also if others keep taking their place.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::log::PackageLog;
+use super::mounts;
+use dsau_base::sys::procfs::Stat;
+
+/// How long killed processes may take to end, and the least time of a round that finds none.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// The users of one mount point. The parents that it has suspended continue when it is dropped.
+pub(super) struct Users<'a> {
+    point: &'a str,
+    log: &'a PackageLog,
+    killed: BTreeSet<i32>,
+    suspended: BTreeSet<i32>,
+}
+
+fn parent(pid: &i32) -> Option<i32> {
+    Stat::of(*pid).map(|stat| stat.parent).filter(|parent| *parent > 1)
+}
+
+impl<'a> Users<'a> {
+    pub fn new(point: &'a str, log: &'a PackageLog) -> Users<'a> {
+        Users {
+            point,
+            log,
+            killed: BTreeSet::new(),
+            suspended: BTreeSet::new(),
+        }
+    }
+
+    /// Kills them, and returns as soon as they have ended. The parent of one that has come since the last call is suspended, not
+    /// killed: it does not use the file system itself.
+    pub fn kill(&mut self) {
+        let users = mounts::users(self.point);
+        if users.is_empty() {
+            return std::thread::sleep(PAUSE);
+        }
+        if !self.killed.is_empty() {
+            let ancestors: Vec<i32> = std::iter::successors(Some(Pid::this().as_raw()), parent).collect();
+            let new = users.iter().filter(|pid| !self.killed.contains(pid));
+            for pid in new.filter_map(parent) {
+                if !users.contains(&pid) && !ancestors.contains(&pid) && self.suspended.insert(pid) {
+                    let _ = kill(Pid::from_raw(pid), Signal::SIGSTOP);
+                    let (process, point) = (mounts::describe(pid), self.point);
+                    self.log.line(&format!(
+                        "Suspending process {process} during the unmount: it starts processes that use {point}"
+                    ));
+                }
+            }
+        }
+        for pid in &users {
+            let process = mounts::describe(*pid);
+            self.log
+                .line(&format!("Killing process {process}, which uses {}", self.point));
+            let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
+        }
+        self.killed.extend(&users);
+        let end = Instant::now() + PAUSE;
+        while users.iter().any(|pid| mounts::uses(*pid, self.point)) && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+impl Drop for Users<'_> {
+    fn drop(&mut self) {
+        for pid in &self.suspended {
+            let _ = kill(Pid::from_raw(*pid), Signal::SIGCONT);
+        }
+    }
+}
