@@ -100,6 +100,9 @@ impl Wizard<'_> {
                     node,
                     source: ClientError::Step { why, .. },
                 }) => self.dialog.say(&format!("{node}: {why}."))?,
+                Err(ClusterError::Disk(conflict)) => {
+                    self.dialog.say(&format!("This storage cannot be used: {conflict}."))?
+                }
                 Err(other) => return Err(other.into()),
             }
         }

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 
 use crate::ClientError;
+use dsau_cluster::control::DiskConflict;
+use dsau_cluster::node::MemberError;
 
 /// What keeps the wizard from setting the package up. Nothing is changed then, or it is taken back.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +103,12 @@ pub enum ClusterError {
         /// The message of mount(8) or another program.
         why: String,
     },
+    /// The disk belongs to another package, or is in use.
+    #[error(transparent)]
+    Disk(#[from] DiskConflict),
+    /// A member cannot be asked about its disks.
+    #[error(transparent)]
+    Member(#[from] MemberError),
     /// A choice that a highly available master does not have.
     #[error("{0} is not possible while the package csync exists in the cluster")]
     PackageExists(&'static str),
@@ -154,6 +162,8 @@ impl ClusterError {
             ClusterError::AddressInUse { .. } => "choose an unused address".to_string(),
             ClusterError::OtherAddress { .. } => "correct DNS or /etc/hosts".to_string(),
             ClusterError::Node { node, source } => return source.hint(node),
+            ClusterError::Disk(conflict) => conflict.hint.clone(),
+            ClusterError::Member(error) => return error.hint(),
             ClusterError::NotServed => "see /var/adm/cmcluster/log/csync.log".to_string(),
             _ => return None,
         })

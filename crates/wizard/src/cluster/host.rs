@@ -6,12 +6,17 @@ use std::process::Command;
 
 use ipnetwork::IpNetwork;
 
+use super::membership::PACKAGE;
 use crate::process::run_with_input;
 use crate::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 use crate::{WizardError, local, scripts};
 use dsau_base::sys::Paths;
+use dsau_cluster::configuration::Configuration;
+use dsau_cluster::control::{DiskConflict, check_new_storage};
 use dsau_cluster::engine::{Engine, EngineError, EngineState, LocalRunner};
+use dsau_cluster::node::MemberError;
 use dsau_cluster::package::address;
+use dsau_cluster::package::disks::Name;
 
 /// This node, seen from the wizard.
 pub trait ClusterHost {
@@ -26,6 +31,11 @@ pub trait ClusterHost {
 
     /// Runs a program that mounts a file system or makes its device available.
     fn storage(&self, paths: &Paths, program: &str, args: &[&str]) -> Result<(), WizardError>;
+
+    /// What else claims or uses the storage of the new package, on any member. A system without shared disks has no conflicts.
+    fn disk_conflicts(&self, _paths: &Paths, _names: Vec<Name>) -> Result<Vec<DiskConflict>, MemberError> {
+        Ok(Vec::new())
+    }
 
     /// Runs here what a [`ScriptRunner`] runs on the other members.
     fn script(&self, paths: &Paths, call: &ScriptCall) -> Result<ScriptOutput, RemoteError>;
@@ -51,6 +61,13 @@ impl ClusterHost for SystemClusterHost {
 
     fn storage(&self, paths: &Paths, program: &str, args: &[&str]) -> Result<(), WizardError> {
         local::run(paths, Path::new(program), args)
+    }
+
+    fn disk_conflicts(&self, paths: &Paths, names: Vec<Name>) -> Result<Vec<DiskConflict>, MemberError> {
+        match Configuration::load(paths) {
+            Some(configuration) => check_new_storage(&configuration, PACKAGE, names, paths),
+            None => Ok(Vec::new()),
+        }
     }
 
     fn script(&self, paths: &Paths, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {

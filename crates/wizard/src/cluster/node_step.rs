@@ -4,6 +4,7 @@ use crate::client::{self, ClientStep};
 use crate::fleet::{Fleet, Member};
 use crate::names::ResolvedHost;
 use crate::remote::ScriptRunner;
+use dsau_cluster::package::disks::Name;
 
 use super::error::ClusterError;
 use super::settings::{PackageFiles, PackageSettings};
@@ -26,6 +27,13 @@ impl Storage {
             mount_point: package.mount_point.clone(),
             fs_type: package.fs_type.clone(),
         }
+    }
+
+    /// The volume group and the device, as far as they are known.
+    pub fn names(&self) -> Vec<Name> {
+        let group = (!self.group.is_empty()).then(|| Name::group(&self.group));
+        let device = (!self.device.is_empty()).then(|| Name::Device(self.device.clone()));
+        group.into_iter().chain(device).collect()
     }
 }
 

@@ -96,7 +96,15 @@ impl<'w> Wizard<'w> {
         checked.map_err(|source| ClusterError::node(&cluster.here, source))?;
         let mut nodes = node_step::nodes(self.remote, cluster.others());
         nodes.all(|node| node_step::check(&node.host.name, what, storage));
-        node_step::all_done(&mut nodes)
+        node_step::all_done(&mut nodes)?;
+        // The wizard mounts the disk before cmapplyconf sees it.
+        if ["group", "device", "all"].contains(&what) {
+            let conflicts = self.host.disk_conflicts(self.paths, storage.names())?;
+            if let Some(conflict) = conflicts.into_iter().next() {
+                return Err(conflict.into());
+            }
+        }
+        Ok(())
     }
 
     /// The cluster of this system; `None`: it is in none.
