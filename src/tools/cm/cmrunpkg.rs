@@ -6,7 +6,7 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages, running_on};
+use dsau_cluster::control::{ControlError, Packages, running_on, start_conflict};
 use dsau_cluster::model::{PackageConfig, PackageType};
 use dsau_cluster::node::protocol::Request;
 use dsau_cluster::package::NodeRequest;
@@ -84,6 +84,21 @@ fn check_modules(running: &Packages<'_>, package: &PackageConfig, options: &Opti
     Ok(())
 }
 
+/// Refuses a start while another node uses a disk of the package.
+fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, node: &str) -> Result<(), ControlError> {
+    let state = running.engine.state()?;
+    // A node that is lost may take long to refuse a connection; a halted one may have the disk mounted.
+    let is_up = |name: &str| state.node(name).is_none_or(|node| node.online || !node.expected_up);
+    if let Some(conflict) = start_conflict(running.config, package, node, is_up, &site.paths)? {
+        return Err(ControlError::NotEligible {
+            package: package.name.to_string(),
+            node: node.to_string(),
+            why: format!("{conflict}; {}", conflict.hint),
+        });
+    }
+    Ok(())
+}
+
 /// Starts a package; in maintenance mode, the selected modules, even if others are up already.
 fn run(
     site: &Site,
@@ -92,6 +107,7 @@ fn run(
     node: &str,
     options: &Options,
 ) -> Result<(), ControlError> {
+    check_disks(site, running, package, node)?;
     let partial = options.last_module.is_some() || !options.excluded.is_empty();
     let was_partial = match running.maintenance_mode(package)? {
         Some((only, was_partial)) if only == node && (partial || was_partial) => was_partial,
@@ -131,7 +147,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let predict = || {
         Prediction::of(&site, &member, |_, copy| {
             let run = |package: &&PackageConfig| match choose_nodes(&site, copy, package, &options) {
-                Ok(nodes) => errors(nodes.iter().map(|node| copy.run(package, node))),
+                Ok(nodes) => errors(nodes.iter().map(|node| {
+                    check_disks(&site, &running, package, node)?;
+                    copy.run(package, node)
+                })),
                 Err(error) => vec![error],
             };
             packages.iter().flat_map(run).collect()

@@ -7,7 +7,7 @@ use dsau_cluster::model::ClusterConfig;
 
 #[derive(clap::Args)]
 pub(super) struct DiskProbe {
-    /// Probe no disks other than the lock device; this is the default
+    /// Accepted for compatibility; it has no effect
     #[arg(short = 'k', visible_short_alias = 'K')]
     _skip: bool,
 }

@@ -112,6 +112,17 @@ fn file_system_under_that_of_the_package_stays() {
 }
 
 #[test]
+fn disk_of_another_package_is_refused() {
+    let script = r#"
+        control "mount $disk $R/a" "umount $R/a"
+        $agent start
+        template "LV[0]=UUID=$(blkid -p -o value -s UUID $disk); FS[0]=$R/b"
+        OCF_RESKEY_package=second not $agent start 2>said
+        grep "is in use by package" said; not mountpoint b"#;
+    scenario(&Node::new(), script);
+}
+
+#[test]
 fn address_of_another_package_is_refused() {
     let script = r#"
         template "IP[0]=192.0.2.7; SUBNET[0]=192.0.2.0"

@@ -222,6 +222,7 @@ impl Proposal {
             return Err(error.into());
         }
         modular::check_versions(&nodes, &change, &absent)?;
+        modular::warn_of_unguarded(&change, &absent, warn);
         let mut wrong = Vec::new();
         // A quorum server that is down for a while keeps nobody from changing a package.
         if texts.cluster.is_some() || texts.is_empty() {

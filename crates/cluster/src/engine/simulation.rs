@@ -15,8 +15,8 @@ use super::{Engine, EngineError, EngineTool, Runner, ToolOutput, attributes, pac
 use crate::plan::xml::Element;
 use dsau_base::sys::Paths;
 
-/// More transitions than any command causes.
-const MAX_TRANSITIONS: usize = 8;
+/// More transitions than any command causes. Each link in a chain of dependencies takes one.
+const MAX_TRANSITIONS: usize = 64;
 
 /// What happens to a package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -97,6 +97,37 @@ pub(super) fn validate(
     Ok(lacking)
 }
 
+fn units(package: &PackageConfig) -> Vec<String> {
+    let units = package
+        .services
+        .iter()
+        .filter(|service| service.command == Some(ServiceCommand::Unit));
+    units.map(|service| service.name.to_string()).collect()
+}
+
+/// A node that is down learns of a new unit only when it joins the cluster.
+pub(super) fn warn_of_unguarded(change: &Change, absent: &[String], warn: Progress<'_>) {
+    let applied: Vec<String> = change
+        .before
+        .iter()
+        .flat_map(|(_, before)| &before.packages)
+        .flat_map(units)
+        .collect();
+    let after = &change.after.1;
+    for package in &after.packages {
+        for unit in units(package).iter().filter(|unit| !applied.contains(unit)) {
+            for node in absent
+                .iter()
+                .filter(|node| package.nodes_in(&after.cluster).contains(&node.as_str()))
+            {
+                warn(&format!(
+                    "if the unit {unit} is enabled on {node}, it runs there from the next boot until {node} joins the cluster"
+                ));
+            }
+        }
+    }
+}
+
 /// Refuses a unit whose failure the package would not notice. One that is already applied like this only gets a warning.
 fn check_watchable(
     member: &Member,
@@ -104,13 +135,6 @@ fn check_watchable(
     change: &Change,
     warnings: &mut Vec<String>,
 ) -> Result<(), MemberError> {
-    let units = |package: &PackageConfig| -> Vec<String> {
-        let units = package
-            .services
-            .iter()
-            .filter(|service| service.command == Some(ServiceCommand::Unit));
-        units.map(|service| service.name.to_string()).collect()
-    };
     let applied = change
         .before
         .iter()

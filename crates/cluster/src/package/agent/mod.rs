@@ -197,6 +197,12 @@ impl Agent {
         if self.parameters.modular {
             self.prepare_modules(&log)?;
         }
+        let (package, script) = (&self.parameters.package, &self.parameters.run_script);
+        if let Err(held) = super::disks::check_not_held(&self.paths, package, script) {
+            log.line(&format!("Package start failed: {held}"));
+            self.state.clear()?;
+            return refuse(Status::Generic, held.to_string());
+        }
         let mut record = Record {
             phase: Phase::Starting,
             script: None,
