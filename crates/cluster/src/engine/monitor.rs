@@ -105,6 +105,8 @@ pub struct Fencing {
     pub status: String,
     /// Why it failed, where the fence agent said so.
     pub reason: String,
+    /// No device was used: `stonith_admin --confirm` has declared the node off.
+    pub confirmed: bool,
 }
 
 /// The agent that all packages have.
@@ -184,10 +186,19 @@ impl EngineState {
         })
     }
 
-    /// Whether the latest attempt to fence this node succeeded.
-    pub fn was_fenced(&self, node: &str) -> bool {
+    fn successful_fencing(&self, node: &str) -> Option<&Fencing> {
         let last = self.fencing.iter().find(|fencing| fencing.node == node);
-        last.is_some_and(|last| last.status == "success")
+        last.filter(|last| last.status == "success")
+    }
+
+    /// Whether a device has carried out the latest attempt to fence this node.
+    pub fn was_fenced(&self, node: &str) -> bool {
+        self.successful_fencing(node).is_some_and(|last| !last.confirmed)
+    }
+
+    /// Whether this node was declared off in place of fencing.
+    pub fn was_confirmed_off(&self, node: &str) -> bool {
+        self.successful_fencing(node).is_some_and(|last| last.confirmed)
     }
 
     /// A node attribute.
@@ -350,10 +361,12 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
                     task,
                 });
             }
-            ("fence_history", "fence_event") => state.fencing.push(Fencing {
+            // The action "on" unfences a node.
+            ("fence_history", "fence_event") if attributes.text("action") != "on" => state.fencing.push(Fencing {
                 node: attributes.text("target"),
                 status: attributes.text("status"),
                 reason: attributes.text("exit-reason"),
+                confirmed: attributes.text("delegate") == "a human",
             }),
             _ => {}
         }

@@ -172,6 +172,8 @@ fn node(name: &str, seen: Option<&EngineNode>) -> NodeStatus {
         // Corosync goes on voting on a halted node.
         Some(node) if node.pending && node.standby => ("down", "halted"),
         Some(node) if node.pending => ("up", "starting"),
+        // It has not been seen since the cluster formed.
+        Some(node) if node.unclean && !node.expected_up && !node.online => ("down", "unknown"),
         // It left without saying so: a crash, a power cut or a lost network.
         Some(node) if node.unclean || node.expected_up => ("down", "failed"),
         Some(_) => ("down", "halted"),

@@ -148,6 +148,31 @@ fn fenced_node_is_failed() {
         state("<fence_event action=\"reboot\" target=\"h3\" status=\"success\"/>"),
         "failed"
     );
+    let confirmed = "<fence_event action=\"off\" target=\"h3\" status=\"success\" delegate=\"a human\"/>";
+    assert_eq!(state(confirmed), "halted");
+    let unfenced = "<fence_event action=\"on\" target=\"h3\" status=\"success\"/>";
+    assert_eq!(state(unfenced), "halted");
+    let unseen = with_h3("online=\"false\" unclean=\"true\" expected_up=\"false\"", "");
+    assert_eq!(recorded(&unseen).nodes[2].state, "unknown");
+}
+
+#[test]
+fn only_broken_fence_devices_are_reported() {
+    let is_reported = |task: &str, device: &str| {
+        let xml = format!(
+            "<pacemaker-result><resources><resource id=\"sg-fence-h1-1\" {device}</resource></resources><failures>\
+             <failure op_key=\"sg-fence-h1-1_{task}_0\" node=\"h2\" task=\"{task}\"/></failures></pacemaker-result>"
+        );
+        !troubles(&crate::engine::parse(&xml).unwrap(), &[]).is_empty()
+    };
+    assert!(!is_reported("monitor", "role=\"Started\"><node name=\"h2\"/>"));
+    assert!(!is_reported("start", "role=\"Started\"><node name=\"h3\"/>"));
+    assert!(is_reported("start", "role=\"Started\"><node name=\"h1\"/>"));
+    assert!(is_reported("start", "role=\"Stopped\">"));
+    assert!(is_reported(
+        "monitor",
+        "role=\"Started\" failed=\"true\"><node name=\"h2\"/>"
+    ));
 }
 
 #[test]
@@ -187,6 +212,12 @@ fn what_keeps_packages_down_is_told() {
     let running = include_str!("../engine/recorded/running.xml");
     let maintained = running.replace("maintenance-mode=\"false\"", "maintenance-mode=\"true\"");
     assert!(told(&maintained).starts_with("the cluster is in maintenance mode"));
+    let stopped = running.replace("stop-all-resources=\"false\"", "stop-all-resources=\"true\"");
+    assert!(told(&stopped).starts_with("all packages are kept down: stop-all-resources"));
+    let warning =
+        "<node_attributes><node name=\"h1\"><attribute name=\"sg-warn-A\" value=\"odd\"/></node></node_attributes>";
+    let warned = running.replace("</pacemaker-result>", &format!("{warning}</pacemaker-result>"));
+    assert_eq!(told(&warned), "package A on h1: odd");
     let standby = include_str!("../engine/recorded/standby.xml");
     assert!(told(standby).starts_with("node h2 is in standby: it runs no packages\n"));
 }

@@ -60,6 +60,12 @@ fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
             "end it: 'crm_attribute --name maintenance-mode --delete'",
         ));
     }
+    if state.stops_everything {
+        troubles.push(trouble(
+            "all packages are kept down: stop-all-resources is set in Pacemaker",
+            "unless cmhaltcl is running, end it: 'crm_attribute --name stop-all-resources --update false'",
+        ));
+    }
     let nodes = state.nodes.iter().filter(|node| node.maintenance);
     troubles.extend(nodes.map(|node| {
         let name = &node.name;
@@ -71,12 +77,19 @@ fn whole_cluster(state: &EngineState) -> Vec<Trouble> {
     troubles
 }
 
-/// Where a package has failed, and why.
+/// Where a package has failed, and why, and what its agent warns of.
 fn failures(state: &EngineState, package: &str) -> Vec<Trouble> {
     let blocked = state.instances(package).any(|instance| instance.blocked);
     let mut troubles = Vec::new();
     for node in &state.nodes {
         let node = &node.name;
+        let warning = state.attribute(node, &attributes::warning(package));
+        if let Some(warning) = warning.filter(|warning| !warning.is_empty()) {
+            troubles.push(trouble(
+                format!("package {package} on {node}: {warning}"),
+                "see 'systemd_unit' in cmpkgmodules(5)",
+            ));
+        }
         if let Some(reason) = state.attribute(node, &attributes::failed_modification(package)) {
             troubles.push(trouble(
                 format!("the change to the running package {package} failed on {node}: {reason}"),
@@ -160,6 +173,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             devices.push(&failure.resource);
         }
     }
+    devices.retain(|device| !has_recovered(state, device));
     troubles.extend(devices.into_iter().map(|device| Trouble {
         what: match device[DEVICE.len()..].rsplit_once('-') {
             Some((node, level)) => format!("the fence device of node {node} (FENCE_AGENT {level}) does not work"),
@@ -168,4 +182,16 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
         hint: format!("the reason is in /var/log/pacemaker/pacemaker.log; once fixed, run 'crm_resource --cleanup --resource {device}'"),
     }));
     troubles
+}
+
+/// Whether a fence device with a recorded failure has been started since, which tests it. On the node that it fences it is of no
+/// use, so that counts only if no other node has failed to start it.
+fn has_recovered(state: &EngineState, device: &str) -> bool {
+    let target = device[DEVICE.len()..].rsplit_once('-').map(|(node, _)| node);
+    let mut failures = state.failures.iter().filter(|failure| failure.resource == device);
+    let start_failed = failures.any(|failure| failure.task == "start");
+    state.resource(device).is_some_and(|resource| {
+        let elsewhere = resource.nodes.iter().any(|node| Some(node.as_str()) != target);
+        resource.role == "Started" && !resource.failed && !resource.is_starting() && (elsewhere || !start_failed)
+    })
 }
