@@ -10,6 +10,8 @@ use dsau_base::sys::Paths;
 const MIB: &str = ".1.3.6.1.4.1.8072.9999.9999.1";
 /// The setting in [`SETTINGS`] that lists the receivers.
 const DESTINATIONS: &str = "SNMP_TRAP_DESTINATIONS";
+/// The setting that replaces the default SNMPv3 engine ID.
+const ENGINE_ID: &str = "SNMP_ENGINE_ID";
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 /// Version and credentials come from the snmp.conf(5) in this directory, so that they are not on a command line.
 const CREDENTIALS: &str = "/etc/cmcluster";
@@ -44,6 +46,20 @@ pub(super) fn arguments(cluster: &str, event: &Event) -> Option<Vec<String>> {
     Some(args)
 }
 
+/// The default engine ID of a node, in the text format of RFC 3411 with the enterprise number of Net-SNMP; at most 32 bytes.
+pub(super) fn engine_id(node: &str) -> String {
+    let name: String = node.bytes().take(27).map(|byte| format!("{byte:02x}")).collect();
+    format!("0x80001f8804{name}")
+}
+
+/// snmpEngineBoots and snmpEngineTime for a time in milliseconds. Receivers drop traps in which the pair goes back (RFC 3414,
+/// section 3.2), as the default of snmptrap does after a reboot.
+pub(super) fn engine_clock(time: u64) -> String {
+    const DAY: u64 = 24 * 3600;
+    // snmptrap replaces a time of 0.
+    format!("{},{}", time / 1000 / DAY + 1, time / 1000 % DAY + 1)
+}
+
 /// Sends an event to each destination. It does not wait: resolving a name can take long.
 pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     let log = |text: String| dsau_base::log::notice(c"cmcld", &format!("cannot send an SNMP trap: {text}"));
@@ -51,15 +67,22 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     let Some(args) = arguments(cluster, event).filter(|_| file.exists()) else {
         return;
     };
-    let destinations = match RcFile::load(&file, UnknownLines::Keep) {
-        Ok(settings) => settings.get(DESTINATIONS).map(ToString::to_string).unwrap_or_default(),
+    let settings = match RcFile::load(&file, UnknownLines::Keep) {
+        Ok(settings) => settings,
         Err(error) => return log(error.to_string()),
     };
+    let setting = |name| settings.get(name).map(ToString::to_string).unwrap_or_default();
+    let destinations = setting(DESTINATIONS);
+    let engine = Some(setting(ENGINE_ID)).filter(|id| !id.is_empty());
+    let engine = engine.unwrap_or_else(|| engine_id(&event.origin));
+    let clock = engine_clock(super::store::now());
     let credentials = paths.at(CREDENTIALS);
     for destination in destinations.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {
         let mut command = Command::new("snmptrap");
         if credentials.join("snmp.conf").exists() {
             command.env("SNMPCONFPATH", &credentials);
+            // Versions 1 and 2c ignore these.
+            command.args(["-e", &engine, "-E", &engine, "-Z", &clock]);
         } else {
             command.args(["-v", "2c", "-c", "public"]);
         }
