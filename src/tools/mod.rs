@@ -77,6 +77,7 @@ pub fn run(tool: &'static Tool) -> ExitCode {
 /// Runs a tool, prints its error, and returns its exit status.
 pub fn call(tool: &'static Tool, args: &[OsString]) -> Exit {
     let ended = (tool.main)(args);
+    cm::conclude(matches!(ended, Ok(Exit::Done)));
     let lost = diag::lost_output().filter(|_| ended.is_ok());
     let lost = lost.map(|error| Fail::new(Exit::Failed, "cannot write the output").because(error));
     match lost.map_or(ended, Err) {

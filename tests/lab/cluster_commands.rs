@@ -187,6 +187,7 @@ fn package_runs_after_its_script_is_restored() {
         lab.ok("n2", "mv /root/script /etc/cmcluster/ && cmmodpkg -e -n n2 app");
         lab.ok("n2", "cmrunpkg app && cmhaltpkg app && cmrunpkg -n n1 app");
         lab.ok("n2", "cmmodpkg -e app");
+        in_history(lab, "n3", "halted app n2 - [^ ]*@n2 cmhaltpkg app");
         actions(lab, "n1");
     });
 }
@@ -233,6 +234,7 @@ fn maintenance_mode_ignores_failures() {
         refused(lab, "n2", "cmrunpkg -n n2 web", "maintenance mode on node n1");
         lab.ok("n2", "cmrunpkg -v web && cmmodpkg -m off web && cmmodpkg -e web");
         shows(lab, "n2", "web up running enabled n1");
+        in_history(lab, "n3", "started web n1 n1 [^ ]*@n2 cmrunpkg -v web");
         assert_eq!(actions(lab, "n1").len(), 2);
     });
 }
@@ -279,6 +281,7 @@ fn detached_packages_keep_running() {
         lab.ok("n2", "cmhaltcl -d");
         shows(lab, "n2", "db detached detached enabled n3");
         refused(lab, "n2", "cmruncl -f -n n2 -n n3", "detached on node n1");
+        in_history(lab, "n1", "node_halted - n3 - [^ ]*@n2 cmhaltcl -d");
         lab.ok("n2", "cmruncl");
         shows(lab, "n2", "web up running enabled n1");
         let mut happened = actions(lab, "n1");

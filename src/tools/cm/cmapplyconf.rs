@@ -1,5 +1,7 @@
 //! `cmapplyconf`: puts cluster and package files in force.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 
 use super::preview;
@@ -75,7 +77,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     if !steps.is_empty() {
         let running = proposal.nodes.running().map(|(member, _)| member);
-        super::record(&TOOL, args, &[""; 0], running);
+        let packages: BTreeSet<&String> = steps.iter().map(|step| &step.package).collect();
+        super::record(&TOOL, args, &Vec::from_iter(packages), running);
     }
     let absent = proposal
         .apply(&super::progress_printer(&TOOL, options.verbose))

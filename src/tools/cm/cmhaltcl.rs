@@ -55,7 +55,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         if !options.detach {
             protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
         }
-        super::record(&TOOL, args, &site.node_names(), [member]);
+        let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
+        super::record(&TOOL, args, &names, &nodes.members);
     }
     if options.detach {
         detach_cluster(&nodes, &say)?;

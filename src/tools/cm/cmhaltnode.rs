@@ -72,6 +72,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         } else {
             halt_node(member, options.force, &say)?
         };
+        // A failure on a later node does not undo this halt.
+        super::conclude(true);
         super::print(&format!("cmhaltnode: Node {} successfully halted.", member.name));
         if let Some(warning) = warning {
             stderr_line(&format!("{}: warning: {warning}", TOOL.name));

@@ -129,7 +129,16 @@ fn events(site: &Site) -> Result<Vec<Event>, Fail> {
     };
     let recorder = Recorder::new(&site.paths, &configuration, &site.here);
     match Engine::new(&LocalRunner).state() {
-        Ok(_) => recorder.synchronize(),
+        Ok(_) => {
+            let unreadable = recorder.synchronize();
+            recorder.fetch(&unreadable.iter().map(String::as_str).collect::<Vec<_>>());
+            for node in unreadable {
+                super::warner(&TOOL)(&format!(
+                    "cannot read the events that {node} publishes: causes may be unknown"
+                ));
+                stderr_line("  hint: check that all nodes have the same versions of dsau and Pacemaker");
+            }
+        }
         Err(_) => recorder.fetch(&site.node_names()),
     }
     let events = History::new(&site.paths).read();

@@ -23,6 +23,7 @@ pub mod cmviewcl;
 pub mod package;
 mod preview;
 mod probes;
+mod recording;
 mod view;
 
 use std::ffi::{OsStr, OsString};
@@ -42,10 +43,10 @@ use dsau_cluster::configuration::Configuration;
 use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError, distribute};
 use dsau_cluster::engine::{Engine, EngineState, Runner};
 use dsau_cluster::files::unfenced_nodes;
-use dsau_cluster::history;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
-use dsau_cluster::node::protocol::Request;
 use dsau_cluster::node::{Member, MemberError, connect, missing, root_ssh, this_node};
+pub(super) use recording::conclude;
+use recording::record;
 
 pub static TOOLS: &[&Tool] = &[
     &cmapplyconf::TOOL,
@@ -329,25 +330,6 @@ pub(super) fn audit(tool: &'static Tool, args: &Args) {
         c"dsau",
         &format!("{} calls: {}", login_name(), command_line(tool, args)),
     );
-}
-
-/// Adds the command to the history on these nodes, as the cause of what follows. `targets`: the packages or nodes that it is about.
-pub(super) fn record<'a>(
-    tool: &Tool,
-    args: &Args,
-    targets: &[impl ToString],
-    members: impl IntoIterator<Item = &'a Member>,
-) {
-    let command = history::Command {
-        line: command_line(tool, args).trim_end().to_string(),
-        user: format!("{}@{}", login_name(), this_node()),
-        targets: targets.iter().map(ToString::to_string).collect(),
-    };
-    let request = Request::Record { command };
-    for member in members {
-        // Older versions keep no history.
-        let _ = member.ask(&request);
-    }
 }
 
 /// Tells what is being done when `-v` was given, and on a terminal: some commands take half a minute.

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::configuration::Configuration;
 use crate::control::ClusterView;
 use crate::engine::{Engine, EngineError, EngineState, LocalRunner, attributes};
-use crate::history::Recorder;
+use crate::history::{Observation, Recorder};
 use crate::model::{DependencyLocation, PackageConfig};
 use crate::package::{Parameters, Refusal, Status};
 use dsau_base::sys::Paths;
@@ -195,7 +195,9 @@ impl<'a> Start<'a> {
         let (done, finished) = channel::<()>();
         std::thread::scope(|scope| {
             // Without the file, a later halt could not cancel this process.
-            if let (Ok(()), Some(package)) = (self.write(false, None), package) {
+            let written = self.write(false, None);
+            let before = Observation::now(recorder);
+            if let (Ok(()), Some(package)) = (written, package) {
                 scope.spawn(move || self.watch(configuration, package, &finished));
                 self.await_dependencies(package);
             }
@@ -204,7 +206,7 @@ impl<'a> Start<'a> {
             let _lock = recorder.lock_package(&self.parameters.package);
             self.finish(&result);
             drop(done);
-            recorder.started(&self.parameters.package, super::reason(&result));
+            recorder.started(&self.parameters.package, &before, super::reason(&result));
             result
         })
     }

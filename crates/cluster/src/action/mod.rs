@@ -32,7 +32,7 @@ pub fn run(
         // The cause must be read while it is still visible, and must not delay the halt.
         let cancelled = start.cancel();
         let (observation, result) = std::thread::scope(|scope| {
-            let observation = scope.spawn(|| Observation::now(&recorder, package));
+            let observation = scope.spawn(|| Observation::now(&recorder));
             let result = agent();
             (observation.join().unwrap_or_default(), result)
         });

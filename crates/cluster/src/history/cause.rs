@@ -1,141 +1,186 @@
-//! Why a package has started or halted. Pacemaker does not pass on its reasons, so they are derived from the state of the cluster
-//! and from the events before.
+//! Why a package has started or halted. Pacemaker does not pass on its reasons, so they are derived from the state of the cluster,
+//! from the [claims](super::claim) of commands and from the events before. Without such evidence, the cause is unknown.
 
+use super::claim::{Action, Claim};
+use super::event::{Cause, Program};
 use super::{Event, EventKind};
 use crate::configuration::Configuration;
 use crate::control::{ClusterView, running_on};
-use crate::engine::EngineState;
+use crate::engine::{EngineState, attributes};
 use crate::model::{FailbackPolicy, PackageConfig, PackageType};
 
-/// For how many milliseconds a command explains changes of packages that it does not name.
-const RECENT: u64 = 10 * 60 * 1000;
-/// A start within this many milliseconds of a halt completes a move, whatever other commands ran in between.
+/// A start that begins within this many milliseconds of an event is the next step of the same change.
 const IMMEDIATE: u64 = 15 * 1000;
-/// Commands whose targets are packages.
-const PACKAGE_COMMANDS: &[&str] = &["cmrunpkg", "cmhaltpkg", "cmmodpkg"];
-/// Commands after which packages may start or move.
-const STARTING_COMMANDS: &[&str] = &["cmruncl", "cmrunnode", "cmapplyconf", "cmmodpkg", "cmrunpkg"];
+/// The causes of halts that keep a package down, if no command is known for them.
+const CLUSTER_HALTED: &str = "cluster halted";
+const STOPPED: &str = "stopped in Pacemaker";
 
-/// What is known when something happens.
+/// What is known when an action begins.
 pub(super) struct Facts<'a> {
     pub configuration: &'a Configuration,
     pub state: &'a EngineState,
     /// Oldest first.
     pub events: &'a [Event],
+    pub claims: &'a [Claim],
     /// Milliseconds since 1970.
     pub now: u64,
 }
 
-/// The text, and the user if it is a command.
-type Cause = (String, Option<String>);
-
-fn automatic(text: impl Into<String>) -> Cause {
-    (text.into(), None)
-}
-
-fn cause_of(event: &Event) -> Cause {
-    (event.cause.clone(), event.user.clone())
-}
-
-fn event(kind: EventKind, package: Option<&str>, from: Option<&str>, to: Option<&str>, (cause, user): Cause) -> Event {
-    Event {
-        kind,
-        package: package.map(String::from),
-        from: from.map(String::from),
-        to: to.map(String::from),
-        cause,
-        user,
-        ..Event::default()
-    }
-}
-
-fn is_up(event: &Event) -> bool {
-    matches!(event.kind, EventKind::Started | EventKind::Moved)
-}
-
 impl Facts<'_> {
     /// The latest event of a package; of a multi-node package, of its instance on this node.
-    fn latest(&self, package: &PackageConfig, node: &str) -> Option<&Event> {
-        let here = |event: &Event| event.to.as_deref().or(event.from.as_deref()) == Some(node);
+    pub(super) fn latest(&self, package: &PackageConfig, node: &str) -> Option<&Event> {
         self.events.iter().rfind(|event| {
-            event.package.as_deref() == Some(&package.name) && (package.kind == PackageType::Failover || here(event))
+            event.package.as_deref() == Some(&package.name)
+                && (package.kind == PackageType::Failover || event.node() == Some(node))
         })
     }
 
-    /// The latest of these commands after an event. With `target`, one that names it; otherwise a recent one.
-    fn command(&self, programs: &[&str], target: Option<&str>, after: Option<&Event>) -> Option<&Event> {
-        self.events.iter().rfind(|event| {
-            let program = event.program().unwrap_or_default();
-            let applies = match target {
-                Some(target) => event.targets.iter().any(|name| name == target),
-                None => self.now.saturating_sub(event.time) < RECENT,
-            };
-            event.kind == EventKind::Command
-                && programs.contains(&program)
-                && applies
-                && after.is_none_or(|after| event.order > after.order)
-        })
+    /// The command since an event that has a claim on an action and `explains` it. None if there are several.
+    fn command(
+        &self,
+        action: Action,
+        package: &PackageConfig,
+        after: Option<&Event>,
+        explains: impl Fn(Program, &Claim) -> bool,
+    ) -> Option<Cause> {
+        let mut claims = self.claims.iter().filter(|claim| {
+            claim.covers(action, &package.name)
+                && after.is_none_or(|after| claim.command.order > after.order)
+                && claim.command.program().is_some_and(|program| explains(program, claim))
+        });
+        let cause = Cause::of(&claims.next()?.command);
+        claims.all(|other| Cause::of(&other.command) == cause).then_some(cause)
     }
 
-    fn has_failed(&self, node: &str) -> bool {
-        let lost = |node: &crate::engine::EngineNode| !node.online && (node.unclean || node.expected_up);
-        let online = self.state.node(node).is_some_and(|node| node.online);
-        self.state.node(node).is_some_and(lost) || (!online && self.state.was_fenced(node))
+    /// Whether a change of the package `other` can start or halt this one, through dependencies or capacities.
+    fn is_affected(&self, package: &PackageConfig, other: &str) -> bool {
+        let mut linked = vec![package.name.as_str()];
+        let mut next = 0;
+        while let Some(name) = linked.get(next).copied() {
+            for one in &self.configuration.packages {
+                for need in &one.dependencies {
+                    let pair = [one.name.as_str(), need.package.as_str()];
+                    if pair.contains(&name) {
+                        linked.extend(pair.into_iter().find(|name| !linked.contains(name)));
+                    }
+                }
+            }
+            next += 1;
+        }
+        let mut nodes = self.configuration.cluster.nodes.iter();
+        other != *package.name && (linked.contains(&other) || nodes.any(|node| !node.capacities.is_empty()))
     }
 
-    /// The event for the start of a package on a node. None if a halt has cancelled it.
+    /// Whether a command on other packages affects this one.
+    fn is_side_effect(&self, package: &PackageConfig, claim: &Claim) -> bool {
+        let mut targets = claim.command.targets.iter();
+        !claim.command.names(&package.name) && targets.any(|other| self.is_affected(package, other))
+    }
+
+    /// The event for the start of a package on a node.
     pub fn start(&self, name: &str, node: &str, failure: Option<&str>) -> Option<Event> {
         let package = self.configuration.package(name)?;
+        let event = |kind, from, cause| Event::new(kind, Some(name), from, Some(node), cause);
         if let Some(why) = failure {
-            let failed = event(EventKind::StartFailed, Some(name), None, Some(node), automatic(why));
-            return (!self.state.is_stopping(name, node)).then_some(failed);
+            return Some(event(EventKind::StartFailed, None, Cause::automatic(why)));
         }
         let last = self.latest(package, node);
-        let by_name = |program| self.command(&[program], Some(name), last);
-        let named = by_name("cmrunpkg").or(by_name("cmmodpkg"));
-        let general = self.command(STARTING_COMMANDS, None, last);
-        let started = |from: Option<&str>, cause| event(EventKind::Started, Some(name), from, Some(node), cause);
-        let moved = |from: &str, cause, follows| Event {
-            kind: if from == node {
+        let command = self.starting_command(package, node, last);
+        let failover = last.filter(|_| command.is_none());
+        if let Some((last, cause)) = failover.and_then(|last| Some((last, self.failover_cause(package, node, last)?))) {
+            let kind = if last.node() == Some(node) {
                 EventKind::Started
             } else {
                 EventKind::Moved
-            },
-            follows,
-            ..started(Some(from), cause)
+            };
+            let completes = matches!(last.kind, EventKind::Halted | EventKind::Lost);
+            return Some(Event {
+                follows: completes.then_some(last.order),
+                ..event(kind, last.node(), cause)
+            });
+        }
+        let cause = command.or_else(|| self.dependency_started(package, node, last));
+        let from = last.and_then(|last| last.from.as_deref().filter(|_| !last.is_up()));
+        Some(event(EventKind::Started, from, cause.unwrap_or_else(Cause::unknown)))
+    }
+
+    fn starting_command(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Option<Cause> {
+        let name = package.name.as_str();
+        let by = |explains: &dyn Fn(Program, &Claim) -> bool| self.command(Action::Start, package, last, explains);
+        let permitted = self.state.attribute(node, &attributes::permit(name)).is_some();
+        let forms = |program, claim: &Claim| program == Program::RunNodes && claim.members == 0;
+        let direct = by(&|program, claim| match program {
+            Program::RunPackage | Program::Deploy => claim.command.names(name) && permitted,
+            Program::Modify | Program::Configure => claim.command.names(name),
+            _ => false,
+        });
+        // A command that was waiting when the node of a running package failed has not caused the failover.
+        let was_lost = last.is_some_and(|last| last.is_up() || last.kind == EventKind::Lost);
+        let joined = || {
+            by(&|program, claim| {
+                program == Program::RunNodes && claim.command.names(node) && (!was_lost || forms(program, claim))
+            })
         };
-        let by_command = || named.or(general).map_or(automatic("automatic start"), cause_of);
-        let Some(last) = last else {
-            return Some(started(None, by_command()));
+        let indirect = || {
+            by(&|program, claim| {
+                forms(program, claim)
+                    || (!was_lost && program.is_about_packages() && self.is_side_effect(package, claim))
+            })
         };
-        let previous = last.to.as_deref().or(last.from.as_deref()).unwrap_or_default();
-        let restarted = self.command(&["cmruncl"], None, Some(last)).is_some();
-        Some(match last.kind {
-            // No halt was recorded: the node has failed, or it has an older version.
-            _ if is_up(last) && !restarted && previous != node => {
-                let cause = match self.state.failure_reason(name, previous) {
-                    _ if self.has_failed(previous) || self.state.was_fenced(previous) => {
-                        automatic(format!("node {previous} failed"))
-                    }
-                    Some(why) => automatic(why),
-                    None => {
-                        let halted = self.command(&["cmhaltnode"], Some(previous), Some(last));
-                        let ran = self.command(&["cmrunpkg"], Some(name), Some(last));
-                        ran.or(halted).or(general).map_or(automatic("unknown"), cause_of)
-                    }
-                };
-                moved(previous, cause, None)
+        let formed = || {
+            let formation = |claim: &Claim| {
+                claim.command.program().is_some_and(|program| forms(program, claim))
+                    && claim.covers(Action::Start, name)
+                    && last.is_none_or(|last| claim.command.order > last.order)
+            };
+            self.claims
+                .iter()
+                .any(formation)
+                .then(|| Cause::automatic("cluster formed"))
+        };
+        direct.or_else(joined).or_else(indirect).or_else(formed)
+    }
+
+    /// Why a package has left its node, if this start is the consequence of that.
+    fn failover_cause(&self, package: &PackageConfig, node: &str, last: &Event) -> Option<Cause> {
+        let previous = last.node()?;
+        let failure = self.state.failure_reason(&package.name, previous);
+        match last.kind {
+            // No halt was recorded: the node has failed, or its event has not arrived.
+            _ if last.is_up() => {
+                let cause = self.departure(previous, last).or(failure.map(Cause::automatic));
+                cause.or_else(|| (previous != node).then(Cause::unknown))
             }
-            _ if named.is_some() || restarted => started(last.from.as_deref(), by_command()),
-            EventKind::StartFailed => moved(previous, automatic(format!("start failed on {previous}")), None),
-            EventKind::Halted | EventKind::Lost
-                if (general.is_none() || self.now.saturating_sub(last.time) < IMMEDIATE)
-                    && !matches!(last.program(), Some("cmhaltpkg" | "cmhaltcl")) =>
-            {
-                let recent = self.now.saturating_sub(last.time) < RECENT;
-                moved(previous, cause_of(last), recent.then_some(last.order))
+            EventKind::Lost => Some(Cause::of(last)),
+            EventKind::StartFailed if previous != node => Some(Cause::automatic(format!("start failed on {previous}"))),
+            EventKind::Halted => {
+                let stays_down = [CLUSTER_HALTED, STOPPED].contains(&last.cause.as_str())
+                    || matches!(last.program(), Some(Program::HaltPackage | Program::HaltCluster));
+                let failed = failure.is_some() && last.program().is_none() && previous != node;
+                (!stays_down && (failed || self.follows_at_once(package, last))).then(|| Cause::of(last))
             }
-            _ => started(last.from.as_deref(), by_command()),
+            _ => None,
+        }
+    }
+
+    /// Whether the cluster has done nothing but work on the same change since a halt.
+    fn follows_at_once(&self, package: &PackageConfig, halt: &Event) -> bool {
+        let same_change = |event: &&Event| {
+            let other = event.package.as_deref();
+            event.order >= halt.order
+                && other.is_some_and(|other| event.cause == halt.cause || self.is_affected(package, other))
+        };
+        let mut steps = self.events.iter().filter(same_change);
+        steps.any(|step| self.now.saturating_sub(step.time) < IMMEDIATE)
+    }
+
+    fn dependency_started(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Option<Cause> {
+        package.dependencies.iter().filter(|need| need.up).find_map(|need| {
+            let start = self.latest(self.configuration.package(&need.package)?, node)?;
+            let awaited = start.is_up()
+                && last.is_none_or(|last| start.order > last.order)
+                && self.now.saturating_sub(start.time) < IMMEDIATE;
+            awaited.then(|| Cause::automatic(format!("dependency {} started", *need.package)))
         })
     }
 
@@ -143,133 +188,127 @@ impl Facts<'_> {
     pub fn halt(&self, name: &str, node: &str, failure: Option<&str>) -> Option<Event> {
         let package = self.configuration.package(name)?;
         let last = self.latest(package, node);
+        let start_failed = self.state.failure(name, node).is_some_and(|one| one.task == "start")
+            || last.is_some_and(|last| last.kind == EventKind::StartFailed && last.origin == node);
         let (kind, cause) = match failure {
-            Some(why) => (EventKind::HaltFailed, automatic(why)),
-            None if self
-                .state
-                .failure(name, node)
-                .is_some_and(|failure| failure.task == "start") =>
-            {
-                return None;
+            Some(why) => (EventKind::HaltFailed, Cause::automatic(why)),
+            None if start_failed => return None,
+            None if last.is_some_and(|last| last.kind == EventKind::HaltFailed) => {
+                let named = |program: Program, claim: &Claim| program.is_about_packages() && claim.command.names(name);
+                let command = self.command(Action::Halt, package, last, named);
+                (EventKind::Halted, command.unwrap_or(Cause::automatic("halt retried")))
             }
-            None if last.is_some_and(|last| last.kind == EventKind::StartFailed && last.origin == node) => return None,
-            None => (EventKind::Halted, self.halt_cause(package, node, last)),
+            None => {
+                let cause = self.halt_cause(package, node);
+                (EventKind::Halted, cause.unwrap_or_else(Cause::unknown))
+            }
         };
-        Some(event(kind, Some(name), Some(node), None, cause))
+        Some(Event::new(kind, Some(name), Some(node), None, cause))
     }
 
-    fn halt_cause(&self, package: &PackageConfig, node: &str, last: Option<&Event>) -> Cause {
+    fn halt_cause(&self, package: &PackageConfig, node: &str) -> Option<Cause> {
         let (state, name) = (self.state, package.name.as_str());
         let here = state.instances(name).find(|one| one.nodes.iter().any(|on| on == node));
         // A start is recorded with a delay, so a command that came right after it may precede it in the history.
-        let halted = |event: &&Event| {
-            event.kind == EventKind::Halted && event.package.as_deref() == Some(name) && event.origin == node
-        };
-        let previous_halt = self.events.iter().rfind(halted);
-        let by = |programs: &[&str], target, otherwise: String| {
-            let command = self.command(programs, target, previous_halt);
-            command.map_or(automatic(otherwise), cause_of)
-        };
-        if last.is_some_and(|last| last.kind == EventKind::HaltFailed) {
-            return by(PACKAGE_COMMANDS, Some(name), "halt retried".into());
-        }
+        let previous_halt = self.events.iter().rfind(|event| {
+            event.kind == EventKind::Halted && event.package.as_deref() == Some(name) && event.node() == Some(node)
+        });
+        let by =
+            |explains: &dyn Fn(Program, &Claim) -> bool| self.command(Action::Halt, package, previous_halt, explains);
+        let or = |command: Option<Cause>, text: &str| Some(command.unwrap_or(Cause::automatic(text)));
         if here.is_some_and(|instance| instance.failed) {
-            return automatic(state.failure_reason(name, node).unwrap_or("package failed"));
+            return or(None, state.failure_reason(name, node).unwrap_or("package failed"));
         }
         if state.stops_everything {
-            return by(&["cmhaltcl"], None, "cluster halted".into());
+            return or(by(&|program, _| program == Program::HaltCluster), CLUSTER_HALTED);
         }
         if !state.quorate && !state.nodes.is_empty() {
-            return automatic("quorum lost");
+            return or(None, "quorum lost");
         }
-        if state.node(node).is_some_and(|node| node.standby || node.shutdown) {
-            return by(&["cmhaltnode"], Some(node), format!("node {node} is in standby"));
+        if let Some(member) = state.node(node).filter(|node| node.standby || node.shutdown) {
+            let command = by(&|program, claim| program == Program::HaltNode && claim.command.names(node));
+            let what = if member.standby {
+                "in standby"
+            } else {
+                "stopping Pacemaker"
+            };
+            return or(command, &format!("node {node} is {what}"));
         }
-        let released = package.kind != PackageType::Failover
-            && state
-                .attribute(node, &crate::engine::attributes::disabled(name))
-                .is_some();
+        let released =
+            package.kind != PackageType::Failover && state.attribute(node, &attributes::disabled(name)).is_some();
         if released || here.is_some_and(|instance| instance.is_halted()) {
-            return by(&["cmhaltpkg"], Some(name), "stopped in Pacemaker".into());
+            let halts = |program| matches!(program, Program::HaltPackage | Program::Deploy);
+            return or(
+                by(&|program, claim| halts(program) && claim.command.names(name)),
+                STOPPED,
+            );
         }
         let view = ClusterView {
             cluster: &self.configuration.cluster,
             packages: &self.configuration.packages,
             state,
         };
-        if let Some(why) = view.lost_resource(package, node) {
-            return automatic(why);
+        let automatic = view.lost_resource(package, node).map(Cause::automatic);
+        let automatic = automatic.or_else(|| self.dependency_halts(package, node));
+        if let Some(cause) = automatic.or_else(|| self.dependent_failed(package, node)) {
+            return Some(cause);
         }
-        let needs = || package.dependencies.iter().filter(|need| need.up);
-        let broken = |other: &str| {
-            let mut instances = state.instances(other);
-            instances.any(|one| one.failed || one.nodes.iter().any(|on| self.has_failed(on)))
-                || running_on(state, other).is_empty()
-        };
-        if let Some(need) = needs().find(|need| broken(&need.package)) {
-            return automatic(format!("dependency {} failed", need.package));
-        }
-        let command = self.command(STARTING_COMMANDS, None, last);
         let primary = package.nodes_in(&self.configuration.cluster).first().copied();
-        let returns = |primary: &&str| *primary != node && view.obstacle(package, primary).is_none();
-        match primary
-            .filter(returns)
-            .filter(|_| package.failback_policy == FailbackPolicy::Automatic)
-        {
-            Some(primary) if command.is_none() => automatic(format!("failback to {primary}")),
-            Some(_) => command.map_or_else(Cause::default, |by| {
-                (format!("{} (failback)", by.cause), by.user.clone())
-            }),
-            None => match (needs().next(), command) {
-                (_, Some(command)) if command.program() == Some("cmapplyconf") => cause_of(command),
-                (Some(need), _) => automatic(format!("dependency {} moves", need.package)),
-                (None, Some(command)) => cause_of(command),
-                (None, None) => automatic("unknown"),
-            },
+        let failback = primary.filter(|primary| {
+            package.failback_policy == FailbackPolicy::Automatic
+                && *primary != node
+                && view.obstacle(package, primary).is_none()
+        });
+        let command = by(&|program, claim| match program {
+            Program::Configure => claim.command.names(name),
+            Program::RunNodes => failback.is_some_and(|primary| claim.command.names(primary)),
+            Program::Modify if claim.command.names(name) => failback.is_some() || claim.outstanding.is_some(),
+            _ => program.is_about_packages() && self.is_side_effect(package, claim),
+        });
+        match (failback, command) {
+            (Some(_), Some(Cause { text, user })) => {
+                let text = format!("{text} (failback)");
+                Some(Cause { text, user })
+            }
+            (Some(primary), None) => or(None, &format!("failback to {primary}")),
+            (None, command) => command,
         }
     }
 
-    /// The nodes whose state differs from their latest event, and the packages that were lost with them.
-    pub fn node_changes(&self) -> Vec<Event> {
-        let mut changes = Vec::new();
-        for node in &self.state.nodes {
-            let name = node.name.as_str();
-            let about = |event: &&Event| {
-                event.package.is_none() && event.to.as_ref().or(event.from.as_ref()) == Some(&node.name)
+    /// A package that this one needs is down, or has a known reason to halt.
+    fn dependency_halts(&self, package: &PackageConfig, node: &str) -> Option<Cause> {
+        package.dependencies.iter().filter(|need| need.up).find_map(|need| {
+            let name = need.package.as_str();
+            let owners = running_on(self.state, name);
+            let lost = |owner: &String| self.has_failed(owner);
+            if self.state.instances(name).any(|one| one.failed) || owners.iter().any(lost) {
+                return Some(Cause::automatic(format!("dependency {name} failed")));
+            }
+            let Some(owner) = owners.iter().find(|owner| *owner == node).or(owners.first()) else {
+                return Some(Cause::automatic(format!("dependency {name} is down")));
             };
-            let last = self.events.iter().rfind(about);
-            let was_up = last.is_some_and(|last| last.kind == EventKind::NodeJoined);
-            let by = |programs: &[&str], otherwise: &str| {
-                let command = self.command(programs, Some(name), last);
-                command.map_or(automatic(otherwise), cause_of)
+            let cause = self.halt_cause(self.configuration.package(name)?, owner)?;
+            Some(match cause.user {
+                Some(_) => cause,
+                None => Cause::automatic(format!("dependency {name} halts: {}", cause.text)),
+            })
+        })
+    }
+
+    /// A package that needs this one has failed here since this one started, and has not started elsewhere.
+    fn dependent_failed(&self, package: &PackageConfig, node: &str) -> Option<Cause> {
+        let since = self.latest(package, node).map_or(0, |last| last.order);
+        let drags = |other: &&PackageConfig| {
+            let ended_here = |last: &Event| {
+                last.node() == Some(node) && last.order > since && self.now.saturating_sub(last.time) < IMMEDIATE
             };
-            if node.online && !node.unclean && !was_up {
-                let cause = by(&["cmrunnode", "cmruncl"], "joined the cluster");
-                changes.push(event(EventKind::NodeJoined, None, None, Some(name), cause));
-            } else if was_up && self.has_failed(name) && !node.standby {
-                let fenced = !node.unclean && self.state.was_fenced(name);
-                let cause = if fenced {
-                    "not responding; fenced"
-                } else {
-                    "not responding"
-                };
-                changes.push(event(EventKind::NodeFailed, None, Some(name), None, automatic(cause)));
-            } else if was_up && !node.online {
-                let cause = by(&["cmhaltnode"], "left the cluster");
-                changes.push(event(EventKind::NodeHalted, None, Some(name), None, cause));
-            }
-            if !self.has_failed(name) || node.unclean || node.standby {
-                continue;
-            }
-            for package in &self.configuration.packages {
-                let ran_here = |last: &Event| is_up(last) && last.to.as_deref() == Some(name);
-                let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
-                if self.latest(package, name).is_some_and(ran_here) && !moved {
-                    let cause = automatic(format!("node {name} failed"));
-                    changes.push(event(EventKind::Lost, Some(&package.name), Some(name), None, cause));
-                }
-            }
-        }
-        changes
+            let mut needs = other.dependencies.iter();
+            needs.any(|need| need.up && need.package == package.name)
+                && self.state.failure(&other.name, node).is_some()
+                && (self.state.instances(&other.name).any(|one| one.failed)
+                    || self.latest(other, node).is_some_and(ended_here))
+        };
+        let other = self.configuration.packages.iter().find(drags)?;
+        Some(Cause::automatic(format!("dependent {} failed", *other.name)))
     }
 }

@@ -1,4 +1,5 @@
-//! The events of the history. The names of the fields are part of the file format and of the protocol between nodes.
+//! The events of the history. The names of the fields are part of the file format and of the protocol between nodes. Version 0.3.0
+//! refuses a history with a kind that it does not know, and drops unknown fields from the events that it passes on.
 
 use std::fmt;
 
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
-    /// An administrator has run a command.
+    /// An administrator or the system has run a command; with [`Event::follows`], that command has failed.
     #[default]
     Command,
     /// A package is up.
@@ -25,7 +26,7 @@ pub enum EventKind {
     HaltFailed,
     /// A node is in the cluster.
     NodeJoined,
-    /// A node has left the cluster cleanly.
+    /// A node has left the cluster, and no failure is known.
     NodeHalted,
     /// A node has left the cluster without halting.
     NodeFailed,
@@ -49,15 +50,51 @@ impl EventKind {
     }
 }
 
-/// A command that may start or halt packages.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Command {
-    /// The program and its arguments.
-    pub line: String,
-    /// `alice@n1`
-    pub user: String,
-    /// The packages that it names; for a command on nodes, the nodes.
-    pub targets: Vec<String>,
+/// What a command does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Program {
+    RunNodes,
+    HaltNode,
+    HaltCluster,
+    RunPackage,
+    HaltPackage,
+    Modify,
+    Deploy,
+    Configure,
+}
+
+impl Program {
+    /// Whether its targets are packages, not nodes.
+    pub fn is_about_packages(self) -> bool {
+        !matches!(self, Program::RunNodes | Program::HaltNode | Program::HaltCluster)
+    }
+}
+
+/// Why something has happened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Cause {
+    pub text: String,
+    /// Who has run the command in `text`.
+    pub user: Option<String>,
+}
+
+impl Cause {
+    pub fn automatic(text: impl Into<String>) -> Cause {
+        let text = text.into();
+        Cause { text, user: None }
+    }
+
+    pub fn unknown() -> Cause {
+        Cause::automatic("unknown")
+    }
+
+    /// A command as a cause, or the cause of an event.
+    pub fn of(event: &Event) -> Cause {
+        Cause {
+            text: event.cause.clone(),
+            user: event.user.clone(),
+        }
+    }
 }
 
 /// One entry.
@@ -85,10 +122,10 @@ pub struct Event {
     /// Who has run that command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// See [`Command::targets`].
+    /// The packages or nodes that a command is about.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
-    /// The `order` of the halt that this start completes to a move.
+    /// The `order` of the halt that this start completes to a move, or of the command that has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub follows: Option<u64>,
     /// The `order` of the previous event of the same origin, by which other nodes notice a gap.
@@ -97,9 +134,68 @@ pub struct Event {
 }
 
 impl Event {
+    pub(super) fn new(
+        kind: EventKind,
+        package: Option<&str>,
+        from: Option<&str>,
+        to: Option<&str>,
+        cause: Cause,
+    ) -> Event {
+        Event {
+            kind,
+            package: package.map(String::from),
+            from: from.map(String::from),
+            to: to.map(String::from),
+            cause: cause.text,
+            user: cause.user,
+            ..Event::default()
+        }
+    }
+
     /// The program of a command, or of the command that has caused the event.
-    pub(super) fn program(&self) -> Option<&str> {
-        self.user.as_ref().and(self.cause.split(' ').next())
+    pub(super) fn program(&self) -> Option<Program> {
+        let mut words = self.cause.split(' ');
+        Some(match (words.next()?, words.next()) {
+            ("boot" | "start", Some("of")) | ("cmruncl" | "cmrunnode", _) => Program::RunNodes,
+            ("reboot" | "shutdown" | "stop", Some("of")) | ("cmhaltnode", _) => Program::HaltNode,
+            ("cmhaltcl", _) => Program::HaltCluster,
+            ("cmrunpkg", _) => Program::RunPackage,
+            ("cmhaltpkg", _) => Program::HaltPackage,
+            ("cmmodpkg", _) => Program::Modify,
+            ("cmdeploypkg", _) => Program::Deploy,
+            ("cmapplyconf", _) => Program::Configure,
+            _ => return None,
+        })
+    }
+
+    /// Whether a command is about this package or node.
+    pub(super) fn names(&self, target: &str) -> bool {
+        self.targets.iter().any(|name| name == target)
+    }
+
+    /// The entry that says how this command has ended instead of succeeding.
+    pub(super) fn failure(&self, how: &str) -> Event {
+        Event {
+            cause: format!("{how}: {}", self.cause),
+            user: self.user.clone(),
+            targets: self.targets.clone(),
+            follows: Some(self.order),
+            ..Event::default()
+        }
+    }
+
+    pub(super) fn is_failure_of(&self, command: &Event) -> bool {
+        self.kind == EventKind::Command && self.follows == Some(command.order) && self.origin == command.origin
+    }
+
+    /// Where it has happened; of a move, the new node.
+    pub(super) fn node(&self) -> Option<&str> {
+        self.to.as_deref().or(self.from.as_deref())
+    }
+
+    /// Whether the package runs afterwards.
+    pub(super) fn is_up(&self) -> bool {
+        matches!(self.kind, EventKind::Started | EventKind::Moved)
     }
 
     /// The time of the event.

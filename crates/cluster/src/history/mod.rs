@@ -8,12 +8,17 @@
 //! | `event` | the events and their wording |
 //! | `store` | the file on this node |
 //! | `recorder` | recording events and exchanging them with the other nodes |
+//! | `commands`, `claim` | the begin and the end of commands, and which events they can have caused |
 //! | `cause` | why a package started or halted; pure |
+//! | `membership` | why a node joined or left; pure |
 //! | `trap` | SNMP notifications |
 //! | `view` | the table of `cmviewcl --history` |
 
 mod cause;
+mod claim;
+mod commands;
 mod event;
+mod membership;
 mod recorder;
 mod store;
 #[cfg(test)]
@@ -21,7 +26,8 @@ mod tests;
 mod trap;
 mod view;
 
-pub use event::{Command, Event, EventKind};
+pub use claim::Command;
+pub use event::{Event, EventKind};
 pub use recorder::{Observation, Recorder};
 pub use store::History;
 pub use view::{entries, table};

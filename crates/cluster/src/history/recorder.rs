@@ -1,12 +1,14 @@
 //! Recording events, and exchanging them with the other nodes.
 //!
 //! A node publishes its latest event in a private attribute, which causes no transition. The others copy it from there. If they
-//! have missed the event before it, they fetch the whole history of that node over ssh.
+//! have missed the event before it, or cannot read the value, they fetch the whole history of that node over ssh.
 
 use std::collections::BTreeMap;
 
 use super::cause::Facts;
-use super::{Command, Event, EventKind, History, store, trap};
+use super::claim::Claim;
+use super::commands::has_value;
+use super::{Event, EventKind, History, store, trap};
 use crate::configuration::Configuration;
 use crate::control::ClusterNodes;
 use crate::engine::{Engine, EngineState, LocalRunner};
@@ -19,32 +21,53 @@ const LATEST: &str = "sg-event";
 /// The longest cause in characters; an SNMP DisplayString holds 255 bytes.
 const MAX_CAUSE: usize = 240;
 
-/// The state of the cluster and the events so far.
+/// The cluster at the begin of an action. Its cause is no longer visible at the end.
 #[derive(Debug, Default)]
 pub struct Observation {
+    /// Milliseconds since 1970.
+    time: u64,
     state: EngineState,
-    events: Vec<Event>,
+    claims: Vec<Claim>,
 }
 
 impl Observation {
-    /// What is known when a package halts. It uses no ssh, which could hold up the halt.
-    pub fn now(recorder: &Recorder<'_>, package: &str) -> Observation {
-        let state = Engine::new(&LocalRunner).state().unwrap_or_default();
-        drop(recorder.lock_package(package));
-        let unconnected = recorder.import(recorder.published());
-        let mut events = recorder.events();
-        events.extend(unconnected);
-        events.sort_by_key(|event| event.order);
-        Observation { state, events }
+    /// What is known now. It uses no ssh, which could hold up the action.
+    pub fn now(recorder: &Recorder<'_>) -> Observation {
+        Observation {
+            time: store::now(),
+            claims: recorder.claims(),
+            state: Engine::new(&LocalRunner).state().unwrap_or_default(),
+        }
+    }
+}
+
+/// The latest event of each running node.
+#[derive(Debug, Default)]
+pub(super) struct Published {
+    pub events: BTreeMap<String, Event>,
+    /// The values that are not events, by node.
+    pub unreadable: BTreeMap<String, String>,
+}
+
+impl Published {
+    pub fn parse(values: BTreeMap<String, String>) -> Published {
+        let mut published = Published::default();
+        for (node, value) in values.into_iter().filter(|(_, value)| has_value(value)) {
+            match serde_json::from_str(&value) {
+                Ok(event) => drop(published.events.insert(node, event)),
+                Err(_) => drop(published.unreadable.insert(node, value)),
+            }
+        }
+        published
     }
 }
 
 /// The history of a node in a cluster. Its failures are logged and never fail a package.
 pub struct Recorder<'a> {
-    paths: &'a Paths,
+    pub(super) paths: &'a Paths,
     configuration: &'a Configuration,
-    node: &'a str,
-    history: History,
+    pub(super) node: &'a str,
+    pub(super) history: History,
 }
 
 impl<'a> Recorder<'a> {
@@ -63,51 +86,48 @@ impl<'a> Recorder<'a> {
         self.history.lock(&format!("package-{package}")).ok()
     }
 
-    fn events(&self) -> Vec<Event> {
+    pub(super) fn events(&self) -> Vec<Event> {
         self.history.read().unwrap_or_default()
     }
 
-    fn facts<'s>(&'s self, observation: &'s Observation) -> Facts<'s> {
+    fn facts<'s>(&'s self, observation: &'s Observation, events: &'s [Event]) -> Facts<'s> {
         Facts {
             configuration: self.configuration,
             state: &observation.state,
-            events: &observation.events,
-            now: store::now(),
+            events,
+            claims: &observation.claims,
+            now: observation.time,
         }
     }
 
-    /// Records a command, as a possible cause of what follows.
-    pub fn command(&self, command: &Command) {
-        self.import(self.published());
-        self.record(Event {
-            kind: EventKind::Command,
-            cause: command.line.clone(),
-            user: Some(command.user.clone()),
-            targets: command.targets.clone(),
-            ..Event::default()
-        });
-    }
-
-    /// Records the start of a package on this node, or why it has failed.
-    pub fn started(&self, package: &str, failure: Option<&str>) {
-        let state = Engine::new(&LocalRunner).state().unwrap_or_default();
+    /// Records the start of a package on this node, or why it has failed. `before`: the cluster when the start began.
+    pub fn started(&self, package: &str, before: &Observation, failure: Option<&str>) {
+        let stopping = |state: EngineState| state.is_stopping(package, self.node);
+        // A start that a halt has cancelled has not failed.
+        if failure.is_some() && Engine::new(&LocalRunner).state().is_ok_and(stopping) {
+            return;
+        }
         self.synchronize();
-        let events = self.events();
-        let observation = Observation { state, events };
-        if let Some(event) = self.facts(&observation).start(package, self.node, failure) {
+        if let Some(event) = self.facts(before, &self.events()).start(package, self.node, failure) {
             self.record(event);
         }
     }
 
-    /// Records the halt of a package on this node, or why it has failed. `before`: the cluster when the halt began.
+    /// Records the halt of a package on this node, or why it has failed. `before`: the cluster when the halt began. It uses no ssh.
     pub fn halted(&self, package: &str, before: &Observation, failure: Option<&str>) {
-        if let Some(event) = self.facts(before).halt(package, self.node, failure) {
+        drop(self.lock_package(package));
+        let unconnected = self.import(self.published().events);
+        let mut events = self.events();
+        events.extend(unconnected);
+        events.sort_by_key(|event| event.order);
+        if let Some(event) = self.facts(before, &events).halt(package, self.node, failure) {
             self.record(event);
         }
     }
 
     /// The periodic work of each node. The DC also records what no agent can: changes of nodes, and packages lost with them.
     pub fn maintain(&self, state: &EngineState) {
+        self.expire_claims();
         self.synchronize();
         if state.dc.as_deref() == Some(self.node) {
             // The state must be newer than the events, or a package that has just started would count as lost.
@@ -115,23 +135,39 @@ impl<'a> Recorder<'a> {
             let Ok(state) = Engine::new(&LocalRunner).state() else {
                 return;
             };
-            for event in self.facts(&Observation { state, events }).node_changes() {
+            let observation = Observation {
+                state,
+                ..Observation::default()
+            };
+            for event in self.facts(&observation, &events).node_changes() {
                 self.record(event);
             }
         }
     }
 
-    /// Brings the history of this node up to date with the running nodes.
-    pub fn synchronize(&self) {
+    /// Brings the history of this node up to date with the running nodes. Returns those whose published event cannot be read; their
+    /// history is fetched once for each new value.
+    pub fn synchronize(&self) -> Vec<String> {
         // Of many packages that start together, the first one fetches for all.
         let _lock = self.history.lock("fetch");
-        let published = self.published();
+        let Published { events, mut unreadable } = self.published();
         let own = self.events().into_iter().rfind(|event| event.origin == self.node);
-        if own.is_some() && published.get(self.node) != own.as_ref() {
+        if own.is_some() && events.get(self.node) != own.as_ref() {
             self.publish();
         }
-        let gaps = self.import(published);
-        self.fetch(&gaps.iter().map(|event| event.origin.as_str()).collect::<Vec<_>>());
+        let gaps = self.import(events);
+        let mut nodes: Vec<&str> = gaps.iter().map(|event| event.origin.as_str()).collect();
+        unreadable.remove(self.node);
+        for (node, value) in &unreadable {
+            if self.history.note_unreadable(node, value) {
+                log(&format!(
+                    "cannot read the latest event of {node}; fetching its history over ssh"
+                ));
+                nodes.push(node);
+            }
+        }
+        self.fetch(&nodes);
+        unreadable.into_keys().collect()
     }
 
     /// Copies the history of these nodes over ssh, as far as they answer.
@@ -148,15 +184,12 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    /// The latest event of each running node.
-    fn published(&self) -> BTreeMap<String, Event> {
-        let values = Engine::new(&LocalRunner).private_attribute(LATEST).unwrap_or_default();
-        let parse = |(node, value): (String, String)| Some((node, serde_json::from_str(&value).ok()?));
-        values.into_iter().filter_map(parse).collect()
+    pub(super) fn published(&self) -> Published {
+        Published::parse(Engine::new(&LocalRunner).private_attribute(LATEST).unwrap_or_default())
     }
 
     /// Copies the published events that continue the known ones. Returns those after a gap.
-    fn import(&self, published: BTreeMap<String, Event>) -> Vec<Event> {
+    pub(super) fn import(&self, published: BTreeMap<String, Event>) -> Vec<Event> {
         let known = self.events();
         let has = |origin: &str, order: u64| {
             let expired = known.len() >= store::KEPT && order < known[0].order;
@@ -171,20 +204,23 @@ impl<'a> Recorder<'a> {
         gaps
     }
 
-    fn record(&self, event: Event) {
+    /// Returns the entry, unless it could not be written.
+    pub(super) fn record(&self, event: Event) -> Option<Event> {
         let event = Event {
             origin: self.node.to_string(),
             cause: dsau_base::log::clean(&event.cause).chars().take(MAX_CAUSE).collect(),
             ..event
         };
-        if warn(self.history.append(event.clone())).is_some() {
+        let entry = warn(self.history.append(event.clone()));
+        if entry.is_some() {
             self.publish();
         }
         // Commands write their own line to the system log.
         if event.kind != EventKind::Command {
-            dsau_base::log::notice(c"cmcld", &event.to_string());
+            log(&event.to_string());
             trap::send(self.paths, &self.configuration.cluster.name, &event);
         }
+        entry
     }
 
     fn publish(&self) {
@@ -199,7 +235,7 @@ impl<'a> Recorder<'a> {
 }
 
 /// Some versions of Pacemaker damage other characters than ASCII.
-fn escape_non_ascii(json: &str) -> String {
+pub(super) fn escape_non_ascii(json: &str) -> String {
     let mut escaped = String::new();
     for unit in json.encode_utf16() {
         match u8::try_from(unit) {
@@ -210,7 +246,11 @@ fn escape_non_ascii(json: &str) -> String {
     escaped
 }
 
-fn warn<T>(result: std::io::Result<T>) -> Option<T> {
-    let log = |error| dsau_base::log::notice(c"cmcld", &format!("cannot write the cluster history: {error}"));
-    result.map_err(log).ok()
+pub(super) fn log(text: &str) {
+    dsau_base::log::notice(c"cmcld", text);
+}
+
+pub(super) fn warn<T>(result: std::io::Result<T>) -> Option<T> {
+    let report = |error| log(&format!("cannot write the cluster history: {error}"));
+    result.map_err(report).ok()
 }

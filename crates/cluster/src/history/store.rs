@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use super::Event;
+use super::claim::Claim;
 use dsau_base::sys::{Paths, replace};
 
 /// How many events are kept at least.
@@ -19,7 +20,8 @@ const SLACK: usize = 500;
 #[derive(Clone, Debug)]
 pub struct History {
     file: PathBuf,
-    locks: PathBuf,
+    /// Locks, and state that ends with a reboot.
+    runtime: PathBuf,
 }
 
 impl History {
@@ -27,7 +29,7 @@ impl History {
     pub fn new(paths: &Paths) -> History {
         History {
             file: paths.at("/var/adm/cmcluster/history"),
-            locks: paths.at("/run/dsau/history"),
+            runtime: paths.at("/run/dsau/history"),
         }
     }
 
@@ -45,11 +47,31 @@ impl History {
 
     /// Takes a lock that ends when the file is closed.
     pub(super) fn lock(&self, purpose: &str) -> io::Result<File> {
-        fs::create_dir_all(&self.locks)?;
-        let path = self.locks.join(purpose);
+        fs::create_dir_all(&self.runtime)?;
+        let path = self.runtime.join(purpose);
         let file = File::options().create(true).append(true).mode(0o600).open(path)?;
         file.lock()?;
         Ok(file)
+    }
+
+    /// The claims of the commands that this node has recorded.
+    pub(super) fn claims(&self) -> Vec<Claim> {
+        let bytes = fs::read(self.runtime.join("claims.json")).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    pub(super) fn save_claims(&self, claims: &[Claim]) -> io::Result<()> {
+        replace(&self.runtime.join("claims.json"), &serde_json::to_vec(claims)?, 0o600)
+    }
+
+    /// Remembers a value of a node that is no event. False: it is the same as the last one.
+    pub(super) fn note_unreadable(&self, node: &str, value: &str) -> bool {
+        let file = self.runtime.join(format!("unreadable-{node}"));
+        let known = fs::read(&file).is_ok_and(|last| last == value.as_bytes());
+        if !known {
+            let _ = replace(&file, value.as_bytes(), 0o600);
+        }
+        !known
     }
 
     /// Adds an event of this node, and returns it with its time and its place in the order.

@@ -1,18 +1,22 @@
 use std::io::Write;
 
 use super::cause::Facts;
+use super::claim::{Action, Claim, Plan};
 use super::*;
 use crate::configuration::Configuration;
-use crate::engine::{EngineNode, EngineState, Resource};
+use crate::engine::{EngineNode, EngineState, Failure, Fencing, Resource};
 use crate::files::{read_cluster, read_package};
 use crate::status::Selection;
 use dsau_base::sys::Paths;
+use dsau_base::sys::session::ProcessId;
 
 /// Two nodes, the package `web`, which has started on n1, and the events so far.
 struct Cluster {
     configuration: Configuration,
     state: EngineState,
     events: Vec<Event>,
+    claims: Vec<Claim>,
+    now: u64,
 }
 
 impl Cluster {
@@ -42,6 +46,8 @@ impl Cluster {
                 ..EngineState::default()
             },
             events: Vec::new(),
+            claims: Vec::new(),
+            now: 0,
         };
         cluster.record(|facts| facts.node_changes());
         cluster.record(|facts| facts.start("web", "n1", None));
@@ -53,15 +59,21 @@ impl Cluster {
             configuration: &self.configuration,
             state: &self.state,
             events: &self.events,
-            now: 0,
+            claims: &self.claims,
+            now: self.now,
         };
         for event in events(facts) {
             let order = self.events.len() as u64;
-            self.events.push(Event { order, ..event });
+            self.events.push(Event {
+                order,
+                time: self.now,
+                ..event
+            });
         }
     }
 
-    fn command(&mut self, line: &str) {
+    /// Begins a command.
+    fn command(&mut self, line: &str) -> &mut Claim {
         let command = Event {
             cause: line.into(),
             user: Some("ann@n2".into()),
@@ -69,6 +81,52 @@ impl Cluster {
             ..Event::default()
         };
         self.record(|_| [command]);
+        self.claims.push(Claim {
+            command: self.events.last().unwrap().clone(),
+            process: ProcessId { pid: 1, start: 0 },
+            members: 2,
+            earlier: Plan::new(),
+            outstanding: None,
+        });
+        self.claims.last_mut().unwrap()
+    }
+
+    /// Ends the latest command with a failure.
+    fn fail(&mut self) {
+        let failure = self.claims.pop().unwrap().command.failure("failed");
+        self.record(|_| [failure]);
+    }
+
+    fn permit(&mut self, node: &str) {
+        self.state
+            .attributes
+            .insert((node.into(), "sg-run-web".into()), "1".into());
+    }
+
+    /// n1 is gone; Pacemaker has fenced it, or was told that it is off.
+    fn remove_n1(&mut self, confirmed: bool) {
+        (self.state.nodes[0].online, self.state.nodes[0].expected_up) = (false, false);
+        self.state.resources[0].nodes.clear();
+        self.state.fencing = vec![Fencing {
+            node: "n1".into(),
+            status: "success".into(),
+            confirmed,
+            ..Fencing::default()
+        }];
+        self.record(|facts| facts.node_changes());
+    }
+
+    /// Adds a package that needs `web`.
+    fn add_dependent(&mut self) {
+        let text = "PACKAGE_NAME app\nNODE_NAME *\nRUN_SCRIPT /s\nHALT_SCRIPT /s\nDEPENDENCY_NAME d\nDEPENDENCY_CONDITION web = UP\n\
+                    DEPENDENCY_LOCATION SAME_NODE\n";
+        self.configuration
+            .packages
+            .push(read_package("p", text.as_bytes()).unwrap().config);
+    }
+
+    fn last(&self) -> String {
+        self.events.last().unwrap().to_string()
     }
 
     /// Halts the package on n1 and starts it on n2.
@@ -82,6 +140,10 @@ impl Cluster {
         let events = entries(&self.events, &Selection::default(), false);
         events.iter().skip(3).map(ToString::to_string).collect()
     }
+}
+
+fn plan(action: Action) -> Plan {
+    Plan::from([(action, "web".to_string())])
 }
 
 #[test]
@@ -117,7 +179,8 @@ fn halt_by_command_is_not_a_move() {
     cluster.state.resources[0].target_role = Some("Stopped".into());
     cluster.record(|facts| facts.halt("web", "n1", None));
     cluster.command("cmrunpkg web");
-    cluster.command("cmmodpkg -e web");
+    cluster.permit("n2");
+    cluster.command("cmmodpkg -e web").earlier = plan(Action::Start);
     cluster.record(|facts| facts.start("web", "n2", None));
     let expected = [
         "package web halted on n1: cmhaltpkg web (by ann@n2)",
@@ -141,6 +204,171 @@ fn package_is_lost_with_its_node_until_it_starts_elsewhere() {
         cluster.shown(),
         [failed, "package web moved from n1 to n2: node n1 failed"]
     );
+}
+
+/// The cause of the start of `web`, which Pacemaker's own tools have halted.
+fn start_cause(change: fn(&mut Cluster)) -> String {
+    let mut cluster = Cluster::new("");
+    cluster.state.resources[0].target_role = Some("Stopped".into());
+    cluster.record(|facts| facts.halt("web", "n1", None));
+    change(&mut cluster);
+    cluster.record(|facts| facts.start("web", "n2", None));
+    cluster.last().replace("package web started on n2: ", "")
+}
+
+#[test]
+fn start_names_the_command_that_caused_it() {
+    let deployed = start_cause(|cluster| {
+        cluster.command("cmrunnode n1");
+        cluster.command("cmdeploypkg web");
+        cluster.permit("n2");
+    });
+    assert_eq!(deployed, "cmdeploypkg web (by ann@n2)");
+    let enabled = start_cause(|cluster| cluster.command("cmmodpkg -e web").outstanding = Some(plan(Action::Start)));
+    assert_eq!(enabled, "cmmodpkg -e web (by ann@n2)");
+    let booted = start_cause(|cluster| cluster.command("boot of n2").command.user = None);
+    assert_eq!(booted, "boot of n2");
+}
+
+#[test]
+fn start_blames_no_other_command() {
+    let innocent: [fn(&mut Cluster); 8] = [
+        |_| {},
+        |cluster| _ = cluster.command("cmmodpkg -e db"),
+        |cluster| _ = cluster.command("cmrunnode n1"),
+        |cluster| _ = cluster.command("cmrunpkg web"),
+        |cluster| cluster.command("cmmodpkg -e web").earlier = plan(Action::Start),
+        |cluster| cluster.command("cmmodpkg -e web").outstanding = Some(Plan::new()),
+        |cluster| {
+            cluster.command("cmmodpkg -e web");
+            cluster.fail();
+        },
+        |cluster| {
+            cluster.command("cmmodpkg -e web");
+            cluster.command("cmapplyconf web");
+        },
+    ];
+    for (index, change) in innocent.into_iter().enumerate() {
+        assert_eq!(start_cause(change), "unknown", "{index}");
+    }
+}
+
+#[test]
+fn failed_command_explains_no_halt() {
+    let mut cluster = Cluster::new("");
+    cluster.command("cmhaltnode n1");
+    cluster.fail();
+    cluster.state.nodes[0].standby = true;
+    cluster.moves();
+    cluster.state.nodes[0].online = false;
+    cluster.record(|facts| facts.node_changes());
+    let moved = "package web moved from n1 to n2: node n1 is in standby";
+    assert_eq!(cluster.shown(), [moved, "node n1 halted: unknown"]);
+}
+
+#[test]
+fn late_start_completes_no_move() {
+    let mut cluster = Cluster::new("");
+    cluster.command("cmhaltnode -f n1");
+    cluster.state.nodes[0].standby = true;
+    cluster.record(|facts| facts.halt("web", "n1", None));
+    cluster.now = 60_000;
+    cluster.record(|facts| facts.start("web", "n2", None));
+    assert_eq!(cluster.last(), "package web started on n2: unknown");
+}
+
+#[test]
+fn failed_dependent_explains_a_move() {
+    let mut cluster = Cluster::new("");
+    cluster.add_dependent();
+    cluster.record(|facts| facts.start("app", "n1", Some("no disk")));
+    cluster.state.failures.push(Failure {
+        resource: "app".into(),
+        node: "n1".into(),
+        ..Failure::default()
+    });
+    cluster.command("cmmodpkg -e app");
+    cluster.claims[0].earlier = plan(Action::Start);
+    cluster.moves();
+    assert_eq!(cluster.last(), "package web moved from n1 to n2: dependent app failed");
+}
+
+#[test]
+fn dependent_halts_only_for_a_known_reason() {
+    let cause = |package| {
+        let mut cluster = Cluster::new(package);
+        cluster.add_dependent();
+        cluster.record(|facts| facts.halt("app", "n1", None));
+        cluster.events.pop().unwrap().cause
+    };
+    assert_eq!(cause(""), "unknown");
+    assert_eq!(
+        cause("FAILBACK_POLICY AUTOMATIC\n"),
+        "dependency web halts: failback to n2"
+    );
+}
+
+#[test]
+fn only_a_device_fences() {
+    let shown = |confirmed| {
+        let mut cluster = Cluster::new("");
+        cluster.remove_n1(confirmed);
+        cluster.record(|facts| facts.start("web", "n2", None));
+        cluster.shown().join("; ")
+    };
+    let fenced = "node n1 failed: not responding; fenced; package web moved from n1 to n2: node n1 failed";
+    assert_eq!(shown(false), fenced);
+    let confirmed = "node n1 halted: confirmed as off; package web moved from n1 to n2: node n1 confirmed as off";
+    assert_eq!(shown(true), confirmed);
+}
+
+#[test]
+fn unseen_node_has_not_failed() {
+    let mut cluster = Cluster::new("");
+    let node = &mut cluster.state.nodes[0];
+    (node.online, node.expected_up, node.unclean) = (false, false, true);
+    cluster.record(|facts| facts.node_changes());
+    assert_eq!(cluster.shown(), [""; 0]);
+}
+
+#[test]
+fn begin_keeps_the_form_of_0_3_0() {
+    let old = r#"{"line":"cmhaltpkg web","user":"ann@n2","targets":["web"]}"#;
+    let command: Command = serde_json::from_str(old).unwrap();
+    assert!(matches!(command, Command::Begin { .. }));
+    assert_eq!(serde_json::to_string(&command).unwrap(), old);
+    for command in [Command::End { succeeded: true }, Command::Copy { events: Vec::new() }] {
+        let json = serde_json::to_string(&command).unwrap();
+        assert!(!json.contains("line"), "0.3.0 would record it as another command");
+        assert_eq!(serde_json::from_str::<Command>(&json).unwrap(), command);
+    }
+}
+
+#[test]
+fn unreadable_event_is_noticed_once() {
+    let event = serde_json::to_string(&Event::default()).unwrap();
+    let values = [
+        ("n1", event.clone()),
+        ("n2", event.replace('"', "\\\"")),
+        ("n3", String::new()),
+    ];
+    let published = recorder::Published::parse(values.map(|(node, value)| (node.to_string(), value)).into());
+    assert_eq!(Vec::from_iter(published.events.into_keys()), ["n1"]);
+    assert_eq!(Vec::from_iter(published.unreadable.into_keys()), ["n2"]);
+    let root = tempfile::tempdir().unwrap();
+    let history = History::new(&Paths::under(root.path()));
+    let _lock = history.lock("fetch").unwrap();
+    assert_eq!(
+        ["a", "a", "b"].map(|value| history.note_unreadable("n2", value)),
+        [true, false, true]
+    );
+}
+
+#[test]
+fn snmp_engine_is_stable_and_its_clock_advances() {
+    assert_eq!(trap::engine_id("n1"), "0x80001f88046e31");
+    assert_eq!(trap::engine_id(&"n".repeat(39)).len(), 2 + 2 * 32);
+    assert_eq!([86_399_000, 86_400_000].map(trap::engine_clock), ["1,86400", "2,1"]);
 }
 
 #[test]

@@ -12,14 +12,15 @@ use crate::status::Selection;
 pub fn entries<'a>(events: &'a [Event], selection: &Selection, all: bool) -> Vec<&'a Event> {
     let completed: BTreeSet<_> = events
         .iter()
-        .filter_map(|event| Some((&event.package, event.follows?)))
+        .filter_map(|event| Some((event.package.as_ref()?, event.follows?)))
         .collect();
     let among = |names: &[String], event: &Event, fields: &[&Option<String>]| {
         let mut named = fields.iter().copied().flatten().chain(&event.targets);
         names.is_empty() || named.any(|name| names.contains(name))
     };
     let shown = |event: &&Event| {
-        let detail = event.kind == EventKind::Command || completed.contains(&(&event.package, event.order));
+        let begins_move = |package| completed.contains(&(package, event.order));
+        let detail = event.kind == EventKind::Command || event.package.as_ref().is_some_and(begins_move);
         (all || !detail)
             && among(&selection.packages, event, &[&event.package])
             && among(&selection.nodes, event, &[&event.from, &event.to])

@@ -1,0 +1,103 @@
+//! Why a node has joined or left the cluster.
+
+use super::cause::Facts;
+use super::event::{Cause, Program};
+use super::{Event, EventKind};
+use crate::control::running_on;
+use crate::engine::EngineNode;
+use crate::model::PackageType;
+
+/// Pacemaker has lost a member. A node that it has not seen since the cluster formed is unclean too, but is not expected.
+fn is_lost(node: &EngineNode) -> bool {
+    !node.online && node.expected_up && !node.standby
+}
+
+impl Facts<'_> {
+    pub(super) fn has_failed(&self, name: &str) -> bool {
+        let failed = |node: &EngineNode| is_lost(node) || (!node.online && self.state.was_fenced(name));
+        self.state.node(name).is_some_and(failed)
+    }
+
+    fn latest_of_node(&self, name: &str) -> Option<&Event> {
+        let mut events = self.events.iter();
+        events.rfind(|event| event.package.is_none() && event.node() == Some(name))
+    }
+
+    /// How a node has gone since a package started on it, if the package did not halt.
+    pub(super) fn departure(&self, name: &str, start: &Event) -> Option<Cause> {
+        let failed = |event: &Event| {
+            event.kind == EventKind::NodeFailed && event.node() == Some(name) && event.order > start.order
+        };
+        let offline = self.state.node(name).is_some_and(|node| !node.online);
+        if self.has_failed(name) || self.events.iter().any(failed) {
+            Some(Cause::automatic(format!("node {name} failed")))
+        } else if offline && self.state.was_confirmed_off(name) {
+            Some(Cause::automatic(format!("node {name} confirmed as off")))
+        } else {
+            None
+        }
+    }
+
+    /// The latest command that starts or halts a node since its last event, unless it has failed. Such a command succeeds only when
+    /// the node has joined or left.
+    fn node_command(&self, name: &str, starts: bool) -> Option<Cause> {
+        let since = self.latest_of_node(name).map_or(0, |last| last.order);
+        let failed = |command: &Event| self.events.iter().any(|event| event.is_failure_of(command));
+        let command = self.events.iter().rfind(|event| {
+            event.kind == EventKind::Command
+                && event.order > since
+                && event.program().is_some_and(|program| !program.is_about_packages())
+                && event.names(name)
+                && !failed(event)
+        })?;
+        ((command.program() == Some(Program::RunNodes)) == starts).then(|| Cause::of(command))
+    }
+
+    fn node_change(&self, node: &EngineNode) -> Option<Event> {
+        let name = node.name.as_str();
+        let was_up = self
+            .latest_of_node(name)
+            .is_some_and(|last| last.kind == EventKind::NodeJoined);
+        let left = |kind, cause| Some(Event::new(kind, None, Some(name), None, cause));
+        if node.online && !node.unclean && !was_up {
+            let cause = self.node_command(name, true).unwrap_or_else(Cause::unknown);
+            Some(Event::new(EventKind::NodeJoined, None, None, Some(name), cause))
+        } else if node.online || !was_up {
+            None
+        } else if !node.unclean && self.state.was_fenced(name) {
+            left(EventKind::NodeFailed, Cause::automatic("not responding; fenced"))
+        } else if is_lost(node) {
+            left(EventKind::NodeFailed, Cause::automatic("not responding"))
+        } else if let Some(command) = self.node_command(name, false) {
+            left(EventKind::NodeHalted, command)
+        } else if self.state.was_confirmed_off(name) {
+            left(EventKind::NodeHalted, Cause::automatic("confirmed as off"))
+        } else if node.unclean {
+            // Nothing is known about it yet.
+            None
+        } else {
+            left(EventKind::NodeHalted, Cause::unknown())
+        }
+    }
+
+    /// The nodes whose state differs from their latest event, and the packages that were lost with them.
+    pub fn node_changes(&self) -> Vec<Event> {
+        let mut changes = Vec::new();
+        for node in &self.state.nodes {
+            let name = node.name.as_str();
+            changes.extend(self.node_change(node));
+            if node.online || node.unclean || node.standby {
+                continue;
+            }
+            for package in &self.configuration.packages {
+                let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
+                let start = self.latest(package, name);
+                let start = start.filter(|last| last.is_up() && last.node() == Some(name) && !moved);
+                let cause = start.and_then(|start| self.departure(name, start));
+                let lost = |cause| Event::new(EventKind::Lost, Some(&package.name), Some(name), None, cause);
+                changes.extend(cause.map(lost));
+            }
+        }
+        changes
+    }
+}
