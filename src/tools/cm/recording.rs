@@ -4,20 +4,61 @@ use std::sync::{Mutex, PoisonError};
 
 use super::{Args, Site, Tool, cmhaltcl, cmhaltnode, cmrunnode, command_line, login_name};
 use dsau_cluster::control::ClusterNodes;
-use dsau_cluster::history::{Command, Event};
+use dsau_cluster::history::Command;
 use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::node::{Member, this_node};
 
 /// Set by the start script cmcluster to what the system is doing.
 const SYSTEM_EVENT: &str = "DSAU_SYSTEM_EVENT";
-/// How many events of each node the others get after a halt of the cluster: more than that halt records.
+/// How many events of each halting node the others get: more than its halt records.
 const LATEST_EVENTS: usize = 500;
 
 /// A recorded command of this process.
 struct Recording {
-    halts_cluster: bool,
     /// Connections of its own, because those of the command end before its result is known.
     nodes: ClusterNodes,
+    /// The nodes that get a copy of the events. What a node has published ends with its halt, perhaps before anybody has read it.
+    witnesses: Vec<Member>,
+}
+
+impl Recording {
+    fn tell(&self, command: Command) {
+        // Older versions refuse the request, and the history must not fail a command.
+        drop(self.nodes.ask_all(&Request::Record { command }));
+    }
+
+    /// Copies the latest events to the witnesses. One that does not take them is not asked again.
+    fn share(&mut self) {
+        if self.witnesses.is_empty() {
+            return;
+        }
+        let latest = |reply| match reply {
+            Ok(Reply::History { mut events }) => events.split_off(events.len().saturating_sub(LATEST_EVENTS)),
+            _ => Vec::new(),
+        };
+        let events = self
+            .nodes
+            .ask_all(&Request::History)
+            .into_iter()
+            .flat_map(latest)
+            .collect();
+        let witnesses = ClusterNodes {
+            name: self.nodes.name.clone(),
+            members: std::mem::take(&mut self.witnesses),
+        };
+        let command = Command::Copy { events };
+        let replies = witnesses.ask_all(&Request::Record { command });
+        let answered = witnesses.members.into_iter().zip(replies);
+        self.witnesses = answered
+            .filter_map(|(member, reply)| reply.ok().map(|_| member))
+            .collect();
+    }
+}
+
+/// The nodes that are in the cluster, as the first of these sees it.
+fn online(nodes: &ClusterNodes) -> Vec<String> {
+    let members = nodes.running().into_iter().flat_map(|(_, state)| state.nodes);
+    members.filter(|node| node.online).map(|node| node.name).collect()
 }
 
 static RECORDINGS: Mutex<Vec<Recording>> = Mutex::new(Vec::new());
@@ -52,35 +93,26 @@ pub(super) fn record<'a>(
         ),
     };
     let targets = targets.iter().map(ToString::to_string).collect();
-    tell(&nodes, Command::Begin { line, user, targets });
-    let halts_cluster = tool.name == cmhaltcl::TOOL.name;
-    let mut recordings = RECORDINGS.lock().unwrap_or_else(PoisonError::into_inner);
-    recordings.push(Recording { halts_cluster, nodes });
+    let halts = [cmhaltnode::TOOL.name, cmhaltcl::TOOL.name].contains(&tool.name);
+    let others = if halts { online(&nodes) } else { Vec::new() };
+    let (witnesses, _) = site.connect(&others.iter().map(String::as_str).collect::<Vec<_>>());
+    let witnesses = witnesses.members;
+    let mut recording = Recording { nodes, witnesses };
+    recording.tell(Command::Begin { line, user, targets });
+    recording.share();
+    RECORDINGS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .push(recording);
 }
 
 /// Reports the end of the commands that this process has recorded.
 pub fn conclude(succeeded: bool) {
     let recordings = std::mem::take(&mut *RECORDINGS.lock().unwrap_or_else(PoisonError::into_inner));
-    for Recording { halts_cluster, nodes } in recordings {
-        tell(&nodes, Command::End { succeeded });
-        if halts_cluster {
-            let events = latest_events(&nodes);
-            tell(&nodes, Command::Copy { events });
-        }
+    for mut recording in recordings {
+        recording.tell(Command::End { succeeded });
+        recording.share();
     }
-}
-
-fn latest_events(nodes: &ClusterNodes) -> Vec<Event> {
-    let latest = |reply| match reply {
-        Ok(Reply::History { mut events }) => events.split_off(events.len().saturating_sub(LATEST_EVENTS)),
-        _ => Vec::new(),
-    };
-    nodes.ask_all(&Request::History).into_iter().flat_map(latest).collect()
-}
-
-fn tell(nodes: &ClusterNodes, command: Command) {
-    // Older versions refuse the request, and the history must not fail a command.
-    drop(nodes.ask_all(&Request::Record { command }));
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ pub enum Command {
         /// Its exit status is 0.
         succeeded: bool,
     },
-    /// It passes on events of other nodes, which a halted cluster no longer exchanges.
+    /// It passes on events of other nodes, which a halted node no longer publishes.
     Copy {
         /// Known ones are ignored.
         events: Vec<Event>,

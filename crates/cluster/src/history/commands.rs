@@ -54,7 +54,7 @@ impl Recorder<'_> {
             for claim in claims.iter_mut().filter(own) {
                 claim.outstanding = Some(plan.difference(&claim.earlier).cloned().collect());
                 let was_last = match claim.command.program() {
-                    Some(Program::HaltCluster) => true,
+                    Some(Program::HaltCluster) => claim.members > 0,
                     Some(Program::HaltNode) => claim.members == 1,
                     _ => false,
                 };

@@ -1,6 +1,7 @@
 //! Why a node has joined or left the cluster.
 
 use super::cause::Facts;
+use super::claim::Claim;
 use super::event::{Cause, Program};
 use super::{Event, EventKind};
 use crate::control::running_on;
@@ -41,7 +42,14 @@ impl Facts<'_> {
     /// The latest command that starts or halts a node since its last event, unless it has failed. Such a command succeeds only when
     /// the node has joined or left.
     fn node_command(&self, name: &str, starts: bool) -> Option<Cause> {
-        let since = self.latest_of_node(name).map_or(0, |last| last.order);
+        // A new DC may record a halt after the next start has begun.
+        let late_halt = |last: &&Event| starts && last.program().is_some();
+        let last = self.latest_of_node(name).filter(|last| !late_halt(last));
+        let since = last.map_or(0, |last| last.order);
+        let still_starting = |command: &Event| {
+            let runs = |claim: &Claim| claim.command == *command && claim.outstanding.is_none();
+            !starts && command.program() == Some(Program::RunNodes) && self.claims.iter().any(runs)
+        };
         let failed = |command: &Event| self.events.iter().any(|event| event.is_failure_of(command));
         let command = self.events.iter().rfind(|event| {
             event.kind == EventKind::Command
@@ -49,6 +57,7 @@ impl Facts<'_> {
                 && event.program().is_some_and(|program| !program.is_about_packages())
                 && event.names(name)
                 && !failed(event)
+                && !still_starting(event)
         })?;
         ((command.program() == Some(Program::RunNodes)) == starts).then(|| Cause::of(command))
     }

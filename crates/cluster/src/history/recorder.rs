@@ -132,13 +132,7 @@ impl<'a> Recorder<'a> {
         if state.dc.as_deref() == Some(self.node) {
             // The state must be newer than the events, or a package that has just started would count as lost.
             let events = self.events();
-            let Ok(state) = Engine::new(&LocalRunner).state() else {
-                return;
-            };
-            let observation = Observation {
-                state,
-                ..Observation::default()
-            };
+            let observation = Observation::now(self);
             for event in self.facts(&observation, &events).node_changes() {
                 self.record(event);
             }

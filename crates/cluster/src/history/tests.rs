@@ -323,6 +323,19 @@ fn only_a_device_fences() {
 }
 
 #[test]
+fn halt_that_is_noticed_late_keeps_both_causes() {
+    let mut cluster = Cluster::new("");
+    cluster.command("reboot of n2");
+    cluster.command("cmrunnode n2");
+    (cluster.state.nodes[1].online, cluster.state.nodes[1].expected_up) = (false, false);
+    cluster.record(|facts| facts.node_changes());
+    assert!(cluster.last().starts_with("node n2 halted: reboot of n2"));
+    cluster.state.nodes[1].online = true;
+    cluster.record(|facts| facts.node_changes());
+    assert_eq!(cluster.last(), "node n2 joined: cmrunnode n2 (by ann@n2)");
+}
+
+#[test]
 fn unseen_node_has_not_failed() {
     let mut cluster = Cluster::new("");
     let node = &mut cluster.state.nodes[0];
