@@ -1,5 +1,7 @@
 //! The cm commands on a running cluster: previews, history, maintenance mode, detached packages and slow starts.
 
+mod engines;
+
 use support::lab::{Lab, Shared, ended};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];

@@ -6,6 +6,7 @@
 pub mod attributes;
 mod modes;
 mod monitor;
+mod private;
 mod runner;
 mod simulation;
 mod votes;
@@ -16,7 +17,7 @@ pub use runner::{EngineError, EngineTool, LocalRunner, Runner, ToolOutput, run_p
 pub use simulation::{NodeEvent, Simulation, Step, StepKind};
 pub use votes::Votes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::plan;
@@ -144,23 +145,6 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Sets an attribute of this node that is not written to the CIB, and so causes no transition.
-    pub fn set_private_attribute(&self, name: &str, value: &str) -> Result<(), EngineError> {
-        let args = ["--name", name, "--private", "--update", value];
-        self.tool(EngineTool::AttrdUpdater, &args, "").map(drop)
-    }
-
-    /// The values of such an attribute, by node.
-    pub fn private_attribute(&self, name: &str) -> Result<BTreeMap<String, String>, EngineError> {
-        let output = self.tool(EngineTool::AttrdUpdater, &["--name", name, "--query", "--all"], "")?;
-        // name="NAME" host="NODE" value="VALUE", without escapes.
-        let pair = |line: &str| {
-            let (node, value) = line.split_once("\" host=\"")?.1.split_once("\" value=\"")?;
-            Some((node.to_string(), value.strip_suffix('"')?.to_string()))
-        };
-        Ok(output.lines().filter_map(pair).collect())
-    }
-
     /// Reports that a resource has failed on a node.
     pub fn report_failure(&self, resource: &str, node: &str) -> Result<(), EngineError> {
         let args = ["--fail", "--resource", resource, "--node", node];
@@ -222,7 +206,7 @@ impl<'a> Engine<'a> {
         self.tool(EngineTool::CrmAttribute, &args, "").map(drop)
     }
 
-    /// Whether the whole cluster is being halted. crm_mon of Pacemaker 2.0 does not report it.
+    /// Whether the whole cluster is being halted. Not every crm_mon of Pacemaker 2.0 reports it.
     pub fn stops_everything(&self) -> Result<bool, EngineError> {
         let args = ["--name", "stop-all-resources", "--query", "--quiet"];
         match self.tool(EngineTool::CrmAttribute, &args, "") {

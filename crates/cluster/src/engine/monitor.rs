@@ -323,7 +323,8 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
             }),
             (_, "resource") => state.resources.push(Resource {
                 id: attributes.text("id"),
-                agent: attributes.text("resource_agent"),
+                // Pacemaker 2.0, and 2.1 built with `--enable-compat-2.0`, write `ocf::dsau:package`.
+                agent: attributes.text("resource_agent").replacen("::", ":", 1),
                 role: attributes.text("role"),
                 nodes: Vec::new(),
                 blocked: attributes.is("blocked"),

@@ -90,3 +90,42 @@ fn halted_node_is_not_a_failure_of_the_tool() {
     let error = Engine::new(&runner).state().unwrap_err();
     assert!(matches!(error, EngineError::NotRunning));
 }
+
+#[test]
+fn every_version_of_pacemaker_shows_the_same_packages() {
+    for xml in [
+        include_str!("recorded/crm_mon-2.0.5.xml"),
+        include_str!("recorded/crm_mon-3.0.0.xml"),
+    ] {
+        let state = parse(xml).unwrap();
+        assert_eq!(state.packages_on(Some("n1")), ["all", "web"], "{}", state.version);
+        assert_eq!(state.packages_on(Some("n2")), ["all"]);
+        assert_eq!(state.package_names().len(), 2);
+        assert_eq!(state.resource("sg-fence-n1-1").unwrap().agent, "stonith:fence_lab");
+    }
+}
+
+#[test]
+fn every_version_of_pacemaker_gives_values_as_they_were_set() {
+    let (text, xml) = (
+        "attrd_updater",
+        "attrd_updater --name sg-latest --query --all --output-as=xml",
+    );
+    let versions: [&[_]; 3] = [
+        &[
+            (xml, 64, ""),
+            (text, 0, include_str!("recorded/attrd_updater-2.0.5.txt")),
+        ],
+        &[(xml, 0, include_str!("recorded/attrd_updater-2.1.5.xml"))],
+        &[
+            (xml, 0, include_str!("recorded/attrd_updater-3.0.0.xml")),
+            (text, 0, include_str!("recorded/attrd_updater-3.0.0.txt")),
+        ],
+    ];
+    for answers in versions {
+        let runner = Recorded::new(answers);
+        let values = Engine::new(&runner).private_attribute("sg-latest").unwrap();
+        assert_eq!(values["n1"], r#"{"cause":"cmexec n2 echo \"a\\b\" <&> \u00e4\n"}"#);
+        assert_eq!(values["n2"], r"C:\new\");
+    }
+}
