@@ -77,14 +77,11 @@ pub(super) fn reset_node(parameters: &Parameters, why: &str) {
 }
 
 /// Whether the node has lost one of these networks.
-pub(super) fn lost_any(attributes: &[String]) -> bool {
-    attributes.iter().any(|name| has_value(name, "0"))
-}
-
-/// Whether an attribute of this node has a value.
-fn has_value(name: &str, value: &str) -> bool {
-    let output = tool::run(&["attrd_updater", "--query", "--name", name]);
-    output.is_ok_and(|output| output.contains(&format!("value=\"{value}\"")))
+pub(super) fn lost_any(node: &str, attributes: &[String]) -> bool {
+    // Pacemaker 2.0.5 and 2.1.5 answer for all nodes even without `--all`.
+    let query = |name: &String| tool::run(&["attrd_updater", "--query", "--all", "--name", name]).ok();
+    let lost = format!(" host=\"{node}\" value=\"0\"");
+    attributes.iter().filter_map(query).any(|output| output.contains(&lost))
 }
 
 /// Reports a failure at once, so that the cluster need not wait for the next monitor.

@@ -297,7 +297,7 @@ impl Agent {
         let lock = self.state.lock()?;
         if let Some(record) = self.state.read()? {
             let settings = Settings::of(&self.paths, &self.parameters.package);
-            let lost = report::lost_any(&settings.subnets);
+            let lost = report::lost_any(&self.parameters.node, &settings.subnets);
             if lost {
                 self.fail_fast(&settings, "a subnet of the package is down");
             }
