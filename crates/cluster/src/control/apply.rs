@@ -149,12 +149,12 @@ fn changed_heartbeat(before: &ClusterConfig, after: &ClusterConfig) -> Option<Ip
 
 /// Whether Pacemaker would restart a running package for this change, because its agent gets other parameters.
 fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bool {
+    let reloads = !state.unreloadable.contains(old.name.as_str());
     // The agent of a modular package reloads its timeouts and subnets.
-    if old.is_modular() && new.is_modular() && !state.version.starts_with("2.0.") {
+    if old.is_modular() && new.is_modular() && reloads {
         return old.kind != new.kind || old.log != new.log;
     }
-    // Pacemaker 2.0 does not know the action `reload-agent`: it restarts the package for any changed parameter.
-    if state.version.starts_with("2.0.") && old.services != new.services {
+    if !reloads && old.services != new.services {
         return true;
     }
     old.run_script != new.run_script

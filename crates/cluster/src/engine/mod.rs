@@ -7,6 +7,7 @@ pub mod attributes;
 mod modes;
 mod monitor;
 mod private;
+mod reload;
 mod runner;
 mod simulation;
 mod votes;
@@ -69,7 +70,9 @@ impl<'a> Engine<'a> {
     /// Nodes, resources and attributes now.
     pub fn state(&self) -> Result<EngineState, EngineError> {
         let xml = self.tool(EngineTool::CrmMon, &["--output-as=xml", "--one-shot", "--inactive"], "")?;
-        parse(&xml).map_err(|why| EngineError::answer(EngineTool::CrmMon, why))
+        let mut state = parse(&xml).map_err(|why| EngineError::answer(EngineTool::CrmMon, why))?;
+        state.unreloadable = self.unreloadable(&state)?;
+        Ok(state)
     }
 
     /// The cluster information base, as XML.

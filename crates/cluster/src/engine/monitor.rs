@@ -25,6 +25,8 @@ pub struct EngineState {
     pub nodes: Vec<EngineNode>,
     /// All resources; members of clones and groups are listed by themselves.
     pub resources: Vec<Resource>,
+    /// The running packages that Pacemaker restarts for any changed parameter, instead of reloading their agent.
+    pub unreloadable: BTreeSet<String>,
     /// Node attributes, by node and name.
     pub attributes: BTreeMap<(String, String), String>,
     /// Failures of a resource on a node since the last clean-up.

@@ -129,3 +129,22 @@ fn every_version_of_pacemaker_gives_values_as_they_were_set() {
         assert_eq!(values["n2"], r"C:\new\");
     }
 }
+
+#[test]
+fn pacemaker_2_0_reloads_only_what_a_reloadable_agent_has_started() {
+    let resource = |id: &str, more: &str| {
+        format!(r#"<lrm_resource id="{id}"><lrm_rsc_op id="{id}_last_0" operation="start" {more}/></lrm_resource>"#)
+    };
+    let node = |name: &str, resources: String| {
+        format!(r#"<node_state uname="{name}"><lrm><lrm_resources>{resources}</lrm_resources></lrm></node_state>"#)
+    };
+    let new = r#"op-force-restart=" package ""#;
+    let n1 = node("n1", resource("web", new) + &resource("sg-all-agent", new));
+    let status = format!("<status>{n1}{}</status>", node("n2", resource("sg-all-agent", "")));
+    let unreloadable = |crm_mon| {
+        let runner = Recorded::new(&[("crm_mon", 0, crm_mon), ("cibadmin", 0, &status)]);
+        Vec::from_iter(Engine::new(&runner).state().unwrap().unreloadable)
+    };
+    assert_eq!(unreloadable(include_str!("recorded/crm_mon-2.0.5.xml")), ["all"]);
+    assert_eq!(unreloadable(include_str!("recorded/crm_mon-3.0.0.xml")), [""; 0]);
+}

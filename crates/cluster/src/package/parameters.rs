@@ -263,7 +263,8 @@ fn host_name() -> String {
     name.split('.').next().unwrap_or_default().to_string()
 }
 
-/// The agent's metadata, as the OCF resource agent API 1.1 wants it.
+/// The agent's metadata, as the OCF resource agent API 1.1 wants it. Pacemaker 2.0 goes by `unique` and `reload` instead of
+/// `reloadable` and `reload-agent`.
 pub fn metadata() -> String {
     let mut parameters = String::new();
     for parameter in &DESCRIBED {
@@ -273,11 +274,12 @@ pub fn metadata() -> String {
             .map(|value| format!(" default=\"{value}\""))
             .unwrap_or_default();
         parameters.push_str(&format!(
-            "    <parameter name=\"{}\" required=\"{}\" reloadable=\"{}\">\n      <longdesc lang=\"en\">{}</longdesc>\n      \
+            "    <parameter name=\"{}\" required=\"{}\" reloadable=\"{}\" unique=\"{}\">\n      <longdesc lang=\"en\">{}</longdesc>\n      \
              <shortdesc lang=\"en\">{}</shortdesc>\n      <content type=\"{}\"{default}/>\n    </parameter>\n",
             parameter.name,
             flag(parameter.required),
             flag(parameter.reloadable),
+            flag(!parameter.reloadable),
             escape(parameter.long),
             escape(parameter.short),
             parameter.kind,
@@ -296,6 +298,7 @@ pub fn metadata() -> String {
     <action name="start" timeout="86400s"/>
     <action name="stop" timeout="86400s"/>
     <action name="monitor" interval="10s" timeout="20s"/>
+    <action name="reload" timeout="20s"/>
     <action name="reload-agent" timeout="20s"/>
     <action name="meta-data" timeout="5s"/>
     <action name="validate-all" timeout="20s"/>

@@ -87,9 +87,9 @@ pub(super) fn resource(cluster: &ClusterConfig, relations: Relations<'_>, fenced
     if package.is_modular() {
         // A change halts some parts and starts others.
         let both = timeout(package.halt_timeout) + timeout(package.run_timeout);
-        operations
-            .children
-            .push(operation("reload-agent", "0", both, "restart"));
+        // Pacemaker 2.0 has the first name for it.
+        let reloads = ["reload", "reload-agent"].map(|name| operation(name, "0", both, "restart"));
+        operations.children.extend(reloads);
     }
     if fail_fast {
         // The agent reports a dead service with `crm_resource --fail`, which Pacemaker handles as a failure of this operation.

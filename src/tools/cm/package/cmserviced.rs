@@ -26,10 +26,11 @@ const VOTES: &str = "votes";
 
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
-const ACTIONS: [&str; 13] = [
+const ACTIONS: [&str; 14] = [
     "start",
     "stop",
     "monitor",
+    "reload",
     "reload-agent",
     "validate-all",
     "meta-data",
@@ -120,7 +121,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         "start" => agent.start(),
         "stop" => agent.stop(),
         "monitor" => agent.monitor(probe),
-        "reload-agent" => agent.reload(),
+        "reload" | "reload-agent" => agent.reload(),
         _ => agent.validate(),
     });
     Ok(match result {

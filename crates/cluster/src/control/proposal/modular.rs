@@ -202,9 +202,8 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
 /// Refuses the changes that need a halted package, and warns of what the others take away.
 pub(super) fn check_online(change: &Change, state: &EngineState, warn: Progress<'_>) -> Result<(), ControlError> {
     for (old, new) in changed(change, state) {
-        // Pacemaker 2.0 cannot reload an agent.
-        let reason =
-            needs_halt(old, new).or_else(|| state.version.starts_with("2.0.").then(|| "the modules".to_string()));
+        let restarts = state.unreloadable.contains(old.name.as_str());
+        let reason = needs_halt(old, new).or_else(|| restarts.then(|| "the modules".to_string()));
         if let Some(what) = reason {
             return Err(ControlError::MustBeHalted {
                 what: format!("{what} of package {}", old.name),
