@@ -59,3 +59,21 @@ run_scenarios() {
     [ "$failed" = 0 ] || { echo "${0##*/}: $failed failures" >&2; exit 1; }
     echo "all passed, in $SECONDS s"
 }
+
+# must HOST LINE: runs the line, and shows its output only if it fails.
+must() {
+    local output
+    output=$(on "$@" 2>&1) && return
+    printf '%s# %s\n%s\n' "$1" "$2" "$output" >&2
+    return 1
+}
+
+# start_cluster NODE...: creates and starts a cluster of these hosts, which the lab's power switch fences.
+start_cluster() {
+    logins "$@"
+    must "$1" "cmquerycl -C /root/cluster.ascii ${*/#/-n } --fence fence_lab &&
+        sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 6000000/' /root/cluster.ascii && cmapplyconf -f -C /root/cluster.ascii && cmruncl"
+}
+
+# shows HOST NAME PATTERN: cmviewcl on HOST has a line for this node or package that continues with the pattern.
+shows() { on "$1" cmviewcl 2>/dev/null | grep -E "^ +$2 +$3" >/dev/null; }

@@ -10,7 +10,7 @@ if [ $# = 0 ] && [ ! -d "$old" ]; then
     make -C "$TARGET/$OLD_COMMIT" lab-root
 fi
 
-# install_new HOST: replaces its files by those of 'make lab-root', as the package would.
+# install_new HOST [TREE]: replaces its files by those of the tree, by default that of 'make lab-root', as the package would.
 install_new() {
-    tar -c -C "$TARGET/lab-root" opt usr | on "$1" 'tar -x -C / --keep-directory-symlink --no-overwrite-dir'
+    tar -c -C "${2:-$TARGET/lab-root}" opt usr | on "$1" 'tar -x -C / --keep-directory-symlink --no-overwrite-dir'
 }

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from days.lab import Broken, Command, Lab
+from days.lab import TIMEOUT, Broken, Command, Lab
 
 from .judge import DISK, Judge
 from .plan import PACKAGES, Plan
@@ -130,7 +130,7 @@ class Cluster(Lab):
         self.note(" ".join(words))
         command = self.tool(*words)
         # The power switch may have been faster.
-        if command.wait() and not re.search("is (up|down) already|did not come up|Cannot find device", command.output):
+        if command.wait() and not re.search("is down already|Cannot find device", command.output):
             raise Broken(f"lab {' '.join(words)}: {command.output}")
 
     def reap(self) -> bool:
@@ -158,8 +158,16 @@ class Cluster(Lab):
             self.lab_event("kill", node)
 
     def boot(self, node: str) -> None:
-        if node not in self.powered():
-            self.lab_event("boot", node)
+        if node in self.powered():
+            return
+        self.note(f"boot {node}")
+        command = self.tool("boot", node)
+        self.within(TIMEOUT, lambda: command.has_ended() or node in self.powered(), 0.01)
+        self.within(TIMEOUT, lambda: command.has_ended() or node not in self.powered())
+        if not command.has_ended():  # The node was fenced while it booted, and the lab would wait for it in vain.
+            command.process.terminate()
+        if command.wait() > 0 and "is up already" not in command.output:
+            raise Broken(f"lab boot {node}: {command.output}")
 
     def split(self, *sides: str) -> None:
         self.lab_event("split", *map(self.resolve, sides))
