@@ -173,6 +173,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict()?.print(&TOOL);
     }
+    if !running.engine.state().map_err(ControlError::from)?.quorate {
+        super::warner(&TOOL)(
+            "this part of the cluster has no quorum: the change is lost if other nodes are running the cluster",
+        );
+    }
     if options.action.enable || options.action.maintenance == Some(Maintenance::Off) {
         // Enabling a node can cause a failback.
         protect_caller(&site.paths, || predict().map(Prediction::into_steps))?;

@@ -134,7 +134,7 @@ mod tests {
         let (file, log) = (top.path().join("data"), Path::new("/log"));
         fs::write(&file, "").unwrap();
         let _writer = fs::File::options().append(true).open(&file).unwrap();
-        assert!(foreign_writer(&parts, log).unwrap().ends_with("/data"));
+        assert!(foreign_writer(&parts, log).unwrap().contains("/data,"));
         assert_eq!(foreign_writer(&parts, &file), None);
     }
 }

@@ -19,6 +19,8 @@ use crate::unit::{SystemctlError, Unit, systemctl};
 use dsau_base::sys::Paths;
 
 const UNIT_INTERVAL: Duration = Duration::from_secs(2);
+/// A unit need not have a time limit for its start or stop, and a database may be recovering. So this only causes a warning.
+const SLOW_CHANGE: Duration = Duration::from_secs(30);
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 const HEALTH_RETRY: Duration = Duration::from_secs(1);
 
@@ -47,6 +49,8 @@ pub(super) struct Observed {
     had_process: BTreeSet<String>,
     /// It is active, and neither it nor a service behind it has a process.
     is_empty: bool,
+    /// It or a service behind it is starting or stopping.
+    is_changing: bool,
 }
 
 impl Observed {
@@ -158,10 +162,10 @@ impl WatchedService {
         let mut observed = Observed::load(&self.state, &self.name);
         if observed.failure.take().is_some() && self.health.is_none() {
             let _ = systemctl(&["reset-failed", "--", &self.name]);
-            // If it fails, the first look says why.
-            let _ = systemctl(&["restart", "--", &self.name]);
+            // If it fails, a later look says why.
+            let _ = systemctl(&["restart", "--no-block", "--", &self.name]);
         }
-        let (mut restarts, mut is_warned) = (BTreeMap::new(), false);
+        let (mut restarts, mut warned, mut settled) = (BTreeMap::new(), None, Instant::now());
         loop {
             // It is read before the look: a service that was repaired just before the mode ended is up.
             let was_unmanaged = observed.in_maintenance && is_unmanaged(&self.package);
@@ -172,13 +176,18 @@ impl WatchedService {
             let is_excused = observed.failure.is_some() && (was_unmanaged || is_unmanaged(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
             observed.save(&self.state, &self.name);
-            match &observed.failure {
-                Some(why) if !is_excused && !is_shutting_down() => return self.down(why.clone()),
-                None if self.is_blind(&observed) != is_warned => {
-                    is_warned = !is_warned;
-                    self.warn(is_warned.then(|| format!("the unit {} has no process to watch", self.name)));
-                }
-                _ => {}
+            if let Some(why) = observed.failure.clone().filter(|_| !is_excused && !is_shutting_down()) {
+                warned.iter().for_each(|_| self.warn(None));
+                return self.down(why);
+            }
+            if !observed.is_changing {
+                settled = Instant::now();
+            }
+            let warning = (self.is_blind(&observed).then_some("has no process to watch"))
+                .or((settled.elapsed() > SLOW_CHANGE).then_some("is not running: it is taking long to start or stop"));
+            if warning != warned {
+                self.warn(warning.map(|text| format!("the unit {} {text}", self.name)));
+                warned = warning;
             }
             std::thread::sleep(self.health.as_ref().map_or(UNIT_INTERVAL, |_| HEALTH_INTERVAL));
         }
@@ -194,6 +203,7 @@ impl WatchedService {
         let members = unit.members()?;
         let is_busy = |member: &Unit| member.is_running() || member.has_job();
         observed.is_empty = (unit.has_exited() || unit.is_wrapper()) && !members.iter().any(is_busy);
+        observed.is_changing = unit.is_changing() || members.iter().any(Unit::is_changing);
         for member in std::iter::once(unit.clone()).chain(members) {
             let id = member.id().to_string();
             if member.is_running() {

@@ -193,7 +193,11 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
     let background = state.starting_in_background(name).next().is_some();
     let failed = state.has_failed(name);
     let lost = |node: &String| state.node(node).is_some_and(|node| node.unclean && !node.online);
-    let (status, state) = if !nodes.is_empty() && nodes.iter().all(lost) {
+    // Such a node may be running a cluster of its own.
+    let is_unaccounted = |node: &EngineNode| node.unclean && !node.online && !(state.quorate && node.expected_up);
+    let (status, state) = if nodes.is_empty() && state.nodes.iter().any(is_unaccounted) {
+        ("unknown", "unknown")
+    } else if !nodes.is_empty() && nodes.iter().all(lost) {
         // Perhaps it still runs there: it starts elsewhere when the node has been fenced.
         ("unknown", "relocate_wait")
     } else if any(|r| r.blocked && !r.nodes.is_empty()) {

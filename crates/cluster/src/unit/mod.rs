@@ -104,6 +104,10 @@ impl Unit {
         matches!(self.get("ActiveState"), "inactive" | "failed") && !self.has_job()
     }
 
+    pub fn is_changing(&self) -> bool {
+        matches!(self.get("ActiveState"), "activating" | "deactivating")
+    }
+
     /// Whether it has processes, if it is a service.
     pub fn is_running(&self) -> bool {
         self.get("SubState") == "running"
