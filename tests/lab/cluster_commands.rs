@@ -286,6 +286,8 @@ fn detached_packages_keep_running() {
         in_history(lab, "n1", "node_halted - n3 - [^ ]*@n2 cmhaltcl -d");
         lab.ok("n2", "cmruncl");
         shows(lab, "n2", "web up running enabled n1");
+        // Without it, the dependents of the package could not start.
+        lab.wait("n1", "crm_mon -1A | grep sg-own-web");
         let mut happened = actions(lab, "n1");
         happened.retain(|line| !line.starts_with("package:new|"));
         assert_eq!(happened, [""; 0]);

@@ -168,6 +168,11 @@ fn mistakes_change_nothing_on_any_node() {
     let ran = lab.sh("n1", "cmapplyconf -f -P /root/db.conf");
     let said = "LABEL=shared0 of package db is in use on node n3: /dev/shared0 is mounted at /mnt";
     assert!(ran.code == 1 && ran.err.contains(said), "{}", ran.all());
+    lab.ok("n3", "umount /mnt");
+    let parallel = disk.replace("node_name n1", "package_type multi_node\nnode_name *");
+    lab.write("n1", "/root/db.conf", &parallel);
+    let ran = lab.sh("n1", "cmcheckconf -P /root/db.conf");
+    assert!(ran.code == 1 && ran.err.contains("at once"), "{}", ran.all());
     // A good file beside a bad one is not applied either.
     lab.ok(
         "n1",

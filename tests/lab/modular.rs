@@ -94,9 +94,10 @@ fn guide_leads_to_services_that_survive_a_power_cut() {
     refused(&lab, checked, "'db'");
     refused(&lab, "cmdeploypkg web --command /no/such", "/no/such: No such file");
     refused(&lab, "cmdeploypkg web --address 10.78.1.2", "is in use by another host");
+    refused(&lab, "cmdeploypkg -t --volume-group vg01 --command true db", "vg01");
     let printed = lab.ok(
         "n1",
-        "cmdeploypkg -t -n n2 --volume-group vg01 --filesystem /dev/vg01/a:/a --mount-options ro db",
+        "cmdeploypkg -t -n n2 --filesystem /dev/shared0:/a --mount-options ro db",
     );
     assert!(printed.contains("\nfs_mount_opt \"-o ro\""), "{printed}");
     let failing =

@@ -4,7 +4,7 @@
 mod background;
 
 use crate::configuration::Configuration;
-use crate::engine::{Engine, LocalRunner};
+use crate::engine::{Engine, LocalRunner, Mode};
 use crate::history::{Observation, Recorder};
 use crate::package::{Parameters, Refusal};
 use background::Start;
@@ -56,4 +56,13 @@ fn reason(result: &Result<(), Refusal>) -> Option<&str> {
 pub fn is_unmanaged(package: &str) -> bool {
     let state = Engine::new(&LocalRunner).state();
     state.is_ok_and(|state| state.instances(package).any(|instance| !instance.managed))
+}
+
+/// Whether the services of a package are left to the administrator. Those of a detached package are still restarted.
+pub(crate) fn is_in_maintenance(package: &str) -> bool {
+    let is_detached = || {
+        let flags = Engine::new(&LocalRunner).flags();
+        flags.is_ok_and(|flags| matches!(flags.modes.get(package), Some(Mode::Detached(_))))
+    };
+    is_unmanaged(package) && !is_detached()
 }

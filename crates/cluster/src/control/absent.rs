@@ -84,9 +84,14 @@ pub(super) fn decide(
     let silent: Vec<&Node> = silent
         .filter_map(|node| configuration.cluster.node(&node.name))
         .collect();
+    // One of two nodes has quorum alone. If it fenced the other, each would do so after its boot for as long as they are split.
+    let may_fence = !is_awaited || (waited && votes.total * 2 > votes.expected);
     // After a power failure, fencing powers on a node that was running before.
     let is_spared = |node: &&Node| {
-        !is_awaited || !can_be_fenced(node) || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
+        !is_awaited
+            || !may_fence
+            || !can_be_fenced(node)
+            || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
     };
     let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
     let is_confirmed = |node: &Node| matches!(absent, Absent::Excluded(confirmed) if confirmed.contains(&*node.name));
@@ -95,7 +100,6 @@ pub(super) fn decide(
         .iter()
         .filter(|node| is_confirmed(node) && node.fencing.is_empty());
     down.extend(unfenced.map(|node| node.name.to_string()));
-    let may_fence = waited || !is_awaited;
     let is_settled =
         |node: &&Node| down.contains(&*node.name) || is_confirmed(node) || (may_fence && can_be_fenced(node));
     silent.iter().all(is_settled).then_some(down)
@@ -121,6 +125,7 @@ mod tests {
         };
         let votes = Votes {
             total,
+            expected: if total == TWO_NODES { 2 * TWO_NODES } else { 3 },
             quorum: 2,
             ..Votes::default()
         };
@@ -130,6 +135,8 @@ mod tests {
         down.map(|down| Vec::from_iter(down).join(" "))
     }
 
+    /// A total that is half of the expected votes, and a quorum.
+    const TWO_NODES: u32 = 4;
     const DEVICE: &str = "FENCE_AGENT fence_ipmilan";
 
     #[test]
@@ -160,6 +167,12 @@ mod tests {
         assert_eq!(found("9", false, 2), None, "it was running, and may be booting");
         assert_eq!(found("9", true, 2).as_deref(), Some(""), "it is fenced");
         assert_eq!(found("9 n3", true, 1), None, "no majority");
+    }
+
+    #[test]
+    fn half_of_the_cluster_fences_nobody() {
+        let found = |off| decision("9", DEVICE, off, &Absent::Awaited, true, TWO_NODES);
+        assert_eq!((found(false), found(true).as_deref()), (None, Some("n3")));
     }
 
     #[test]

@@ -100,7 +100,9 @@ impl Facts<'_> {
             }
             for package in &self.configuration.packages {
                 let moved = package.kind == PackageType::Failover && !running_on(self.state, &package.name).is_empty();
-                let start = self.latest(package, name);
+                // The node may have failed before it could pass on the halt.
+                let is_halted = self.state.instances(&package.name).any(|one| one.is_halted());
+                let start = self.latest(package, name).filter(|_| !is_halted);
                 let start = start.filter(|last| last.is_up() && last.node() == Some(name) && !moved);
                 let cause = start.and_then(|start| self.departure(name, start));
                 let lost = |cause| Event::new(EventKind::Lost, Some(&package.name), Some(name), None, cause);

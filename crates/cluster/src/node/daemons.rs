@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use bstr::ByteSlice;
+
 use super::boot_units;
 use super::halted::HaltedNodes;
 use super::quorum_device;
@@ -63,18 +65,11 @@ pub fn missing(paths: &Paths) -> Vec<&'static str> {
     packages
 }
 
-/// What is needed instead, if the installed Corosync is too old.
+/// What is needed instead, if the installed Corosync is too old. `corosync -v` would look like the daemon to [`runs`].
 pub(super) fn outdated_corosync(paths: &Paths) -> Option<String> {
-    let output = Command::new(paths.at("/usr/sbin/corosync"))
-        .arg("-v")
-        .stdin(Stdio::null())
-        .output()
-        .ok()?;
-    // Corosync Cluster Engine, version '2.4.6'
-    let text = String::from_utf8_lossy(&output.stdout);
-    let version = text.split('\'').nth(1)?;
-    let is_old = version.split('.').next()?.parse::<u32>().ok()? < 3;
-    is_old.then(|| format!("corosync 3 or later (version {version} has no knet transport, which the heartbeat uses)"))
+    let program = fs::read(paths.at("/usr/sbin/corosync")).ok()?;
+    let is_old = program.starts_with(b"\x7fELF") && !program.contains_str("libknet");
+    is_old.then(|| "corosync 3 or later (version 2 has no knet transport, which the heartbeat uses)".to_string())
 }
 
 /// Whether root runs a daemon of this name outside of containers.
@@ -370,10 +365,8 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let (paths, program) = (Paths::under(top.path()), top.path().join("usr/sbin/corosync"));
         fs::create_dir_all(program.parent().unwrap()).unwrap();
-        for (version, is_outdated) in [("2.4.6", true), ("3.1.7", false)] {
-            let script = format!("#!/bin/sh\necho \"Corosync Cluster Engine, version '{version}'\"\n");
-            replace(&program, script.as_bytes(), 0o755).unwrap();
-            assert!(wait_until(STOP, || run(program.to_str().unwrap(), &[]).is_ok()));
+        for (library, is_outdated) in [("libtotem_pg.so.5", true), ("libknet.so.1", false)] {
+            fs::write(&program, format!("\x7fELF {library}")).unwrap();
             assert_eq!(outdated_corosync(&paths).is_some(), is_outdated);
         }
     }

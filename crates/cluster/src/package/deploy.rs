@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::address::{self, AddressError};
-use super::settings;
+use super::{ServiceStatus, settings};
 use crate::configuration::Configuration;
 use crate::control::{ChangeRequest, ControlError, Packages, Progress, Proposal, ProposalError, running_on};
 use crate::engine::{Engine, attributes};
@@ -18,7 +18,8 @@ use crate::model::{
     ClusterConfig, Dependency, DependencyLocation, FileSystem, HealthCheck, IpSubnet, Modules, PackageConfig,
     PackageNodes, Service, ServiceCommand, Subnet,
 };
-use crate::node::Member;
+use crate::node::protocol::{Reply, Request};
+use crate::node::{Member, connect, root_ssh, this_node};
 use dsau_base::sys::Paths;
 
 /// From SIGTERM to SIGKILL.
@@ -410,7 +411,11 @@ fn start(
     check()?;
     let state = running.engine.state().map_err(ControlError::from)?;
     let warning = state.attribute(&node, &attributes::warning(&package.name));
-    let failure = state.failure_reason(&package.name, &node).or(warning);
+    let unstable = unstable_service(running.config, &package.name, &node);
+    let failure = state
+        .failure_reason(&package.name, &node)
+        .or(warning)
+        .or(unstable.as_deref());
     if failure.is_some() || !running_on(&state, &package.name).contains(&node) {
         return Err(DeployError::from(ControlError::StartFailed {
             package: package.name.to_string(),
@@ -421,6 +426,22 @@ fn start(
     }
     running.switch(package, &[], true)?;
     Ok(node)
+}
+
+/// A service that is down, or has been restarted.
+fn unstable_service(cluster: &ClusterConfig, package: &str, node: &str) -> Option<String> {
+    let (members, _) = connect(
+        [(node, cluster.node(node)?.ips())],
+        &this_node(),
+        &root_ssh(),
+        &Paths::from_env(),
+    );
+    let Ok(Reply::Services { mut packages }) = members.first()?.ask(&Request::Services) else {
+        return None;
+    };
+    let mut services = packages.remove(package)?.into_iter();
+    let service = services.find(|service| service.restarts > 0 || service.status != ServiceStatus::Up)?;
+    Some(format!("service {} terminated soon after starting", service.name))
 }
 
 fn remove(

@@ -117,7 +117,7 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
     let read = |file: &String| files::read_package("", file.as_bytes()).map_err(|_| RequestError::Unreadable);
     match request {
         NodeRequest::Version | NodeRequest::HealthChecks => {}
-        NodeRequest::Watchable { file, unit } => validate::check_watchable(&read(file)?.config, unit)?,
+        NodeRequest::Watchable { file, unit } => validate::check_watchable(paths, &read(file)?.config, unit)?,
         NodeRequest::Storage { package } => {
             let state = StateDir::new(paths, &applied(package)?.name);
             storage::failure(&state).map_or(Ok(()), |why| Err(RequestError::Storage(why)))?;

@@ -46,7 +46,7 @@ pub(super) struct Services {
 /// What the services need of their package.
 pub(super) trait Package: Send + Sync {
     /// What to do about a service that has ended by itself.
-    fn judge(&self, service: &str) -> Verdict;
+    fn judge(&self, service: &str, was_killed: bool) -> Verdict;
     /// A service has failed for good while the package is up.
     fn fail(&self, why: &str);
 }
@@ -62,6 +62,8 @@ pub(super) struct Verdict {
 pub(super) enum Restart {
     /// As often as its limit says.
     Allowed,
+    /// Only its watcher has ended.
+    Uncounted,
     /// The package is in maintenance mode: nothing is restarted, counted or reported.
     Suspended,
     /// The package fails; with the reason.
@@ -217,7 +219,7 @@ impl Services {
             (Some(code), _) => format!("was killed by signal {}", code - 128),
             (None, signal) => format!("was killed by signal {}", signal.unwrap_or_default()),
         };
-        let verdict = self.package.judge(name);
+        let verdict = self.package.judge(name, status.code().is_none());
         let how = verdict.how.unwrap_or(how);
         let cannot_run = status.code().is_some_and(|code| CANNOT_RUN.contains(&code));
         let pause = MIN_UPTIME.saturating_sub(started.elapsed());
@@ -225,6 +227,7 @@ impl Services {
         let service = table.services.get_mut(name)?;
         let left = service.max_restarts.is_none_or(|max| service.restarts < max);
         let refusal = match &verdict.restart {
+            Restart::Uncounted => None,
             Restart::Suspended => Some("it is not restarted in maintenance mode"),
             Restart::Refused(why) => Some(why.as_str()),
             Restart::Allowed if cannot_run => Some("its command cannot be run"),
@@ -243,9 +246,11 @@ impl Services {
             }
             return None;
         }
-        service.restarts += 1;
-        let count = service.restarts;
-        self.log.line(&format!("Service {name} {how}; restart {count}"));
+        if verdict.restart == Restart::Allowed {
+            service.restarts += 1;
+            let count = service.restarts;
+            self.log.line(&format!("Service {name} {how}; restart {count}"));
+        }
         let halted = |table: &mut Table| table.services.get(name).is_some_and(|service| !service.halting);
         let (mut table, _) = self
             .changed

@@ -24,7 +24,7 @@ use super::parameters::Parameters;
 use super::protocol::{Reply, Request, read_line, write_line};
 use super::services::{Package, Restart, ServiceCommand, Services, Verdict};
 use super::state::{Phase, StateDir};
-use super::watch::Observed;
+use super::watch::{Observed, WatchedService};
 use super::{report, storage};
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
@@ -115,10 +115,13 @@ struct Supervised {
 }
 
 impl Package for Supervised {
-    fn judge(&self, service: &str) -> Verdict {
+    fn judge(&self, service: &str, was_killed: bool) -> Verdict {
         let state = StateDir::new(&self.paths, &self.parameters.package);
         let observed = Observed::load(&state, service);
-        let restart = if crate::action::is_unmanaged(&self.parameters.package) {
+        let is_watcher = || WatchedService::find(&self.paths, Some(&self.parameters.package), service).is_ok();
+        let restart = if was_killed && (observed.failure.is_none() || observed.in_maintenance) && is_watcher() {
+            Restart::Uncounted
+        } else if crate::action::is_in_maintenance(&self.parameters.package) {
             Restart::Suspended
         } else if observed.in_maintenance {
             Restart::Refused("it was down when maintenance mode ended".to_string())

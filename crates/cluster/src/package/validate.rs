@@ -14,6 +14,7 @@ use super::running::{ENVIRONMENT, Running};
 use super::script::{self, ScriptEnd, Verb};
 use super::state::StateDir;
 use super::{tool, units};
+use crate::configuration::Configuration;
 use crate::files;
 use crate::model::{PackageConfig, Part, ServiceCommand};
 use crate::unit::{SystemctlError, Unit};
@@ -53,6 +54,12 @@ pub enum ValidationError {
     /// Stopping the target leaves these services running.
     #[error("the unit {0} starts {1}, which it does not stop; name these units in the package")]
     LooseServices(String, String),
+    /// The unit, and its package.
+    #[error("the unit {0} belongs to the package {1}")]
+    UnitShared(String, String),
+    /// The unit that is removed, and one that stays.
+    #[error("the unit {0} cannot be removed from the running package: {1} needs it")]
+    UnitNeeded(String, String),
     /// systemd cannot be asked.
     #[error(transparent)]
     Systemctl(#[from] SystemctlError),
@@ -74,6 +81,7 @@ fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
 pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
     let state = StateDir::new(paths, &config.name);
     let running = Running::load(&state).map(|running| running.parts).unwrap_or_default();
+    check_removed(&running, &config.parts(None))?;
     for part in config.parts(Some(node)) {
         match &part {
             Part::Script { path, .. } if path.exists() || !is_on_own_storage(config, path) => {
@@ -150,9 +158,47 @@ fn check_unit(name: &str, is_ours: bool) -> Result<(), ValidationError> {
     }
 }
 
+/// Fails if another applied package has the unit under an alias, or one that belongs to it. Equal names are found in the files.
+fn check_unshared(paths: &Paths, config: &PackageConfig, name: &str, unit: &Unit) -> Result<(), ValidationError> {
+    let family = unit.family()?;
+    let packages = Configuration::load(paths)
+        .map(|applied| applied.packages)
+        .unwrap_or_default();
+    for package in packages.iter().filter(|package| package.name != config.name) {
+        for other in units::names(&package.parts(None))
+            .into_iter()
+            .filter(|other| *other != name)
+        {
+            let theirs = Unit::show(other)?.family()?;
+            if let Some(shared) = family.iter().find(|own| theirs.iter().any(|it| it.id() == own.id())) {
+                return Err(ValidationError::UnitShared(
+                    shared.id().to_string(),
+                    package.name.to_string(),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a unit leaves the package although one that stays would start it again, outside of the package.
+fn check_removed(running: &[Part], wanted: &[Part]) -> Result<(), ValidationError> {
+    let kept = units::names(wanted);
+    for name in units::names(running).into_iter().filter(|name| !kept.contains(name)) {
+        let removed = Unit::show(name)?;
+        for other in &kept {
+            if Unit::show(other)?.pulls_in(&removed) {
+                return Err(ValidationError::UnitNeeded(name.to_string(), other.to_string()));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Fails if the package could not halt what a unit starts, or would not notice that its application has died.
-pub(super) fn check_watchable(config: &PackageConfig, name: &str) -> Result<(), ValidationError> {
+pub(super) fn check_watchable(paths: &Paths, config: &PackageConfig, name: &str) -> Result<(), ValidationError> {
     let unit = Unit::show(name)?;
+    check_unshared(paths, config, name, &unit)?;
     let parts = config.parts(None);
     let is_listed = |service: &&str| {
         let mut listed = units::names(&parts).into_iter();

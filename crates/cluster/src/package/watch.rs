@@ -12,7 +12,7 @@ use super::running::Running;
 use super::state::{Phase, RECORDS, StateDir};
 use super::units::{self, UnitError};
 use super::{settings, tool};
-use crate::action::is_unmanaged;
+use crate::action::is_in_maintenance;
 use crate::engine::attributes;
 use crate::model::{HealthCheck, Part, ServiceCommand};
 use crate::unit::{SystemctlError, Unit, systemctl};
@@ -160,7 +160,7 @@ impl WatchedService {
     /// Restarts the unit if the previous watcher saw it fail, and returns when the service has failed.
     pub fn watch(&self) -> WatchError {
         let mut observed = Observed::load(&self.state, &self.name);
-        if observed.failure.take().is_some() && self.health.is_none() {
+        if observed.failure.take().is_some() && self.health.is_none() && !observed.in_maintenance {
             let _ = systemctl(&["reset-failed", "--", &self.name]);
             // If it fails, a later look says why.
             let _ = systemctl(&["restart", "--no-block", "--", &self.name]);
@@ -168,12 +168,12 @@ impl WatchedService {
         let (mut restarts, mut warned, mut settled) = (BTreeMap::new(), None, Instant::now());
         loop {
             // It is read before the look: a service that was repaired just before the mode ended is up.
-            let was_unmanaged = observed.in_maintenance && is_unmanaged(&self.package);
+            let was_suspended = observed.in_maintenance && is_in_maintenance(&self.package);
             observed.failure = match &self.health {
-                Some(check) => self.await_health(check, || is_unmanaged(&self.package)),
+                Some(check) => self.await_health(check, || is_in_maintenance(&self.package)),
                 None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
             };
-            let is_excused = observed.failure.is_some() && (was_unmanaged || is_unmanaged(&self.package));
+            let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
             observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
             observed.save(&self.state, &self.name);
             if let Some(why) = observed.failure.clone().filter(|_| !is_excused && !is_shutting_down()) {

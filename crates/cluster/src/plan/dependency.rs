@@ -67,16 +67,20 @@ impl<'a> Relations<'a> {
         is_beside(need) && self.movable(need).is_some_and(|other| strongest() <= rank(other))
     }
 
-    /// Whether another package decides where it runs.
-    pub fn is_follower(&self) -> bool {
-        self.package.dependencies.iter().any(|need| self.follows(need))
+    /// How many other packages decide where it runs.
+    pub fn leaders(&self) -> u32 {
+        self.package
+            .dependencies
+            .iter()
+            .filter(|need| self.follows(need))
+            .count() as u32
     }
 
     /// Whether it has dependents, and fails back although they run.
     pub fn leads_failback(&self) -> bool {
         let dependents = self.dependents();
         self.package.failback_policy == FailbackPolicy::Automatic
-            && !self.is_follower()
+            && self.leaders() == 0
             && !dependents.is_empty()
             && dependents.into_iter().all(|other| rank(other) < rank(self.package))
     }
@@ -105,7 +109,8 @@ impl<'a> Relations<'a> {
         // `value`: "1" for the node of `first`, none for all others.
         let yields = |first: &str, then: &str, value: Option<&str>| {
             let condition = [("own", attributes::owner(first), value)];
-            let mut location = ban(name, &format!("{part}-yield"), &format!("-{YIELD}"), condition);
+            let direction = if first == name { "hold" } else { "yield" };
+            let mut location = ban(name, &format!("{part}-{direction}"), &format!("-{YIELD}"), condition);
             location.attributes.retain(|(attribute, _)| attribute != "rsc");
             location.set("rsc", then)
         };
@@ -117,6 +122,9 @@ impl<'a> Relations<'a> {
                 let (first, then) = if outranks { (name, other) } else { (other, name) };
                 let mut constraints = vec![place(first, then, "-INFINITY")];
                 constraints.extend(movable.map(|_| yields(first, then, Some("1"))));
+                // The other package need not name this one.
+                let is_equal = movable.is_some_and(|other| rank(self.package) == rank(other));
+                constraints.extend(is_equal.then(|| yields(then, first, Some("1"))));
                 constraints
             }
             (true, DependencyLocation::SameNode) => {

@@ -144,9 +144,8 @@ fn meta(relations: Relations<'_>) -> Vec<(&'static str, String)> {
     if package.kind == PackageType::Failover {
         let stickiness = match package.failback_policy {
             FailbackPolicy::Manual => "INFINITY".to_string(),
-            FailbackPolicy::Automatic if relations.is_follower() => (YIELD + 50).to_string(),
             // More than the difference between the scores of alternate nodes, less than the lead of the primary.
-            FailbackPolicy::Automatic => "50".to_string(),
+            FailbackPolicy::Automatic => (YIELD * relations.leaders() + 50).to_string(),
         };
         meta.push(("resource-stickiness", stickiness));
     } else {

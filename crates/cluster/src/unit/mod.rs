@@ -13,7 +13,7 @@ pub(crate) use stop::stop;
 /// The unit that joins the cluster at boot, and halts the node before the machine goes down.
 pub(crate) const NODE_UNIT: &str = "cmcluster.service";
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,Type,Result,NRestarts,\
-                          ExecMainCode,ExecMainStatus,Triggers,TriggeredBy,ConsistsOf,Wants,Requires,After,ControlGroup";
+                          ExecMainCode,ExecMainStatus,Triggers,TriggeredBy,ConsistsOf,Wants,Requires,BindsTo,ExecStart,After,ControlGroup";
 /// For commands that wait for no job.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A job is limited by the timeouts of its unit and of the package.
@@ -166,12 +166,20 @@ impl Unit {
         Ok(members)
     }
 
-    /// The services that a target starts and does not stop.
+    /// Whether its start also starts the other unit.
+    pub fn pulls_in(&self, other: &Unit) -> bool {
+        ["Wants", "Requires", "BindsTo"]
+            .iter()
+            .any(|property| self.has(property, other.id()))
+    }
+
+    /// The services that it starts and does not stop, if it does nothing else.
     pub fn loose_services(&self) -> Vec<&str> {
         let wanted = ["Wants", "Requires"]
             .into_iter()
             .flat_map(|property| self.get(property).split_whitespace());
-        let is_target = self.id().ends_with(".target");
+        let is_target =
+            self.id().ends_with(".target") || (self.is_wrapper() && self.get("ExecStart").contains("bin/true ;"));
         wanted
             .filter(|name| is_target && name.ends_with(".service") && !self.has("ConsistsOf", name))
             .collect()

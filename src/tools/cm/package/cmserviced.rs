@@ -115,7 +115,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             .map(|()| Exit::Done)
             .map_err(fail);
     }
-    let probe = std::env::var("OCF_RESKEY_CRM_meta_interval").is_ok_and(|interval| interval == "0");
+    // Pacemaker omits an interval of 0.
+    let probe = std::env::var_os("OCF_RESKEY_CRM_meta_interval").is_none_or(|interval| interval == "0");
     let agent = Agent::new(parameters.clone(), &paths);
     let result = dsau_cluster::action::run(action, &parameters, &paths, || match action {
         "start" => agent.start(),

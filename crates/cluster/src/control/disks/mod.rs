@@ -2,17 +2,24 @@
 
 mod rules;
 
+use std::sync::mpsc;
+use std::time::Duration;
+
 use super::apply::Change;
 use super::{ClusterNodes, Progress, ProposalError};
 use crate::configuration::Configuration;
+use crate::engine::{Engine, LocalRunner};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
 use crate::node::protocol::{Reply, Request};
 use crate::node::{Member, MemberError, connect, root_ssh, this_node};
-use crate::package::disks::{Name, Source, Storage, StorageNames, Use};
+use crate::package::disks::{self, Name, Purpose, Source, Storage, StorageNames, Use};
 use dsau_base::sys::Paths;
 use rules::{Claim, Owner, Survey};
 
 pub use rules::DiskConflict;
+
+/// How long the start of a package waits for what the other nodes have mounted.
+const START_CHECK: Duration = Duration::from_secs(10);
 
 /// Somebody who has disks, and the nodes that have to resolve their names.
 struct Claimant<'a> {
@@ -153,6 +160,20 @@ fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> R
     Ok(survey)
 }
 
+/// The devices of a package that runs on several nodes, whose file systems only one node may write to.
+fn exclusive_devices(package: &PackageConfig) -> Vec<Name> {
+    const CLUSTER_TYPES: [&str; 5] = ["gfs2", "ocfs2", "gpfs", "cvfs", "vxfs"];
+    let modules = package.modules.iter().filter(|_| package.kind != PackageType::Failover);
+    let disks = modules.flat_map(|modules| &modules.file_systems).filter(|fs| {
+        let is_read_only = fs
+            .mount_options
+            .split([' ', ','])
+            .any(|option| matches!(option, "ro" | "-r" | "-oro"));
+        fs.is_disk() && !is_read_only && !CLUSTER_TYPES.contains(&fs.kind.as_str())
+    });
+    disks.map(|fs| Name::Device(fs.source())).collect()
+}
+
 /// Refuses the conflicts that a change brings about, and warns of those that exist already. Returns what nodes lack for the storage
 /// of the packages that the change concerns on them.
 pub(super) fn check_change(
@@ -168,7 +189,17 @@ pub(super) fn check_change(
     let mut survey = survey(nodes, &answers, warn)?;
     survey.uses.retain(|(node, _)| after.cluster.node(node).is_some());
     survey.added = change.added().into_iter().map(String::from).collect();
-    let (new, known): (Vec<_>, Vec<_>) = survey.conflicts().into_iter().partition(|conflict| conflict.is_new);
+    let mut conflicts = survey.conflicts();
+    for package in &after.packages {
+        let applied = change
+            .before
+            .iter()
+            .filter_map(|(_, before)| before.package(&package.name));
+        let applied: Vec<Name> = applied.flat_map(exclusive_devices).collect();
+        let conflict = |name: Name| survey.parallel_mount(&package.name, &name, !applied.contains(&name));
+        conflicts.extend(exclusive_devices(package).into_iter().filter_map(conflict));
+    }
+    let (new, known): (Vec<_>, Vec<_>) = conflicts.into_iter().partition(|conflict| conflict.is_new);
     if !new.is_empty() {
         return Err(ProposalError::Disks(new));
     }
@@ -255,11 +286,45 @@ pub fn start_conflict(
     is_up: impl Fn(&str) -> bool,
     paths: &Paths,
 ) -> Result<Option<DiskConflict>, MemberError> {
+    Ok(survey_for_start(cluster, package, node, is_up, paths)?.start_conflict())
+}
+
+/// The mount on a running node that keeps the cluster from starting a failover package here. A node that does not answer in time
+/// must not hold up a failover.
+pub(crate) fn mounted_elsewhere(paths: &Paths, package: &str, node: &str) -> Option<DiskConflict> {
+    let (paths, name, node) = (paths.clone(), package.to_string(), node.to_string());
+    let ask = move || {
+        let configuration = Configuration::load(&paths)?;
+        let package = configuration
+            .package(&name)
+            .filter(|it| it.kind == PackageType::Failover)?;
+        let storage = disks::resolve(&paths, &[Source::of(package)]);
+        storage.iter().find(|storage| !storage.volumes.is_empty())?;
+        let state = Engine::new(&LocalRunner).state().ok()?;
+        let is_up = |name: &str| name == node || state.node(name).is_some_and(|node| node.online && !node.unclean);
+        let mut survey = survey_for_start(&configuration.cluster, package, &node, is_up, &paths).ok()?;
+        survey
+            .uses
+            .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
+        survey.start_conflict()
+    };
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || sender.send(ask()));
+    receiver.recv_timeout(START_CHECK).ok().flatten()
+}
+
+fn survey_for_start(
+    cluster: &ClusterConfig,
+    package: &PackageConfig,
+    node: &str,
+    is_up: impl Fn(&str) -> bool,
+    paths: &Paths,
+) -> Result<Survey, MemberError> {
     let mut claimant = Claimant::package(cluster, package, false);
     if claimant.source == named(Vec::new()) {
-        return Ok(None);
+        return Ok(Survey::default());
     }
     claimant.nodes.retain(|other| *other == node);
     let (nodes, claimants) = (reachable(cluster, is_up, paths), [claimant]);
-    Ok(survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.start_conflict())
+    survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})
 }

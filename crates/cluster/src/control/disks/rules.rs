@@ -169,11 +169,32 @@ impl Survey {
         })
     }
 
+    /// The conflict of a package that runs on several nodes and would mount this device on all of them, if they share it.
+    pub fn parallel_mount(&self, package: &str, name: &Name, is_new: bool) -> Option<DiskConflict> {
+        let claims = self
+            .claims
+            .iter()
+            .filter(|claim| claim.owner.package() == Some(package) && claim.name == *name);
+        let (one, other) = claims.clone().find_map(|one| {
+            let is_shared = |other: &&Claim| other.node != one.node && other.volume.overlaps(&one.volume);
+            Some((one, claims.clone().find(is_shared)?))
+        })?;
+        Some(DiskConflict {
+            message: format!(
+                "{one} would be mounted on nodes {} and {} at once",
+                one.node, other.node
+            ),
+            hint: "use a failover package, mount it with '-o ro', or name a cluster file system in fs_type".to_string(),
+            is_new,
+        })
+    }
+
     /// The first present use that a start would collide with. On its own node, a package takes over what was mounted by hand.
     pub fn start_conflict(&self) -> Option<DiskConflict> {
         self.claims.iter().find_map(|claim| {
             let (node, used) = self.foreign_uses(claim).find(|(node, used)| {
-                !matches!(used.purpose, Purpose::Automatic(_)) && (*node != claim.node || used.package.is_some())
+                let is_held_here = used.package.is_some() && matches!(claim.name, Name::Device(_));
+                !matches!(used.purpose, Purpose::Automatic(_)) && (*node != claim.node || is_held_here)
             })?;
             Some(in_use(claim, node, used, true))
         })

@@ -18,6 +18,7 @@ use super::settings::Settings;
 use super::state::{FAILURE, Phase, Record, SELECTION, StateDir};
 use super::{address, evidence, report, resources, settings, storage, supervisor, tool, units};
 use crate::configuration::Configuration;
+use crate::control::mounted_elsewhere;
 use crate::model::{PackageConfig, Part};
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
@@ -198,10 +199,14 @@ impl Agent {
             self.prepare_modules(&log)?;
         }
         let (package, script) = (&self.parameters.package, &self.parameters.run_script);
-        if let Err(held) = super::disks::check_not_held(&self.paths, package, script) {
+        let held = super::disks::check_not_held(&self.paths, package, script)
+            .err()
+            .map(|held| held.to_string());
+        let elsewhere = || Some(mounted_elsewhere(&self.paths, package, &self.parameters.node)?.to_string());
+        if let Some(held) = held.or_else(elsewhere) {
             log.line(&format!("Package start failed: {held}"));
             self.state.clear()?;
-            return refuse(Status::Generic, held.to_string());
+            return refuse(Status::Generic, held);
         }
         let mut record = Record {
             phase: Phase::Starting,

@@ -11,7 +11,7 @@ use crate::package::protocol::{Reply, Request, ServiceStatus};
 use crate::package::running::{Running, Selection};
 use crate::package::script::{HaltReason, ScriptEnd, Verb};
 use crate::package::state::{Phase, Record};
-use crate::package::{report, settings, storage, units};
+use crate::package::{WatchedService, report, settings, storage, units};
 use dsau_base::sys::replace;
 
 /// A service that ends within this time counts as a wrong change, not as a failure of the package.
@@ -189,6 +189,11 @@ impl Change<'_> {
             return true;
         };
         std::thread::sleep(PROBATION);
+        // A watcher may not have looked yet.
+        let watched = WatchedService::find(&self.agent.paths, Some(&self.agent.parameters.package), name);
+        if watched.is_ok_and(|service| service.is_down()) {
+            return false;
+        }
         let Ok(Reply::Services { services }) = self.agent.supervisor_answer(&Request::Status) else {
             return false;
         };

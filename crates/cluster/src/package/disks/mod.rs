@@ -86,7 +86,9 @@ pub struct HeldError {
 /// Checks that no other package on this node has mounted a disk that this control script names.
 pub fn check_not_held(paths: &Paths, package: &str, script: &Path) -> Result<(), HeldError> {
     let probe = Probe::new(paths);
-    let volumes = probe.volumes(&StorageNames::of_script(package, script));
+    let mut volumes = probe.volumes(&StorageNames::of_script(package, script));
+    // On one node, a volume group that two packages share does no harm.
+    volumes.retain(|(name, _)| matches!(name, Name::Device(_)));
     if volumes.is_empty() {
         return Ok(());
     }

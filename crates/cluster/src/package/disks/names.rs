@@ -12,6 +12,8 @@ use crate::package::evidence::read_from;
 
 /// How many files a script may include, directly or not.
 const MAX_INCLUDES: usize = 16;
+/// The first word of a command that follows `&&` or `||`.
+const CHAINED: &str = "&&";
 
 /// Storage as a package names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -72,9 +74,13 @@ impl StorageNames {
             script,
             variables: BTreeMap::new(),
             includes: 0,
+            unread: Vec::new(),
         };
         reader.read(script);
-        let mut found = StorageNames::default();
+        let mut found = StorageNames {
+            computed: reader.unread,
+            ..StorageNames::default()
+        };
         for ((variable, index), value) in reader.variables {
             match (variable.as_str(), value) {
                 ("VG" | "LV", None) => found.computed.push(format!("{variable}[{index}]")),
@@ -96,6 +102,8 @@ struct Reader<'a> {
     /// By name and index. None: the value depends on a command or a condition.
     variables: BTreeMap<(String, String), Option<String>>,
     includes: usize,
+    /// Included files whose names depend on a command or on the node.
+    unread: Vec<String>,
 }
 
 impl Reader<'_> {
@@ -103,7 +111,7 @@ impl Reader<'_> {
         let mut depth = 0_usize;
         for command in commands(&read_from(file, 0)) {
             let mut words = command.iter().map(String::as_str).peekable();
-            let mut is_declaration = false;
+            let (mut is_declaration, mut is_chained) = (false, false);
             while let Some(word) = words.next() {
                 match word {
                     "if" | "while" | "until" | "{" => depth += 1,
@@ -112,6 +120,7 @@ impl Reader<'_> {
                         break;
                     }
                     "fi" | "done" | "esac" | "}" => depth = depth.saturating_sub(1),
+                    CHAINED => is_chained = true,
                     "function" => drop(words.next()),
                     "then" | "else" | "do" => {}
                     "export" | "typeset" | "declare" | "readonly" => is_declaration = true,
@@ -119,7 +128,7 @@ impl Reader<'_> {
                         words.next().into_iter().for_each(|name| self.include(name));
                         break;
                     }
-                    _ if self.assign(word, depth > 0) || is_declaration => {}
+                    _ if self.assign(word, depth > 0 || is_chained) || is_declaration => {}
                     // The name of a function, or a pattern of `case`.
                     _ if word.ends_with(')') || words.peek() == Some(&"()") => {}
                     _ => break,
@@ -132,6 +141,9 @@ impl Reader<'_> {
     fn include(&mut self, word: &str) {
         let last = word.rsplit('/').next().unwrap_or_default().trim_matches('"');
         let path = self.expand(word).or_else(|| self.expand(last));
+        if path.is_none() && ["$(", "`", "NODE", "HOST"].iter().any(|mark| last.contains(mark)) {
+            self.unread.push(format!("the file name {word}"));
+        }
         if let Some(path) = path.filter(|_| self.includes < MAX_INCLUDES) {
             self.includes += 1;
             self.read(&self.script.with_file_name("").join(path));
@@ -254,8 +266,11 @@ fn commands(text: &str) -> Vec<Vec<String>> {
             '{' if word.ends_with('$') => open.push('}'),
             _ if inner.is_none() && (c.is_whitespace() || ";&|".contains(c)) => {
                 words.extend(Some(std::mem::take(&mut word)).filter(|word| !word.is_empty()));
-                if c != ' ' && c != '\t' && !words.is_empty() {
+                if c != ' ' && c != '\t' && !words.is_empty() && words != [CHAINED] {
                     commands.push(std::mem::take(&mut words));
+                }
+                if "&|".contains(c) && chars.next_if_eq(&c).is_some() {
+                    words.push(CHAINED.to_string());
                 }
                 continue;
             }
@@ -308,6 +323,11 @@ mod tests {
                 "case $1 in\na) LV[0]=/dev/a ;;\nesac\nf() { :; }\nLV[1]=/dev/b",
                 "/dev/b LV[0]",
             ),
+            (
+                "LV[0]=/dev/a\n[ -b x ] &&\n  LV[0]=/dev/b\nx 2>&1; LV[1]=/dev/c",
+                "/dev/c LV[0]",
+            ),
+            (". /etc/$(hostname).conf", "the file name /etc/$(hostname).conf"),
             ("[ -r x ] && . \"$(dirname \"$0\")/vars\"", "/dev/included"),
         ] {
             assert_eq!(read(script), names, "{script}");

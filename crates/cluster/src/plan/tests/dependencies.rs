@@ -113,6 +113,25 @@ fn lack_of_attributes_halts_no_dependent() {
 }
 
 #[test]
+fn lack_of_attributes_halts_no_dependent_of_two() {
+    testkit::needs!("crm_verify");
+    let app = package("app", &(beside("a") + &beside("b") + BACK));
+    let mut cluster = started(2, &[package("a", ""), package("b", ""), app], "a@n1 b@n1 app@n1");
+    cluster.attribute("n1", "sg-own-a", None);
+    cluster.attribute("n1", "sg-own-b", None);
+    assert_eq!(cluster.run(&[]), "a@n1 b@n1 app@n1");
+}
+
+#[test]
+fn one_sided_exclusion_displaces_neither() {
+    testkit::needs!("crm_verify");
+    let packages = [package("a", &need("b = DOWN", "SAME_NODE")), package("b", "")];
+    let mut cluster = started(2, &packages, "a@n2 b@n1");
+    assert_eq!(fail(&mut cluster.clone(), "a", "n2"), "a@- b@n1");
+    assert_eq!(fail(&mut cluster, "b", "n1"), "a@n2 b@-");
+}
+
+#[test]
 fn dependent_on_a_different_node_does_not_displace() {
     testkit::needs!("crm_verify");
     for policy in ["", BACK] {
