@@ -48,6 +48,13 @@ pub fn troubles(state: &EngineState, packages: &[&str]) -> Vec<Trouble> {
             format!("if this persists: 'cmrunnode {name}'"),
         )
     }));
+    troubles.extend(state.nodes.iter().filter_map(|node| {
+        let why = state
+            .attribute(&node.name, attributes::UNGUARDED)
+            .filter(|why| !why.is_empty())?;
+        let what = format!("units can start outside of their packages on {}: {why}", node.name);
+        Some(trouble(what, "fix the cause; the node tries again every few seconds"))
+    }));
     troubles.extend(packages.iter().flat_map(|package| failures(state, package)));
     troubles
 }
