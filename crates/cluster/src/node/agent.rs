@@ -87,7 +87,7 @@ impl NodeAgent {
             }
             Request::DiskUses => {
                 let uses = package::disks::uses(&self.paths);
-                let packages = package::running_services(&self.paths).into_keys().collect();
+                let packages = package::present(&self.paths);
                 return Reply::DiskUses { uses, packages };
             }
             Request::History => match History::new(&self.paths).read() {
@@ -295,7 +295,7 @@ impl NodeAgent {
             auth_key: ConfigKind::AuthKey.read(&self.paths),
             corosync: daemons::runs("corosync"),
             pacemaker: daemons::runs("pacemakerd"),
-            packages: package::running_services(&self.paths).into_keys().collect(),
+            packages: package::present(&self.paths),
         }
     }
 }

@@ -93,6 +93,14 @@ pub fn halt_service(paths: &Paths, package: &str, name: &str) -> Result<(), Serv
     send(paths, package, &request, None)
 }
 
+/// The packages of which anything may be running on this node, whether or not their supervisors answer.
+pub fn present(paths: &Paths) -> Vec<String> {
+    let mut names = StateDir::packages(paths);
+    names.retain(|name| !matches!(StateDir::new(paths, name).read(), Ok(None)));
+    names.sort();
+    names
+}
+
 /// The services of all packages that are up on this node, by package.
 pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
     let services = StateDir::packages(paths).into_iter().filter_map(|name| {

@@ -127,7 +127,7 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
             send(paths, package, &request, Some(super::START_TIMEOUT))?;
         }
         NodeRequest::Validate { file, node } => validate::validate(paths, &read(file)?.config, node)?,
-        NodeRequest::Inspect { file, node } => validate::inspect(&read(file)?.config, node)?,
+        NodeRequest::Inspect { file, node } => validate::inspect(paths, &read(file)?.config, node)?,
         NodeRequest::AwaitChange { package } => {
             let config = applied(package)?;
             let (wanted, end) = (files::module_environment(&config), Instant::now() + CHANGE_TIMEOUT);

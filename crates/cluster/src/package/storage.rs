@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use super::holdings::{Claim, StartRecord};
 use super::mounts::{self, Mount};
 use super::running::Running;
-use super::state::StateDir;
+use super::state::{Phase, StateDir};
 use crate::model::Part;
+use dsau_base::sys::Paths;
 
 fn mount_points(parts: &[Part]) -> impl Iterator<Item = PathBuf> {
     parts.iter().filter_map(|part| match part {
@@ -16,6 +17,18 @@ fn mount_points(parts: &[Part]) -> impl Iterator<Item = PathBuf> {
         Part::FileSystem(fs) => Some(fs::canonicalize(&fs.directory).unwrap_or_else(|_| fs.directory.clone().into())),
         _ => None,
     })
+}
+
+/// Whether a part is a bind mount or network file system that a package which is up on this node has, too.
+pub(super) fn is_shared(paths: &Paths, part: &Part) -> bool {
+    let has_part = |name: &String| {
+        let state = StateDir::new(paths, name);
+        state
+            .read()
+            .is_ok_and(|record| record.is_some_and(|record| record.phase == Phase::Up))
+            && Running::load(&state).is_some_and(|running| running.parts.iter().any(|other| other.continues_as(part)))
+    };
+    matches!(part, Part::FileSystem(fs) if !fs.is_disk()) && StateDir::packages(paths).iter().any(has_part)
 }
 
 /// Why a file system of a package that is up cannot be used. Nothing is judged while the package is being changed.
@@ -27,7 +40,9 @@ pub(super) fn failure(state: &StateDir) -> Option<String> {
         .filter(|(_, claim)| *claim == Claim::Logged)
         .map(|(mount, _)| mount)
         .collect();
-    let parts = Running::load(state).map(|running| running.parts).unwrap_or_default();
+    let mut parts = Running::load(state).map(|running| running.parts).unwrap_or_default();
+    // Resolving the mount point of a network file system may block.
+    parts.retain(|part| matches!(part, Part::FileSystem(fs) if fs.is_disk()));
     let mut points: Vec<PathBuf> = mount_points(&parts).collect();
     points.extend(recorded.iter().map(|mount| PathBuf::from(&mount.point)));
     // An empty table could not be read.
@@ -73,6 +88,7 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
             .any(|mount| Path::new(&mount.point) == point && !mount.is_disk())
     };
     let points: Vec<PathBuf> = mount_points(parts).filter(|point| !is_shared(point)).collect();
+    let log = fs::canonicalize(log).unwrap_or_else(|_| log.to_path_buf());
     let written = |link: PathBuf| {
         let path = fs::read_link(&link).ok()?;
         let is_below = points.iter().any(|point| path.starts_with(point)) && path != log;

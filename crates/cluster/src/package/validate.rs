@@ -13,7 +13,7 @@ use super::parameters::Parameters;
 use super::running::{ENVIRONMENT, Running};
 use super::script::{self, ScriptEnd, Verb};
 use super::state::StateDir;
-use super::{tool, units};
+use super::{mounts, tool, units};
 use crate::configuration::Configuration;
 use crate::files;
 use crate::model::{PackageConfig, Part, ServiceCommand};
@@ -63,6 +63,9 @@ pub enum ValidationError {
     /// systemd cannot be asked.
     #[error(transparent)]
     Systemctl(#[from] SystemctlError),
+    /// The node has a file system of its own there.
+    #[error("/etc/fstab lists the mount point {0}, which only the package may use; remove that line")]
+    MountPoint(String),
     /// There is no such device.
     #[error("the device {0} does not exist")]
     Device(String),
@@ -108,13 +111,17 @@ pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Res
 }
 
 /// What may still be provided before the start: devices, and the programs of services.
-pub(super) fn inspect(config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
+pub(super) fn inspect(paths: &Paths, config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
     let parts = config.parts(Some(node));
     let activated = parts
         .iter()
         .any(|part| matches!(part, Part::VolumeGroup(_)) || part.module() == "sg/external_pre");
+    let automatic = mounts::automatic(&fs::read_to_string(paths.at("/etc/fstab")).unwrap_or_default());
     for part in &parts {
         match part {
+            Part::FileSystem(fs) if fs.is_disk() && automatic.contains(&fs.directory) => {
+                return Err(ValidationError::MountPoint(fs.directory.clone()));
+            }
             Part::FileSystem(fs) if fs.is_disk() && !activated && !device_exists(&fs.name) => {
                 return Err(ValidationError::Device(fs.name.clone()));
             }

@@ -196,7 +196,7 @@ pub(super) fn check_change(
             .iter()
             .filter_map(|(_, before)| before.package(&package.name));
         let applied: Vec<Name> = applied.flat_map(exclusive_devices).collect();
-        let conflict = |name: Name| survey.parallel_mount(&package.name, &name, !applied.contains(&name));
+        let conflict = |name: Name| survey.parallel_mount(&package.name, &name, applied.contains(&name));
         conflicts.extend(exclusive_devices(package).into_iter().filter_map(conflict));
     }
     let (new, known): (Vec<_>, Vec<_>) = conflicts.into_iter().partition(|conflict| conflict.is_new);

@@ -170,15 +170,19 @@ impl Survey {
     }
 
     /// The conflict of a package that runs on several nodes and would mount this device on all of them, if they share it.
-    pub fn parallel_mount(&self, package: &str, name: &Name, is_new: bool) -> Option<DiskConflict> {
+    pub fn parallel_mount(&self, package: &str, name: &Name, is_applied: bool) -> Option<DiskConflict> {
         let claims = self
             .claims
             .iter()
             .filter(|claim| claim.owner.package() == Some(package) && claim.name == *name);
-        let (one, other) = claims.clone().find_map(|one| {
-            let is_shared = |other: &&Claim| other.node != one.node && other.volume.overlaps(&one.volume);
-            Some((one, claims.clone().find(is_shared)?))
-        })?;
+        let pairs = claims
+            .clone()
+            .flat_map(|one| claims.clone().map(move |other| (one, other)));
+        let shared = pairs.filter(|(one, other)| one.node < other.node && one.volume.overlaps(&other.volume));
+        let is_on_old_node = |claim: &Claim| self.predecessors(claim).any(|old| old.node == claim.node);
+        let is_new = |(one, other): &(&Claim, &Claim)| !(is_applied && is_on_old_node(one) && is_on_old_node(other));
+        let (one, other) = shared.max_by_key(is_new)?;
+        let is_new = is_new(&(one, other));
         Some(DiskConflict {
             message: format!(
                 "{one} would be mounted on nodes {} and {} at once",
@@ -271,6 +275,18 @@ mod tests {
             [true]
         );
         assert!(verdict(&survey(&[], &["a n1 sdb x", "b n2 sdb y"])).is_empty());
+    }
+
+    #[test]
+    fn another_node_makes_a_parallel_mount_new() {
+        let nodes = ["multi n1 sdb x", "multi n2 sdb x", "multi n3 sdb x"];
+        let is_new = |applied: usize, proposed: usize| {
+            let survey = survey(&nodes[..applied], &nodes[..proposed]);
+            let conflict = survey.parallel_mount("multi", &Name::Device("sdb".into()), true);
+            conflict.map(|conflict| conflict.is_new)
+        };
+        assert_eq!([is_new(1, 1), is_new(2, 2)], [None, Some(false)]);
+        assert_eq!([is_new(1, 2), is_new(2, 3)], [Some(true); 2]);
     }
 
     #[test]

@@ -358,7 +358,8 @@ impl Agent {
         };
         self.state.write(&record)?;
         let _ = self.supervisor_does(&Request::Halting);
-        if let Some(running) = Running::load(&self.state) {
+        if let Some(mut running) = Running::load(&self.state) {
+            running.parts.retain(|part| !storage::is_shared(&self.paths, part));
             if running.failure.is_some() {
                 report::change_failure(&self.parameters, None);
             }
@@ -419,7 +420,10 @@ impl Agent {
             .or_else(|| storage::failure(&self.state))
             .map_or_else(|| self.check_services(), Err)
             .or_else(|why| refuse(Status::Generic, why));
-        if let Err(refusal) = checked.and_then(|()| self.restore_addresses()) {
+        // Pacemaker suspends the monitor only when it has finished what it was doing.
+        if let Err(refusal) = checked.and_then(|()| self.restore_addresses())
+            && !crate::action::is_in_maintenance(&self.parameters.package)
+        {
             let _ = self.state.save(FAILURE, &refusal.why);
             return Err(refusal);
         }
