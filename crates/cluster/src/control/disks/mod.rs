@@ -43,6 +43,13 @@ impl<'a> Claimant<'a> {
         }
     }
 
+    /// A package on one of its nodes.
+    fn on(cluster: &'a ClusterConfig, package: &'a PackageConfig, node: &str) -> Self {
+        let mut claimant = Claimant::package(cluster, package, false);
+        claimant.nodes.retain(|other| *other == node);
+        claimant
+    }
+
     /// All packages and the lock LUN.
     fn all(configuration: &'a Configuration, is_applied: bool) -> Vec<Self> {
         let Configuration { cluster, packages } = configuration;
@@ -74,6 +81,17 @@ struct Answer<'a> {
     node: &'a str,
     claimant: &'a Claimant<'a>,
     storage: Storage,
+}
+
+impl Answer<'_> {
+    fn claims(&self) -> impl Iterator<Item = Claim> {
+        self.storage.volumes.iter().cloned().map(|(name, volume)| Claim {
+            owner: self.claimant.owner.clone(),
+            node: self.node.to_string(),
+            name,
+            volume,
+        })
+    }
 }
 
 /// A node of an earlier version gives no answer.
@@ -116,23 +134,13 @@ fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result
 /// The claims in the answers and, if a package has a disk, the uses on all nodes.
 fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> Result<Survey, MemberError> {
     let mut survey = Survey::default();
-    for Answer {
-        node,
-        claimant,
-        storage,
-    } in answers
-    {
-        let claims = if claimant.is_applied {
+    for answer in answers {
+        let claims = if answer.claimant.is_applied {
             &mut survey.applied
         } else {
             &mut survey.claims
         };
-        claims.extend(storage.volumes.iter().cloned().map(|(name, volume)| Claim {
-            owner: claimant.owner.clone(),
-            node: node.to_string(),
-            name,
-            volume,
-        }));
+        claims.extend(answer.claims());
     }
     if survey.claims.iter().all(|claim| claim.owner == Owner::Lock) {
         return Ok(survey);
@@ -188,6 +196,8 @@ pub(super) fn check_change(
     let answers = resolve(nodes, &claimants)?;
     let mut survey = survey(nodes, &answers, warn)?;
     survey.uses.retain(|(node, _)| after.cluster.node(node).is_some());
+    let legacy = after.packages.iter().filter(|package| !package.is_modular());
+    survey.legacy = legacy.map(|package| package.name.to_string()).collect();
     survey.added = change.added().into_iter().map(String::from).collect();
     let mut conflicts = survey.conflicts();
     for package in &after.packages {
@@ -286,15 +296,22 @@ pub fn start_conflict(
     is_up: impl Fn(&str) -> bool,
     paths: &Paths,
 ) -> Result<Option<DiskConflict>, MemberError> {
-    Ok(survey_for_start(cluster, package, node, is_up, paths)?.start_conflict())
+    let claimants = [Claimant::on(cluster, package, node)];
+    if claimants[0].source == named(Vec::new()) {
+        return Ok(None);
+    }
+    let nodes = reachable(cluster, is_up, paths);
+    Ok(survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.start_conflict())
 }
 
-/// The mount on a running node that keeps the cluster from starting a failover package here. A node that does not answer in time
-/// must not hold up a failover.
-pub(crate) fn mounted_elsewhere(paths: &Paths, package: &str, node: &str) -> Option<DiskConflict> {
+/// What keeps the cluster from starting a failover package here: a running node has its disk mounted, or has another package with
+/// that disk. The caller has recorded its start, so of two packages that start at once, at least one sees the other. A node that does
+/// not answer in time must not hold up a failover.
+pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Option<DiskConflict> {
     let (paths, name, node) = (paths.clone(), package.to_string(), node.to_string());
     let ask = move || {
         let configuration = Configuration::load(&paths)?;
+        let cluster = &configuration.cluster;
         let package = configuration
             .package(&name)
             .filter(|it| it.kind == PackageType::Failover)?;
@@ -302,29 +319,25 @@ pub(crate) fn mounted_elsewhere(paths: &Paths, package: &str, node: &str) -> Opt
         storage.iter().find(|storage| !storage.volumes.is_empty())?;
         let state = Engine::new(&LocalRunner).state().ok()?;
         let is_up = |name: &str| name == node || state.node(name).is_some_and(|node| node.online && !node.unclean);
-        let mut survey = survey_for_start(&configuration.cluster, package, &node, is_up, &paths).ok()?;
+        let nodes = reachable(cluster, is_up, &paths);
+        let own = [Claimant::on(cluster, package, &node)];
+        let mut survey = survey(&nodes, &resolve(&nodes, &own).ok()?, &|_| {}).ok()?;
         survey
             .uses
             .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
-        survey.start_conflict()
+        survey.start_conflict().or_else(|| {
+            let others = survey.running.iter().filter(|(_, other)| *other != name);
+            let others =
+                others.filter_map(|(on, other)| Some(Claimant::on(cluster, configuration.package(other)?, on)));
+            let others: Vec<_> = others.collect();
+            let answers = resolve(&nodes, &others).ok()?;
+            answers
+                .iter()
+                .flat_map(Answer::claims)
+                .find_map(|rival| survey.rivalry(&rival))
+        })
     };
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || sender.send(ask()));
     receiver.recv_timeout(START_CHECK).ok().flatten()
-}
-
-fn survey_for_start(
-    cluster: &ClusterConfig,
-    package: &PackageConfig,
-    node: &str,
-    is_up: impl Fn(&str) -> bool,
-    paths: &Paths,
-) -> Result<Survey, MemberError> {
-    let mut claimant = Claimant::package(cluster, package, false);
-    if claimant.source == named(Vec::new()) {
-        return Ok(Survey::default());
-    }
-    claimant.nodes.retain(|other| *other == node);
-    let (nodes, claimants) = (reachable(cluster, is_up, paths), [claimant]);
-    survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})
 }

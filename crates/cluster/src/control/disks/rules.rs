@@ -71,6 +71,8 @@ pub(super) struct Survey {
     pub uses: Vec<(String, Use)>,
     /// Nodes and the packages that are up on them.
     pub running: Vec<(String, String)>,
+    /// The packages with control scripts.
+    pub legacy: Vec<String>,
     /// The nodes that join the cluster.
     pub added: Vec<String>,
 }
@@ -114,6 +116,24 @@ impl Survey {
             .any(|claim| claim.volume.overlaps(&used.volume))
     }
 
+    /// A control script is no part of the configuration, and may still be edited before the start, which checks the disks again.
+    fn is_halted_legacy(&self, claim: &Claim) -> bool {
+        let is_halted = |name: &String| self.running.iter().all(|(_, running)| running != name);
+        self.legacy
+            .iter()
+            .any(|name| claim.owner.package() == Some(name) && is_halted(name))
+    }
+
+    /// The conflict with a package that is starting, up or halting. On one node, a shared volume group does no harm.
+    pub fn rivalry(&self, rival: &Claim) -> Option<DiskConflict> {
+        let is_group = |claim: &Claim| matches!(claim.name, Name::Group(_));
+        let mut claims = self
+            .claims
+            .iter()
+            .filter(|claim| claim.node != rival.node || !(is_group(claim) || is_group(rival)));
+        claims.find_map(|claim| self.between(claim, rival))
+    }
+
     fn between(&self, one: &Claim, other: &Claim) -> Option<DiskConflict> {
         let existed = |holds: fn(&Volume, &Volume) -> bool| {
             let mut pairs = self.predecessors(one);
@@ -133,7 +153,7 @@ impl Survey {
                     )
                 },
                 hint: "give each package a disk, partition or volume group of its own".to_string(),
-                is_new: !existed(Volume::overlaps),
+                is_new: !existed(Volume::overlaps) && !(self.is_halted_legacy(one) && self.is_halted_legacy(other)),
             });
         }
         let must_agree = match one.owner {
@@ -287,6 +307,20 @@ mod tests {
         };
         assert_eq!([is_new(1, 1), is_new(2, 2)], [None, Some(false)]);
         assert_eq!([is_new(1, 2), is_new(2, 3)], [Some(true); 2]);
+    }
+
+    #[test]
+    fn halted_legacy_packages_take_turns() {
+        let mut both = survey(&["a n1 sdb x"], &["a n1 sdb x", "b n1 UUID x"]);
+        both.legacy = vec!["a".into()];
+        assert_eq!(verdict(&both), [true]);
+        both.legacy.push("b".into());
+        assert_eq!(verdict(&both), [false]);
+        both.running.push(("n1".into(), "a".into()));
+        assert_eq!(verdict(&both), [true]);
+        let rivals = claims(&["a n2 sdb x", "c n2 sdc y"]);
+        let starting = survey(&[], &["b n1 UUID x"]);
+        assert!(starting.rivalry(&rivals[0]).is_some() && starting.rivalry(&rivals[1]).is_none());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The actions of the OCF agent `ocf:dsau:package`.
 
 mod online;
+mod prepare;
 
 use std::fs::File;
 use std::io;
@@ -12,21 +13,17 @@ use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, ServiceStatus, ask};
 use super::release::Release;
-use super::running::{Running, Selection};
+use super::running::Running;
 use super::script::{self, HaltReason, ScriptEnd, Verb};
 use super::settings::Settings;
-use super::state::{FAILURE, Phase, Record, SELECTION, StateDir};
-use super::{address, evidence, report, resources, settings, storage, supervisor, tool, units};
-use crate::configuration::Configuration;
-use crate::control::mounted_elsewhere;
-use crate::model::{PackageConfig, Part};
+use super::state::{FAILURE, Phase, Record, StateDir};
+use super::{address, evidence, report, resources, storage, supervisor, tool, units};
+use crate::model::Part;
 use dsau_base::sys::Paths;
 use dsau_base::sys::session;
 
 pub use online::ChangeError;
 
-/// How long a request for a partial start is valid. A later failover must start the whole package.
-const SELECTION_LIFETIME: Duration = Duration::from_secs(600);
 /// How long the supervisor may take to answer what needs no waiting.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -124,67 +121,6 @@ impl Agent {
         script::check(script).or_else(|why| refuse(status, why))
     }
 
-    /// Generates the control script of a modular package from its applied file.
-    fn prepare_modules(&self, log: &PackageLog) -> Result<(), Refusal> {
-        let Parameters { package, node, .. } = &self.parameters;
-        let Some(config) = settings::package(&self.paths, package).filter(|config| config.is_modular()) else {
-            return refuse(
-                Status::Installed,
-                "the package is missing from the configuration of this node",
-            );
-        };
-        let asked = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
-        let is_recent = asked.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
-        let selection: Option<Selection> = self.state.load(SELECTION).filter(|_| is_recent);
-        self.state.remove(SELECTION)?;
-        let running = Running::of(&config, node, selection.unwrap_or_default());
-        if let Err(why) = self.clear_node(&config, &running, log) {
-            log.line(&format!("Package start failed: {why}"));
-            return refuse(Status::Generic, why);
-        }
-        resources::reset(&self.paths, &running)?;
-        Ok(running.save(&self.state, package)?)
-    }
-
-    /// Makes sure that nothing of the application runs on this node before the storage is mounted.
-    fn clear_node(&self, config: &PackageConfig, running: &Running, log: &PackageLog) -> Result<(), String> {
-        let parts = config.parts(None);
-        self.guard_units(&parts, log);
-        for name in units::names(&parts) {
-            let stopped =
-                units::stop(&self.state, name).map_err(|error| format!("cannot stop unit {name}: {error}"))?;
-            for unit in stopped {
-                log.line(&format!(
-                    "WARNING: unit {unit} was running outside of the package, and has been stopped"
-                ));
-            }
-        }
-        storage::foreign_writer(&running.parts, &self.parameters.log).map_or(Ok(()), Err)
-    }
-
-    /// Renews the guards, because units may have been installed or changed. A full disk must not prevent a failover.
-    fn guard_units(&self, parts: &[Part], log: &PackageLog) {
-        let configuration = Configuration::load(&self.paths).filter(|_| !units::names(parts).is_empty());
-        if let Some(configuration) = configuration
-            && let Err(error) = units::guard_units(&self.paths, Some(&configuration), &self.parameters.node, true)
-        {
-            log.line(&format!(
-                "WARNING: cannot keep the units from starting outside of the package: {error}"
-            ));
-        }
-    }
-
-    /// After a partial start, the administrator may start the omitted units by hand.
-    fn permit_omitted_units(&self) -> io::Result<()> {
-        let config = settings::package(&self.paths, &self.parameters.package);
-        match (config, Running::load(&self.state)) {
-            (Some(config), Some(running)) if running.selection != Selection::default() => {
-                units::permit_omitted(&self.state, &running.parts, &config.parts(None))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Runs the run script, unless the package is up already.
     pub fn start(&self) -> Result<(), Refusal> {
         let lock = self.state.lock()?;
@@ -198,22 +134,17 @@ impl Agent {
         if self.parameters.modular {
             self.prepare_modules(&log)?;
         }
-        let (package, script) = (&self.parameters.package, &self.parameters.run_script);
-        let held = super::disks::check_not_held(&self.paths, package, script)
-            .err()
-            .map(|held| held.to_string());
-        let elsewhere = || Some(mounted_elsewhere(&self.paths, package, &self.parameters.node)?.to_string());
-        if let Some(held) = held.or_else(elsewhere) {
-            log.line(&format!("Package start failed: {held}"));
-            self.state.clear()?;
-            return refuse(Status::Generic, held);
-        }
         let mut record = Record {
             phase: Phase::Starting,
             script: None,
             supervisor: None,
         };
         self.state.write(&record)?;
+        if let Some(why) = self.disk_conflict() {
+            log.line(&format!("Package start failed: {why}"));
+            self.state.clear()?;
+            return refuse(Status::Generic, why);
+        }
         let mut holdings = StartRecord::new();
         holdings.observe(&self.parameters.run_script, &self.parameters.log);
         holdings.save(&self.state)?;

@@ -1,0 +1,94 @@
+//! What the agent checks and sets up on this node around the run script.
+
+use std::io;
+use std::time::Duration;
+
+use super::{Agent, Refusal, Status, refuse};
+use crate::configuration::Configuration;
+use crate::control::taken_elsewhere;
+use crate::model::{PackageConfig, Part};
+use crate::package::log::PackageLog;
+use crate::package::parameters::Parameters;
+use crate::package::running::{Running, Selection};
+use crate::package::state::SELECTION;
+use crate::package::{disks, resources, settings, storage, units};
+
+/// How long a request for a partial start is valid. A later failover must start the whole package.
+const SELECTION_LIFETIME: Duration = Duration::from_secs(600);
+
+impl Agent {
+    /// Generates the control script of a modular package from its applied file.
+    pub(super) fn prepare_modules(&self, log: &PackageLog) -> Result<(), Refusal> {
+        let Parameters { package, node, .. } = &self.parameters;
+        let Some(config) = settings::package(&self.paths, package).filter(|config| config.is_modular()) else {
+            return refuse(
+                Status::Installed,
+                "the package is missing from the configuration of this node",
+            );
+        };
+        let asked = self.state.file(SELECTION).metadata().and_then(|file| file.modified());
+        let is_recent = asked.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < SELECTION_LIFETIME));
+        let selection: Option<Selection> = self.state.load(SELECTION).filter(|_| is_recent);
+        self.state.remove(SELECTION)?;
+        let running = Running::of(&config, node, selection.unwrap_or_default());
+        if let Err(why) = self.clear_node(&config, &running, log) {
+            log.line(&format!("Package start failed: {why}"));
+            return refuse(Status::Generic, why);
+        }
+        resources::reset(&self.paths, &running)?;
+        Ok(running.save(&self.state, package)?)
+    }
+
+    /// Makes sure that nothing of the application runs on this node before the storage is mounted.
+    fn clear_node(&self, config: &PackageConfig, running: &Running, log: &PackageLog) -> Result<(), String> {
+        let parts = config.parts(None);
+        self.guard_units(&parts, log);
+        for name in units::names(&parts) {
+            let stopped =
+                units::stop(&self.state, name).map_err(|error| format!("cannot stop unit {name}: {error}"))?;
+            for unit in stopped {
+                log.line(&format!(
+                    "WARNING: unit {unit} was running outside of the package, and has been stopped"
+                ));
+            }
+        }
+        storage::foreign_writer(&running.parts, &self.parameters.log).map_or(Ok(()), Err)
+    }
+
+    /// Renews the guards, because units may have been installed or changed. A full disk must not prevent a failover.
+    pub(super) fn guard_units(&self, parts: &[Part], log: &PackageLog) {
+        let configuration = Configuration::load(&self.paths).filter(|_| !units::names(parts).is_empty());
+        if let Some(configuration) = configuration
+            && let Err(error) = units::guard_units(&self.paths, Some(&configuration), &self.parameters.node, true)
+        {
+            log.line(&format!(
+                "WARNING: cannot keep the units from starting outside of the package: {error}"
+            ));
+        }
+    }
+
+    /// After a partial start, the administrator may start the omitted units by hand.
+    pub(super) fn permit_omitted_units(&self) -> io::Result<()> {
+        let config = settings::package(&self.paths, &self.parameters.package);
+        match (config, Running::load(&self.state)) {
+            (Some(config), Some(running)) if running.selection != Selection::default() => {
+                units::permit_omitted(&self.state, &running.parts, &config.parts(None))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Why a disk of the package must not be mounted now.
+    pub(super) fn disk_conflict(&self) -> Option<String> {
+        let Parameters {
+            package,
+            node,
+            run_script,
+            ..
+        } = &self.parameters;
+        match disks::check_not_held(&self.paths, package, run_script) {
+            Err(held) => Some(held.to_string()),
+            Ok(()) => taken_elsewhere(&self.paths, package, node).map(|conflict| conflict.to_string()),
+        }
+    }
+}
