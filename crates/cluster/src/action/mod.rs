@@ -64,5 +64,7 @@ pub(crate) fn is_in_maintenance(package: &str) -> bool {
         let flags = Engine::new(&LocalRunner).flags();
         flags.is_ok_and(|flags| matches!(flags.modes.get(package), Some(Mode::Detached(_))))
     };
-    is_unmanaged(package) && !is_detached()
+    // An instance whose halt has failed is unmanaged, too.
+    let state = Engine::new(&LocalRunner).state();
+    state.is_ok_and(|state| state.instances(package).any(|one| !one.managed && !one.blocked)) && !is_detached()
 }

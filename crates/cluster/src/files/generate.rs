@@ -56,7 +56,7 @@ pub fn modular_script(package: &str, parts: &[Part], storage: &StorageSettings, 
                     ("FS_UMOUNT_OPT", &fs.umount_options),
                     ("FS_FSCK_OPT", &fs.fsck_options),
                 ]);
-                "file_systems".to_string()
+                "file_systems_0".to_string()
             }
             Part::Address { ip, subnet } => {
                 row(&[("IP", &ip.to_string()), ("SUBNET", subnet)]);

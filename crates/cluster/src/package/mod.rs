@@ -40,6 +40,7 @@ pub use holdings::{Holdings, holdings};
 pub use parameters::{ParameterError, Parameters, metadata};
 pub use protocol::{ServiceState, ServiceStatus};
 pub use request::{NodeRequest, RequestError, answer};
+pub use storage::is_shared_mount;
 pub use units::{UnitError, guard_units};
 pub use watch::{WatchError, WatchedService};
 

@@ -11,24 +11,31 @@ use super::state::{Phase, StateDir};
 use crate::model::Part;
 use dsau_base::sys::Paths;
 
-fn mount_points(parts: &[Part]) -> impl Iterator<Item = PathBuf> {
-    parts.iter().filter_map(|part| match part {
-        // The mount table has the path without symbolic links.
+/// The mount points as the mount table has them: without symbolic links.
+pub(super) fn mount_points(parts: &[Part], table: &[Mount]) -> Vec<PathBuf> {
+    // Resolving the mount point of a network file system may block, so it is avoided where possible.
+    let is_listed = |directory: &str| table.iter().any(|mount| mount.point == directory);
+    let points = parts.iter().filter_map(|part| match part {
+        Part::FileSystem(fs) if is_listed(&fs.directory) => Some(fs.directory.clone().into()),
         Part::FileSystem(fs) => Some(fs::canonicalize(&fs.directory).unwrap_or_else(|_| fs.directory.clone().into())),
         _ => None,
-    })
+    });
+    points.collect()
 }
 
-/// Whether a part is a bind mount or network file system that a package which is up on this node has, too.
-pub(super) fn is_shared(paths: &Paths, part: &Part) -> bool {
-    let has_part = |name: &String| {
-        let state = StateDir::new(paths, name);
-        state
-            .read()
-            .is_ok_and(|record| record.is_some_and(|record| record.phase == Phase::Up))
-            && Running::load(&state).is_some_and(|running| running.parts.iter().any(|other| other.continues_as(part)))
-    };
-    matches!(part, Part::FileSystem(fs) if !fs.is_disk()) && StateDir::packages(paths).iter().any(has_part)
+/// Whether another package that is starting or up on this node has a bind mount or network file system at this mount point.
+pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
+    let is_there = |part: &Part| matches!(part, Part::FileSystem(fs) if !fs.is_disk() && fs.directory == directory);
+    StateDir::packages(paths)
+        .iter()
+        .filter(|name| *name != package)
+        .any(|name| {
+            let state = StateDir::new(paths, name);
+            state
+                .read()
+                .is_ok_and(|record| record.is_some_and(|record| record.phase != Phase::Halting))
+                && Running::load(&state).is_some_and(|running| running.parts.iter().any(is_there))
+        })
 }
 
 /// Why a file system of a package that is up cannot be used. Nothing is judged while the package is being changed.
@@ -40,10 +47,8 @@ pub(super) fn failure(state: &StateDir) -> Option<String> {
         .filter(|(_, claim)| *claim == Claim::Logged)
         .map(|(mount, _)| mount)
         .collect();
-    let mut parts = Running::load(state).map(|running| running.parts).unwrap_or_default();
-    // Resolving the mount point of a network file system may block.
-    parts.retain(|part| matches!(part, Part::FileSystem(fs) if fs.is_disk()));
-    let mut points: Vec<PathBuf> = mount_points(&parts).collect();
+    let parts = Running::load(state).map(|running| running.parts).unwrap_or_default();
+    let mut points = mount_points(&parts, &table);
     points.extend(recorded.iter().map(|mount| PathBuf::from(&mount.point)));
     // An empty table could not be read.
     let judge = |point: &PathBuf| {
@@ -87,7 +92,8 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
             .iter()
             .any(|mount| Path::new(&mount.point) == point && !mount.is_disk())
     };
-    let points: Vec<PathBuf> = mount_points(parts).filter(|point| !is_shared(point)).collect();
+    let mut points = mount_points(parts, &table);
+    points.retain(|point| !is_shared(point));
     let log = fs::canonicalize(log).unwrap_or_else(|_| log.to_path_buf());
     let written = |link: PathBuf| {
         let path = fs::read_link(&link).ok()?;

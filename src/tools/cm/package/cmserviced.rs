@@ -26,7 +26,8 @@ const VOTES: &str = "votes";
 
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
-const ACTIONS: [&str; 14] = [
+const SHARES_MOUNT: &str = "shares-mount";
+const ACTIONS: [&str; 15] = [
     "start",
     "stop",
     "monitor",
@@ -41,6 +42,7 @@ const ACTIONS: [&str; 14] = [
     "start-service",
     "stop-service",
     "watch",
+    SHARES_MOUNT,
 ];
 
 #[derive(clap::Args)]
@@ -48,8 +50,8 @@ struct Options {
     /// An action of the OCF resource agent API; its parameters come from the environment
     #[arg(value_parser = PossibleValuesParser::new(ACTIONS))]
     action: String,
-    /// The unit or health check for start-service, stop-service and watch
-    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch")]))]
+    /// The unit or health check for start-service, stop-service and watch; the mount point for shares-mount
+    #[arg(required_if_eq_any([("action", "start-service"), ("action", "stop-service"), ("action", "watch"), ("action", SHARES_MOUNT)]))]
     service: Option<String>,
 }
 
@@ -72,6 +74,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Ok(Exit::Done);
     }
     let paths = Paths::from_env();
+    if let Some(directory) = service.as_ref().filter(|_| action == SHARES_MOUNT) {
+        let package = std::env::var("SG_PACKAGE").unwrap_or_default();
+        let is_shared = dsau_cluster::package::is_shared_mount(&paths, &package, directory);
+        return Ok(if is_shared { Exit::Done } else { Exit::Failed });
+    }
     if let Some(name) = service {
         return watched_service(action, &name, &paths);
     }

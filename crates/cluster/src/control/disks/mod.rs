@@ -304,7 +304,7 @@ pub fn start_conflict(
     Ok(survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.start_conflict())
 }
 
-/// What keeps the cluster from starting a failover package here: a running node has its disk mounted, or has another package with
+/// What keeps the cluster from starting a package here: another node has its disk mounted, or has another package with
 /// that disk. The caller has recorded its start, so of two packages that start at once, at least one sees the other. A node that does
 /// not answer in time must not hold up a failover.
 pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Option<DiskConflict> {
@@ -312,20 +312,29 @@ pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Optio
     let ask = move || {
         let configuration = Configuration::load(&paths)?;
         let cluster = &configuration.cluster;
-        let package = configuration
-            .package(&name)
-            .filter(|it| it.kind == PackageType::Failover)?;
+        let package = configuration.package(&name)?;
         let storage = disks::resolve(&paths, &[Source::of(package)]);
         storage.iter().find(|storage| !storage.volumes.is_empty())?;
-        let state = Engine::new(&LocalRunner).state().ok()?;
-        let is_up = |name: &str| name == node || state.node(name).is_some_and(|node| node.online && !node.unclean);
+        let engine = Engine::new(&LocalRunner);
+        let (state, flags) = (engine.state().ok()?, engine.flags().ok()?);
+        // A halted node is pending as long as it is switched on.
+        let is_on = |name: &str| {
+            state
+                .node(name)
+                .is_some_and(|node| (node.online || node.pending) && !node.unclean)
+        };
+        let is_up = |name: &str| name == node || is_on(name) || flags.detached_nodes().contains(name);
         let nodes = reachable(cluster, is_up, &paths);
         let own = [Claimant::on(cluster, package, &node)];
         let mut survey = survey(&nodes, &resolve(&nodes, &own).ok()?, &|_| {}).ok()?;
         survey
             .uses
             .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
-        survey.start_conflict().or_else(|| {
+        // The instances of a multi-node package share their disks.
+        let mounted = survey
+            .start_conflict()
+            .filter(|_| package.kind == PackageType::Failover);
+        mounted.or_else(|| {
             let others = survey.running.iter().filter(|(_, other)| *other != name);
             let others =
                 others.filter_map(|(on, other)| Some(Claimant::on(cluster, configuration.package(other)?, on)));

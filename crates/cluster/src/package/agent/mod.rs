@@ -289,8 +289,7 @@ impl Agent {
         };
         self.state.write(&record)?;
         let _ = self.supervisor_does(&Request::Halting);
-        if let Some(mut running) = Running::load(&self.state) {
-            running.parts.retain(|part| !storage::is_shared(&self.paths, part));
+        if let Some(running) = Running::load(&self.state) {
             if running.failure.is_some() {
                 report::change_failure(&self.parameters, None);
             }

@@ -11,7 +11,7 @@ use crate::package::protocol::{Reply, Request, ServiceStatus};
 use crate::package::running::{Running, Selection};
 use crate::package::script::{HaltReason, ScriptEnd, Verb};
 use crate::package::state::{Phase, Record};
-use crate::package::{WatchedService, report, settings, storage, units};
+use crate::package::{WatchedService, mounts, report, settings, storage, units};
 use dsau_base::sys::replace;
 
 /// A service that ends within this time counts as a wrong change, not as a failure of the package.
@@ -150,6 +150,15 @@ impl Change<'_> {
         self.running.parts.retain(|other| other != part);
         match part {
             Part::Service { name, .. } => drop(self.agent.supervisor_does(&Request::Forget { name: name.clone() })),
+            // It stays mounted if another package shares it.
+            Part::FileSystem(_) => {
+                let points = storage::mount_points(std::slice::from_ref(part), &mounts::table());
+                let mut holdings = self.agent.start_record();
+                holdings
+                    .mounts
+                    .retain(|(mount, _)| !points.contains(&mount.point.clone().into()));
+                holdings.save(&self.agent.state)?;
+            }
             Part::VolumeGroup(name) => {
                 let mut holdings = self.agent.start_record();
                 holdings.volume_groups.retain(|other| other != name);
