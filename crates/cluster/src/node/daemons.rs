@@ -191,8 +191,9 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     boot_units::permit_daemons(paths)?;
     boot_units::guard_packages(paths);
     let deadline = Instant::now() + START;
-    start_corosync()?;
-    if let Err(why) = join_corosync(paths, deadline) {
+    // It may abort before or after it has gone to the background.
+    let started = start_corosync().or_else(|why| if runs("corosync") { Ok(()) } else { Err(why) });
+    if let Err(why) = started.and_then(|()| join_corosync(paths, deadline)) {
         if runs("corosync") {
             return Err(why);
         }
