@@ -153,7 +153,7 @@ impl Survey {
                     )
                 },
                 hint: "give each package a disk, partition or volume group of its own".to_string(),
-                is_new: !existed(Volume::overlaps) && !(self.is_halted_legacy(one) && self.is_halted_legacy(other)),
+                is_new: !(existed(Volume::overlaps) || (self.is_halted_legacy(one) && self.is_halted_legacy(other))),
             });
         }
         let must_agree = match one.owner {
