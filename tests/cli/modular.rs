@@ -123,7 +123,9 @@ fn failed_change_is_undone() {
     assert_eq!(node.read("steps"), "external start one\nexternal stop one user_halt\n");
     assert!(node.read("told").contains("sg-modfail-csync --update cannot start"));
     assert_eq!(change(&node, ONE), None);
-    assert!(node.read("told").ends_with("sg-modfail-csync --delete\n"));
+    let told = node.read("told");
+    let last = told.lines().rfind(|line| line.contains("sg-modfail-csync"));
+    assert_eq!(last, Some("attrd_updater --name sg-modfail-csync --delete"));
 }
 
 #[test]
