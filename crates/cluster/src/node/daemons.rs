@@ -305,6 +305,16 @@ fn halt_corosync(cfgtool: &str) -> Result<(), String> {
 /// Ends the sample cluster of the distribution, a single node without packages. Pacemaker would finish its first election before it ends
 /// by itself; without Corosync it ends at once.
 pub(super) fn stop_sample() -> Result<(), String> {
+    // sbd resets a machine whose Corosync ends before its Pacemaker.
+    if runs("sbd") {
+        if !systemd() {
+            return Err(
+                "sbd watches the distribution's sample cluster; stop Pacemaker, sbd and Corosync first".to_string(),
+            );
+        }
+        run("systemctl", &["stop", "pacemaker.service"])?;
+        run("systemctl", &["stop", "corosync.service"])?;
+    }
     if runs("corosync") {
         halt_corosync("corosync-cfgtool")?;
     }
