@@ -112,7 +112,7 @@ fn golden_files_are_explained_and_named_when_they_go() {
         "master",
         &format!(
             "csync_wizard --enable files; cd {INPUTS}/..; git init -q; git add -A; \
-             git -c user.name=a -c user.email=a@example.com commit -qm 'Keep the app'; cfrun --exit-status"
+             git -c user.name=a -c user.email=a@example.com commit -qm 'Keep the app'; GIT_DIR=. cfrun --exit-status"
         ),
     );
     let why = lab.ok("client1", "cfagent --explain /etc/app");

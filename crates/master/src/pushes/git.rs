@@ -45,8 +45,14 @@ pub fn git_commit(tree: &Path) -> io::Result<Option<String>> {
 fn git(place: &Path, query: &[&str]) -> io::Result<Option<String>> {
     let words = ["git", "--no-optional-locks", "-c", "core.fsmonitor=false", "-C"].map(BString::from);
     let path = BString::from(place.as_os_str().as_encoded_bytes());
-    let words = words
-        .into_iter()
+    // A hook has GIT_DIR and the like, which would select its repository instead.
+    let names = std::env::vars_os().map(|(name, _)| BString::from(name.into_encoded_bytes()));
+    let unset = names
+        .filter(|name| name.starts_with(b"GIT_"))
+        .flat_map(|name| ["-u".into(), name]);
+    let words = std::iter::once("env".into())
+        .chain(unset)
+        .chain(words)
         .chain([path])
         .chain(query.iter().map(|word| BString::from(*word)));
     let mut command = Command::new(Argv::Direct(words.collect()));
