@@ -1,9 +1,11 @@
-//! One message when hosts become failing or silent, and when they recover.
+//! One message when hosts become failing or silent, when they have a new failure, and when they recover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::io;
 use std::path::Path;
+
+use serde::{Deserialize, Serialize};
 
 use super::names::Fold;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
@@ -11,13 +13,59 @@ use dsau_base::text::counted;
 use dsau_transfer::state::Store;
 
 const FILE: &str = "alerts";
+/// A file of its own, because members of a cluster that run 0.3.0 read and rewrite [`FILE`].
+const FAILURES_FILE: &str = "alerted-failures";
 /// Causes that one message lists.
 const MAX_CAUSES: usize = 50;
 
 /// The hosts that the last message reported as failing or silent.
 type Reported = BTreeMap<String, HostState>;
 
-/// A message about the hosts whose state has changed.
+/// The failures that a failing host had at the last check.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Failures {
+    /// From [`identity`].
+    described: BTreeSet<String>,
+    /// A report describes only the first failures, and counts the rest.
+    undescribed: u64,
+}
+
+impl Failures {
+    fn of(host: &HostView) -> Failures {
+        let why = Some(digest(&host.why)).filter(|_| !host.why.is_empty());
+        Failures {
+            described: host.failures.iter().map(identity).chain(why).collect(),
+            undescribed: host.failed.saturating_sub(host.failures.len() as u64),
+        }
+    }
+
+    fn has_news(&self, known: &Failures) -> bool {
+        !self.described.is_subset(&known.described) || self.undescribed > known.undescribed
+    }
+}
+
+/// What makes two failures the same: the promise and the cause. Line numbers, a program's output, and the numbers in a cause change
+/// from run to run.
+fn identity(note: &PromiseNote) -> String {
+    let cause = if note.cause.is_empty() { &note.text } else { &note.cause };
+    let words = cause
+        .split_whitespace()
+        .filter(|word| word.contains('/') || !word.contains(|c: char| c.is_ascii_digit()));
+    digest(&format!(
+        "{}\n{}\n{}",
+        note.promise,
+        note.object,
+        words.collect::<String>()
+    ))
+}
+
+/// A promise may have the arguments of a command, which are not stored.
+fn digest(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..16].to_string()
+}
+
+/// A message about the hosts whose state or failures have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Alert {
     /// `1 host failing, 2 recovered`
@@ -37,11 +85,22 @@ pub fn alert<E>(
     deliver: impl FnOnce(&Alert) -> Result<(), E>,
 ) -> io::Result<Result<(), E>> {
     let mut result = Ok(());
-    Store::open(records)?.update(FILE, |reported: &mut Reported| {
-        if let Some(alert) = compose(reported, overview, fold) {
-            result = deliver(&alert);
-        }
-        if result.is_ok() {
+    let (store, mut saved) = (Store::open(records)?, Ok(None));
+    store.update(FILE, |reported: &mut Reported| {
+        saved = store.update(FAILURES_FILE, |known: &mut BTreeMap<String, Failures>| {
+            if let Some(alert) = compose(reported, known, overview, fold) {
+                result = deliver(&alert);
+            }
+            if result.is_ok() {
+                let entry = |host: &HostView| match host.state {
+                    HostState::Unknown => known.remove_entry(&host.name),
+                    HostState::Failing => Some((host.name.clone(), Failures::of(host))),
+                    _ => None,
+                };
+                *known = overview.hosts.iter().filter_map(entry).collect();
+            }
+        });
+        if result.is_ok() && saved.is_ok() {
             let state = |host: &HostView| match host.state {
                 HostState::Unknown => reported.get(&host.name).copied(),
                 state => is_alarming(state).then_some(state),
@@ -50,7 +109,7 @@ pub fn alert<E>(
             *reported = overview.hosts.iter().filter_map(entry).collect();
         }
     })?;
-    Ok(result)
+    saved.map(|_| result)
 }
 
 /// With the output of a program, but without arguments, which a note that has no structured cause may quote.
@@ -62,11 +121,32 @@ fn describe(note: &PromiseNote) -> String {
     }
 }
 
-fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert> {
+/// A host with only what it did not have before, or `None`.
+fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
+    let (now, known) = (Failures::of(host), known.cloned().unwrap_or_default());
+    if host.state != HostState::Failing || !now.has_news(&known) {
+        return None;
+    }
+    let mut host = host.clone();
+    host.failures.retain(|note| !known.described.contains(&identity(note)));
+    if now.undescribed > known.undescribed {
+        host.why = format!(
+            "{} in all",
+            counted(usize::try_from(host.failed).unwrap_or(usize::MAX), "failure")
+        );
+    }
+    Some(host)
+}
+
+fn compose(reported: &Reported, known: &BTreeMap<String, Failures>, overview: &Overview, fold: Fold) -> Option<Alert> {
+    let mut worse = Vec::new();
     let (mut new, mut recovered, mut still) = (Vec::new(), Vec::new(), Vec::new());
     for host in overview.hosts.iter().filter(|host| host.state != HostState::Unknown) {
         match (reported.get(&host.name), is_alarming(host.state)) {
-            (Some(state), true) if *state == host.state => still.push(host.name.as_str()),
+            (Some(state), true) if *state == host.state => match new_failures(host, known.get(&host.name)) {
+                Some(host) => worse.push(host),
+                None => still.push(host.name.as_str()),
+            },
             (_, true) => new.push(host),
             (Some(_), false) => recovered.push(host.name.as_str()),
             (None, false) => {}
@@ -75,6 +155,7 @@ fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert
     let count = |state| new.iter().filter(|host| host.state == state).count();
     let counts = [
         (count(HostState::Failing), "failing"),
+        (worse.len(), "with new failures"),
         (count(HostState::Silent), "silent"),
         (recovered.len(), "recovered"),
     ];
@@ -84,7 +165,10 @@ fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert
         return None;
     }
     let mut text = String::new();
-    for problem in problems(new, describe).iter().take(MAX_CAUSES) {
+    for problem in problems(new.into_iter().chain(&worse), describe)
+        .iter()
+        .take(MAX_CAUSES)
+    {
         let cause = dsau_base::log::clean(&problem.cause);
         let _ = writeln!(
             text,
@@ -109,6 +193,50 @@ fn compose(reported: &Reported, overview: &Overview, fold: Fold) -> Option<Alert
 mod tests {
     use super::*;
     use HostState::{Behind, Failing, InSync, Silent, Unknown};
+
+    #[test]
+    fn each_new_failure_is_delivered_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let motd = |line: u32, text: &str| PromiseNote::new(format!("cf.main:{line}"), "copy /etc/motd", text);
+        let sshd = |output: &str| {
+            PromiseNote::new("cf.main:9", "services ssh", "").about("ssh", "reload failed", vec![output.into()])
+        };
+        for (failures, failed, works, expected) in [
+            (vec![motd(1, "missing for 3 s")], 1, true, "missing"),
+            (vec![motd(2, "missing for 4 s")], 1, true, ""),
+            (vec![motd(2, "missing for 4 s"), sshd("a")], 2, false, "reload failed"),
+            (vec![motd(2, "missing for 4 s"), sshd("b")], 2, true, "reload failed"),
+            (vec![motd(2, "missing for 4 s"), sshd("c")], 2, true, ""),
+            (vec![motd(2, "disk full"), sshd("c")], 2, true, "disk full"),
+            (vec![motd(2, "disk full")], 1, true, ""),
+            (vec![motd(2, "disk full"), sshd("c")], 2, true, "reload failed"),
+            (vec![motd(2, "disk full"), sshd("c")], 3, true, "3 failures in all"),
+            (vec![motd(2, "disk full"), sshd("c")], 3, true, ""),
+        ] {
+            let host = HostView {
+                name: "a".into(),
+                state: Failing,
+                failures,
+                failed,
+                ..HostView::default()
+            };
+            let overview = Overview {
+                hosts: vec![host],
+                ..Overview::default()
+            };
+            let mut text = String::new();
+            let deliver = |alert: &Alert| {
+                text.clone_from(&alert.text);
+                if works { Ok(()) } else { Err(()) }
+            };
+            let _ = alert(dir.path(), &overview, |names| names.join(","), deliver).unwrap();
+            let causes = text.matches("failing: a").count();
+            assert!(
+                text.contains(expected) && causes == usize::from(!expected.is_empty()),
+                "{expected}: {text}"
+            );
+        }
+    }
 
     #[test]
     fn each_change_of_state_is_delivered_once() {
