@@ -7,6 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use support::wait_for;
 
+mod search;
+
 const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 /// Sends the file `journal/ADDRESS` from the cursor on, and then what is appended. `ADDRESS.command` replaces all that.
 const SSH: &str = r#"#!/bin/sh

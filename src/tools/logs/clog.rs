@@ -2,23 +2,24 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io;
 use std::ops::RangeInclusive;
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueHint};
 use jiff::Zoned;
 use jiff::tz::TimeZone;
 use nix::poll::{PollFd, PollFlags, poll};
 
+use super::printer::{Printer, Reach};
 use super::selection::Selection;
 use super::{check, failed};
 use crate::tools::{InstallDir, Tool};
-use dsau_base::diag::{Exit, Fail, Out};
+use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_logs::query::{self, Filter, Follower, Format, Formatter, Log, Pattern};
+use dsau_logs::query::{self, Context, Field, Filter, Follower, Format, Formatter, Log, Pattern};
 use dsau_logs::record::{self, FACILITIES, PRIORITIES};
 use dsau_logs::settings::Settings;
 use dsau_logs::store::Store;
@@ -33,8 +34,6 @@ pub static TOOL: Tool = Tool {
 };
 
 const POLL_MILLISECONDS: u16 = 100;
-/// Output is written in pieces of this size.
-const OUTPUT_BUFFER: usize = 64 << 10;
 
 #[derive(clap::Args)]
 struct Options {
@@ -84,6 +83,20 @@ struct Options {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = clap::builder::BoolishValueParser::new())]
     case_sensitive: Option<bool>,
+    /// Also show N entries of the same host after each match of -g and -p
+    #[arg(short = 'A', long, value_name = "N")]
+    after_context: Option<u16>,
+    /// Also show N entries before each match
+    #[arg(short = 'B', long, value_name = "N")]
+    before_context: Option<u16>,
+    /// Also show N entries before and after each match
+    #[arg(short = 'C', long, value_name = "N")]
+    context: Option<u16>,
+    /// List the values of FIELD in the selected entries
+    #[arg(short = 'F', long, value_name = "FIELD", value_parser = fields())]
+    #[arg(conflicts_with_all = ["follow", "lines", "reverse", "output", "json", "check"])]
+    #[arg(conflicts_with_all = ["after_context", "before_context", "context"])]
+    field: Option<String>,
     /// The output format
     #[arg(short, long, value_name = "FORMAT", default_value = "short")]
     #[arg(value_parser = PossibleValuesParser::new(Format::NAMES.map(|(name, _)| name)))]
@@ -106,7 +119,12 @@ struct Options {
     /// Show whether each host is being collected without loss; exit with 1 if not
     #[arg(long, conflicts_with_all = ["follow", "lines", "reverse", "since", "until", "unit", "identifier", "priority"])]
     #[arg(conflicts_with_all = ["facility", "dmesg", "package", "grep", "output"])]
+    #[arg(conflicts_with_all = ["after_context", "before_context", "context"])]
     check: bool,
+}
+
+fn fields() -> PossibleValuesParser {
+    PossibleValuesParser::new(Field::NAMES.map(|(name, journal, _)| PossibleValue::new(name).alias(journal)))
 }
 
 fn lines(text: &str) -> Result<usize, &'static str> {
@@ -162,9 +180,32 @@ fn filter(options: &Options) -> Result<Filter, Fail> {
     Ok(filter)
 }
 
+fn reach(options: &Options) -> Result<Option<Reach>, Fail> {
+    let [before, after] = [options.before_context, options.after_context].map(|count| count.or(options.context));
+    if before.is_none() && after.is_none() {
+        return Ok(None);
+    }
+    if options.grep.is_none() && options.priority.is_none() {
+        return Err(Fail::usage("-A, -B and -C need -g or -p, which select the matches"));
+    }
+    let [before, after] = [before, after].map(|count| usize::from(count.unwrap_or(0)));
+    Ok(Some(Reach { before, after }))
+}
+
+/// `clog -xe`, typed as for journalctl, would otherwise print everything without a word.
+fn warn_of_idle_exclusions(lists: &[String], logs: &[Log]) {
+    for list in lists {
+        let selection = Selection::parse(std::slice::from_ref(list), &[]);
+        if selection.is_ok_and(|selection| !logs.iter().any(|log| selection.contains(&log.name))) {
+            stderr_line(&format!("clog: warning: -x {list} excludes no host"));
+        }
+    }
+}
+
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let (filter, selection) = (filter(&options)?, Selection::parse(&options.hosts, &options.exclude)?);
+    let reach = reach(&options)?;
     let paths = Paths::from_env();
     let store = match &options.directory {
         Some(dir) => Store::at(dir),
@@ -180,6 +221,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Store::open(store.dir()).map_err(failed)?;
     }
     let exit = selection.check(&logs.iter().map(|log| log.name.as_str()).collect::<Vec<_>>())?;
+    if !options.quiet {
+        warn_of_idle_exclusions(&options.exclude, &logs);
+    }
     logs.retain(|log| selection.contains(&log.name));
     if !options.quiet {
         let hosts: HashSet<&str> = logs.iter().map(|log| log.host.as_str()).collect();
@@ -187,24 +231,33 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     let name = if options.json { "json" } else { &options.output };
     let format = Format::NAMES.iter().find(|(known, _)| *known == name);
-    let mut printer = Printer {
-        formatter: Formatter::new(format.map_or(Format::Short, |(_, format)| *format), zone),
-        out: Out::stdout(),
-        buffer: Vec::new(),
-        printed: 0,
-        write_error: None,
+    let mut printer = Printer::new(
+        Formatter::new(format.map_or(Format::Short, |(_, format)| *format), zone),
         exit,
-    };
+    );
     let default_lines = if options.follow && filter.since.is_none() {
         10
     } else {
         usize::MAX
     };
-    printer.show(&logs, &filter, options.lines.unwrap_or(default_lines), options.reverse)?;
+    let lines = options.lines.unwrap_or(default_lines);
+    let is_named = |name: &str| options.field.as_deref() == Some(name);
+    let field = Field::NAMES
+        .iter()
+        .find(|(name, journal, _)| is_named(name) || is_named(journal));
+    match (field, reach) {
+        (Some((.., field)), _) => printer.list(&logs, &filter, *field)?,
+        (None, Some(reach)) => printer.show_with_context(&logs, &filter, reach, lines, options.reverse)?,
+        (None, None) => printer.show(&logs, &filter, lines, options.reverse)?,
+    }
     if options.follow {
         let (mut follower, mut selected) = (Follower::default(), HashMap::new());
+        let mut context = reach.map(|reach| Context::new(&filter, reach.before, reach.after, usize::MAX));
+        if let Some(context) = &mut context {
+            context.skip_to_end(&logs);
+        }
         follower.advance(logs);
-        while !printer.out.closed() && !wait_for_hangup() {
+        while !printer.is_closed() && !wait_for_hangup() {
             // The directory disappears when the package moves to another node.
             let mut logs = query::logs(&store).map_err(failed)?;
             if logs.is_empty() {
@@ -215,10 +268,14 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
                     .entry(log.name.clone())
                     .or_insert_with(|| selection.contains(&log.name))
             });
-            printer.show(&follower.advance(logs), &filter, usize::MAX, false)?;
+            let logs = follower.advance(logs);
+            match &mut context {
+                Some(context) => printer.show_groups(context, &logs, false)?,
+                None => printer.show(&logs, &filter, usize::MAX, false)?,
+            }
         }
     }
-    Ok(if filter.pattern.is_some() && printer.printed == 0 {
+    Ok(if filter.pattern.is_some() && printer.matches == 0 {
         Exit::Failed
     } else {
         printer.exit
@@ -232,57 +289,4 @@ fn wait_for_hangup() -> bool {
         &mut [PollFd::new(stdout.as_fd(), PollFlags::empty())],
         POLL_MILLISECONDS,
     ) == Ok(1)
-}
-
-struct Printer {
-    formatter: Formatter,
-    out: Out,
-    buffer: Vec<u8>,
-    printed: usize,
-    write_error: Option<io::Error>,
-    exit: Exit,
-}
-
-impl Printer {
-    /// Prints the last `lines` entries. Only a limited forward listing is held in memory.
-    fn show(&mut self, logs: &[Log], filter: &Filter, lines: usize, reverse: bool) -> Result<(), Fail> {
-        let mut last = Vec::new();
-        let errors = match lines {
-            0 => Vec::new(),
-            _ if reverse || lines == usize::MAX => query::search(logs, filter, reverse, &mut |name, line| {
-                self.print(name, line) && self.printed < lines
-            }),
-            _ => query::search(logs, filter, true, &mut |name, line| {
-                last.push((name, line.to_vec()));
-                last.len() < lines
-            }),
-        };
-        last.iter().rev().all(|(name, line)| self.print(name, line));
-        self.flush();
-        for error in errors {
-            failed(error).report(TOOL.name);
-            self.exit = Exit::Failed;
-        }
-        let error = self.write_error.take();
-        error.map_or(Ok(()), |error| {
-            Err(Fail::new(Exit::Failed, "cannot write the output").because(error))
-        })
-    }
-
-    /// False if no more output can be written.
-    fn print(&mut self, name: &str, line: &[u8]) -> bool {
-        self.formatter.write(name, line, &mut self.buffer);
-        self.printed += 1;
-        if self.buffer.len() >= OUTPUT_BUFFER {
-            self.flush();
-        }
-        self.write_error.is_none() && !self.out.closed()
-    }
-
-    fn flush(&mut self) {
-        if let Err(error) = self.out.write_all(&self.buffer).and_then(|()| self.out.flush()) {
-            self.write_error = Some(error);
-        }
-        self.buffer.clear();
-    }
 }

@@ -5,6 +5,7 @@ pub mod clog;
 pub mod clog_tail;
 pub mod clog_wizard;
 pub mod clogd;
+mod printer;
 mod selection;
 
 use std::sync::Arc;

@@ -56,6 +56,15 @@ pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
 }
 
 impl Filter {
+    /// The lines that can be the context of a match: those of any text and priority.
+    pub(super) fn surroundings(&self) -> Filter {
+        Filter {
+            priorities: None,
+            pattern: None,
+            ..self.clone()
+        }
+    }
+
     /// Appends the selected lines of a block, without their line feeds.
     pub(super) fn select(&self, block: &[u8], selected: &mut Vec<Range<usize>>) {
         let regex = self.pattern.as_ref().and_then(|pattern| pattern.block.as_ref());
@@ -79,7 +88,7 @@ impl Filter {
         }
     }
 
-    fn matches(&self, line: &[u8]) -> bool {
+    pub(super) fn matches(&self, line: &[u8]) -> bool {
         if let Some(stamp) = record::stamp_of(line)
             && (self.since.is_some_and(|since| *stamp < since) || self.until.is_some_and(|until| *stamp > until))
         {

@@ -71,6 +71,22 @@ impl Formatter {
         out.push(b'\n');
     }
 
+    /// Appends a line that is shown only because it is near a match.
+    pub fn write_context(&mut self, name: &str, line: &[u8], out: &mut Vec<u8>) {
+        self.write(name, line, out);
+        if self.format == Format::Json {
+            out.truncate(out.len() - "}\n".len());
+            out.extend_from_slice(b",\"CLOG_CONTEXT\":\"1\"}\n");
+        }
+    }
+
+    /// Appends what stands between two groups of context lines.
+    pub fn write_separator(&self, out: &mut Vec<u8>) {
+        if self.format != Format::Json {
+            out.extend_from_slice(b"--\n");
+        }
+    }
+
     /// False if the time is invalid.
     fn set_time(&mut self, record: &Record<'_>) -> bool {
         if self.second != record.stamp[..SECOND] {

@@ -2,6 +2,8 @@
 
 mod blocks;
 pub mod check;
+mod context;
+mod field;
 mod filter;
 mod format;
 mod time;
@@ -21,6 +23,8 @@ use crate::record::{self, Stamp};
 use crate::store::{self, OWN_LOG, Position, State, Store};
 use blocks::Blocks;
 
+pub use context::{Context, Shown};
+pub use field::Field;
 pub use filter::{Filter, Pattern, unit_pattern};
 pub use format::{Format, Formatter};
 pub use time::parse_time;

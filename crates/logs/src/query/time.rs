@@ -4,11 +4,28 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
+const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+
 /// `None`: the text is not a time. Times without a zone are in that of `now`.
 pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
     let text = text.trim();
     if let Some(text) = text.strip_suffix(" UTC") {
         return parse_time(text, &now.with_time_zone(TimeZone::UTC));
+    }
+    // systemctl prints the day of the week, and the abbreviation of the local zone.
+    if let Some((day, rest)) = text.split_once(' ')
+        && WEEKDAYS.contains(&day)
+    {
+        let time = parse_time(rest, now)?;
+        return (time.to_zoned(now.time_zone().clone()).strftime("%a").to_string() == day).then_some(time);
+    }
+    if let Some((rest, zone)) = text.rsplit_once(' ')
+        && zone.bytes().all(|byte| byte.is_ascii_uppercase())
+        && let Ok(local) = rest.parse::<DateTime>()
+    {
+        let times = now.time_zone().to_ambiguous_timestamp(local);
+        let is_in_zone = |time: &Timestamp| now.time_zone().to_offset_info(*time).abbreviation() == zone;
+        return [times.earlier(), times.later()].into_iter().flatten().find(is_in_zone);
     }
     if let Some(seconds) = text.strip_prefix('@') {
         return Timestamp::UNIX_EPOCH.checked_add(duration(seconds)?).ok();
@@ -83,6 +100,21 @@ mod tests {
         }
         for text in ["", "1h", "10", "2026-13-01", "-", "3 moons ago", "25:00"] {
             assert_eq!(parse_time(text, &now), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn times_of_systemctl_are_read() {
+        let now = Timestamp::UNIX_EPOCH.to_zoned(TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap());
+        for (text, expected) in [
+            ("Sat 2026-12-26 05:00:00", "2026-12-26T04:00:00Z"),
+            ("Sat 2026-12-26 23:30:00 UTC", "2026-12-26T23:30:00Z"),
+            ("Sun 2026-10-25 02:30:00 CEST", "2026-10-25T00:30:00Z"),
+            ("Sun 2026-10-25 02:30:00 CET", "2026-10-25T01:30:00Z"),
+            ("Fri 2026-12-26 05:00:00", ""),
+            ("Sat 2026-12-26 05:00:00 EST", ""),
+        ] {
+            assert_eq!(parse_time(text, &now), expected.parse().ok(), "{text}");
         }
     }
 }
