@@ -1,12 +1,16 @@
 //! Halting nodes while their packages keep running, for maintenance of the cluster software or of the heartbeat networks.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ClusterNodes, ControlError, Progress, distribute, halt, running_on};
-use crate::engine::{Engine, EngineState, Mode};
+use crate::engine::{Engine, EngineError, EngineState, Mode};
 use crate::model::PackageConfig;
 use crate::node::Member;
 use crate::node::protocol::{NodeInfo, Request};
+
+/// Packages, each with the halted nodes that it runs on.
+pub(super) type Detached = BTreeMap<String, Vec<String>>;
 
 /// How long the cluster may take to finish what it is doing.
 const SETTLE: Duration = Duration::from_secs(60);
@@ -103,6 +107,30 @@ pub fn reattach(engine: &Engine<'_>, node: &str) -> Result<(), ControlError> {
             engine.settle(SETTLE)?;
             nodes.retain(|other| other != node);
             engine.set_mode(&package, (!nodes.is_empty()).then_some(&Mode::Detached(nodes)))?;
+        }
+    }
+    Ok(())
+}
+
+/// The nodes on which each package runs outside of any cluster, as they say now.
+pub(super) fn find_detached(nodes: &ClusterNodes) -> Detached {
+    let mut found = Detached::new();
+    for (member, info) in nodes.members.iter().zip(distribute::probe(nodes)) {
+        for package in info.iter().flat_map(detached_packages) {
+            found.entry(package.clone()).or_default().push(member.name.clone());
+        }
+    }
+    found
+}
+
+/// Tells a cluster that is forming of the packages on nodes that have not joined it. It begins with the applied configuration, and
+/// would start them a second time.
+pub(super) fn restore(engine: &Engine<'_>, state: &EngineState, detached: &Detached) -> Result<(), EngineError> {
+    for (package, nodes) in detached {
+        let mut nodes = nodes.clone();
+        nodes.retain(|name| state.node(name).is_some_and(|node| !node.online));
+        if !nodes.is_empty() && state.instances(package).count() > 0 {
+            engine.set_mode(package, Some(&Mode::Detached(nodes)))?;
         }
     }
     Ok(())

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Absent, Presence, decide, presence};
-use super::{ClusterNodes, ControlError, Progress, detach};
+use super::detach::{self, Detached};
+use super::{ClusterNodes, ControlError, Progress};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
@@ -118,6 +119,7 @@ fn form(
     nodes: &ClusterNodes,
     wanted: &[&str],
     absent: &Absent,
+    mut detached: Detached,
     patience: &Patience,
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
@@ -134,6 +136,16 @@ fn form(
         let why = match &running {
             None => "Pacemaker is not responding".to_string(),
             Some((_, state)) if state.dc.is_none() => "no DC has been elected".to_string(),
+            // A halted node that still votes keeps all packages from starting, and without it there is no quorum yet.
+            Some((member, state)) if !detached.is_empty() => {
+                match detach::restore(&Engine::new(*member), state, &detached) {
+                    Ok(()) => {
+                        detached.clear();
+                        continue;
+                    }
+                    Err(error) => error.to_string(),
+                }
+            }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((_, state)) if state.quorate => return Ok(()),
             Some((member, state)) => {
@@ -172,12 +184,26 @@ pub fn run_cluster(
     let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
     say(&format!("Starting the cluster on {}.", wanted.join(", ")));
     nodes.tell_all(&Request::Start)?;
-    form(nodes, &wanted, absent, &Patience::from_now(timeout), say)
+    form(
+        nodes,
+        &wanted,
+        absent,
+        Detached::new(),
+        &Patience::from_now(timeout),
+        say,
+    )
 }
 
 /// Waits until a quorate cluster has these nodes.
 pub(super) fn wait_for(nodes: &ClusterNodes, wanted: &[&str], timeout: Duration) -> Result<(), ControlError> {
-    form(nodes, wanted, &Absent::Awaited, &Patience::from_now(timeout), &|_| {})
+    form(
+        nodes,
+        wanted,
+        &Absent::Awaited,
+        Detached::new(),
+        &Patience::from_now(timeout),
+        &|_| {},
+    )
 }
 
 /// Starts a node, which joins the cluster, or waits for the others when none runs: for `timeout` since `begun`.
@@ -189,6 +215,11 @@ pub fn run_node(
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
     let runs = nodes.running().is_some_and(|(_, state)| state.quorate);
+    let detached = if runs {
+        Detached::new()
+    } else {
+        detach::find_detached(nodes)
+    };
     say(&format!("Starting node {}.", member.name));
     member.ask(&Request::Start)?;
     let patience = if runs {
@@ -199,7 +230,7 @@ pub fn run_node(
             ..Patience::from_now(timeout)
         }
     };
-    form(nodes, &[&member.name], &Absent::Awaited, &patience, say)?;
+    form(nodes, &[&member.name], &Absent::Awaited, detached, &patience, say)?;
     let engine = Engine::new(member);
     let state = engine.state()?;
     // An interrupted halt can leave a node in standby.
