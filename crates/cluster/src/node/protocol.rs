@@ -155,6 +155,8 @@ impl Request {
             // A daemon may wait for others, for its disks, or for the resources of somebody else.
             Request::Start | Request::StopPacemaker | Request::StopCorosync | Request::Forget => 900,
             Request::Dispatch { .. } => 900,
+            // The first commit stops the sample cluster of the distribution, and either may reload systemd several times.
+            Request::Commit { .. } | Request::RollBack => 300,
             Request::Package { .. } => 300,
             _ => 60,
         })
