@@ -139,6 +139,11 @@ fn storage_and_addresses_change_online() {
         edit 's,ip_address 192.0.2.7,ip_address 192.0.2.8\\nfs_name none\\nfs_type tmpfs\\nfs_directory '$R/a/tmp,
         $agent reload-agent; $agent monitor
         mountpoint a/tmp; has_address 192.0.2.8; not has_address 192.0.2.7
+        (cd b; touch ../entered; exec sleep 1000) &
+        until [ -e entered ]; do sleep 0.1; done
+        edit 's,fs_name none,fs_name none\\nfs_type tmpfs\\nfs_directory '$R/b'\\n&,'
+        $agent reload-agent; $agent monitor
+        not mountpoint b; grep -q "is using $R/b" var/adm/cmcluster/log/csync.log
         $agent stop
         released; not has_address 192.0.2.8"#;
     scenario(&node, script);

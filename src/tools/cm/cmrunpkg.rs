@@ -6,7 +6,7 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Packages, running_on, start_conflict};
+use dsau_cluster::control::{ControlError, Packages, check_start, running_on};
 use dsau_cluster::model::{PackageConfig, PackageType};
 use dsau_cluster::node::protocol::Request;
 use dsau_cluster::package::NodeRequest;
@@ -89,7 +89,15 @@ fn check_disks(site: &Site, running: &Packages<'_>, package: &PackageConfig, nod
     let state = running.engine.state()?;
     // A node that is lost may take long to refuse a connection; a halted one may have the disk mounted.
     let is_up = |name: &str| state.node(name).is_none_or(|node| node.online || !node.expected_up);
-    if let Some(conflict) = start_conflict(running.config, package, node, is_up, &site.paths)? {
+    let mut check = check_start(running.config, package, node, is_up, &site.paths)?;
+    // A halted node may be switched off.
+    check
+        .unchecked
+        .retain(|name| state.node(name).is_some_and(|node| node.online || node.pending));
+    check
+        .warnings()
+        .for_each(|warning| stderr_line(&format!("cmrunpkg: warning: {warning}")));
+    if let Some(conflict) = check.conflict {
         return Err(ControlError::NotEligible {
             package: package.name.to_string(),
             node: node.to_string(),

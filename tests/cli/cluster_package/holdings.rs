@@ -233,3 +233,48 @@ fn degraded_volume_group_is_taken_over() {
     assert_eq!(node.status("start"), 1);
     assert!(node.log().contains("more than half of its disks must be present"));
 }
+
+#[test]
+fn bind_mount_comes_after_the_disk_of_its_source() {
+    let script = r#"
+        mkdir b/app; mount $disk b; mkdir b/app; touch b/app/shared; umount b
+        template "LV[0]=$R/b/app FS[0]=$R/a FS_MOUNT_OPT[0]=--bind LV[1]=$disk FS[1]=$R/b"
+        $agent start
+        test -e a/shared
+        $agent stop
+        released"#;
+    scenario(&Node::new(), script);
+}
+
+#[test]
+fn read_only_disk_fails_the_start() {
+    let script = r#"
+        template "LV[0]=$disk FS[0]=$R/a"
+        mount -o ro $disk a
+        not $agent start
+        $agent stop; released
+        template "LV[0]=$disk FS[0]=$R/a FS_MOUNT_OPT[0]=-oro"
+        $agent start; $agent monitor; $agent stop"#;
+    scenario(&Node::new(), script);
+}
+
+#[test]
+fn hidden_file_system_fails_the_package_and_kills_nobody() {
+    let script = r#"
+        mkdir a/data b/data
+        template "LV[0]=$disk FS[0]=$R/a/data"
+        $agent start
+        sleep 1000 & bystander=$!
+        other() { OCF_RESOURCE_INSTANCE=other OCF_RESKEY_package=other OCF_RESKEY_run_script=$R/other $agent "$@"; }
+        sed "s,^LV\[0\]=$disk .*,LV[0]=$R/b FS[0]=$R/a FS_MOUNT_OPT[0]=--bind," control >other; chmod +x other
+        not other start
+        test -d a/data/lost+found
+        mount --bind b a
+        not $agent monitor
+        not $agent stop
+        not ./control stop
+        kill -0 $bystander
+        umount a
+        $agent stop; released"#;
+    scenario(&Node::new(), script);
+}

@@ -23,7 +23,7 @@ pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
 pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
 pub(crate) use disks::taken_elsewhere;
-pub use disks::{DiskConflict, check_new_storage, start_conflict};
+pub use disks::{DiskConflict, StartCheck, check_new_storage, check_start};
 pub use halt::{LostRedundancy, halt_cluster, halt_node, halt_packages};
 pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;

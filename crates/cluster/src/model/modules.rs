@@ -89,6 +89,30 @@ impl FileSystem {
         }
     }
 
+    fn has_option(&self, names: &[&str]) -> bool {
+        let words = self.mount_options.split([' ', ',']);
+        words
+            .map(|word| word.strip_prefix("-o").unwrap_or(word))
+            .any(|word| names.contains(&word))
+    }
+
+    /// Whether its options ask for a read-only mount.
+    pub fn is_read_only(&self) -> bool {
+        self.has_option(&["ro", "-r", "--read-only"])
+    }
+
+    /// The directory that it makes visible, if it is a bind mount.
+    pub fn bind_source(&self) -> Option<&str> {
+        let is_bind = self.has_option(&["bind", "rbind", "--bind", "--rbind", "-B", "-R"]);
+        is_bind.then_some(&self.name)
+    }
+
+    /// Whether another one must be mounted first, because it holds the mount point or the source of this one.
+    fn needs(&self, other: &FileSystem) -> bool {
+        let mut paths = [self.directory.as_str()].into_iter().chain(self.bind_source());
+        self.directory != other.directory && paths.any(|path| Path::new(path).starts_with(&other.directory))
+    }
+
     /// Whether it is on a block device.
     pub fn is_disk(&self) -> bool {
         let tags = ["/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="];
@@ -410,7 +434,11 @@ impl PackageConfig {
         );
         let mut file_systems: Vec<FileSystem> = modules.file_systems.iter().map(|fs| fs.value.clone()).collect();
         file_systems.sort_by(|one, other| one.directory.cmp(&other.directory));
-        parts.extend(file_systems.into_iter().map(Part::FileSystem));
+        while !file_systems.is_empty() {
+            let is_ready = |fs: &FileSystem| !file_systems.iter().any(|other| fs.needs(other));
+            let next = file_systems.iter().position(is_ready).unwrap_or(0);
+            parts.push(Part::FileSystem(file_systems.remove(next)));
+        }
         for IpSubnet {
             subnet,
             nodes,

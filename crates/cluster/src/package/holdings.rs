@@ -234,6 +234,13 @@ impl StartRecord {
         self
     }
 
+    /// Drops what another package, which has started at the same time, has a stronger claim on.
+    pub fn yield_to(&mut self, others: &[(String, StartRecord)]) {
+        let is_strongest =
+            |(mount, claim): &(Mount, Claim)| others.iter().all(|(_, other)| other.claim_on(mount) <= Some(*claim));
+        self.mounts.retain(is_strongest);
+    }
+
     pub fn claim_on(&self, mount: &Mount) -> Option<Claim> {
         let claims = self.mounts.iter().filter(|(own, _)| own == mount);
         claims.map(|(_, claim)| *claim).max()

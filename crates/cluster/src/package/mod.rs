@@ -9,6 +9,7 @@ pub mod deploy;
 pub mod disks;
 mod evidence;
 mod holdings;
+mod layout;
 mod limits;
 mod log;
 pub mod migrate;
@@ -37,10 +38,10 @@ use std::time::Duration;
 
 pub use agent::{Agent, Refusal, Status};
 pub use holdings::{Holdings, holdings};
+pub use layout::is_shared_mount;
 pub use parameters::{ParameterError, Parameters, metadata};
 pub use protocol::{ServiceState, ServiceStatus};
 pub use request::{NodeRequest, RequestError, answer};
-pub use storage::is_shared_mount;
 pub use units::{UnitError, guard_units};
 pub use watch::{WatchError, WatchedService};
 

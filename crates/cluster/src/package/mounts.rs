@@ -23,6 +23,8 @@ pub(super) struct Mount {
     pub point: String,
     pub source: String,
     pub writable: bool,
+    #[serde(skip)]
+    pub kind: String,
 }
 
 impl PartialEq for Mount {
@@ -46,6 +48,7 @@ fn convert(mounts: Mounts) -> Vec<Mount> {
         point: mount.target.to_string(),
         source: mount.source.to_string(),
         writable: mount.writable,
+        kind: mount.kind.to_string(),
     };
     mounts.0.into_iter().map(mount).collect()
 }

@@ -5,37 +5,58 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::holdings::{Claim, StartRecord};
+use super::layout;
 use super::mounts::{self, Mount};
 use super::running::Running;
-use super::state::{Phase, StateDir};
-use crate::model::Part;
-use dsau_base::sys::Paths;
+use super::state::StateDir;
+use crate::model::{FileSystem, Part};
+
+const READ_ONLY_TYPES: [&str; 6] = ["cramfs", "erofs", "iso9660", "romfs", "squashfs", "udf"];
 
 /// The mount points as the mount table has them: without symbolic links.
 pub(super) fn mount_points(parts: &[Part], table: &[Mount]) -> Vec<PathBuf> {
-    // Resolving the mount point of a network file system may block, so it is avoided where possible.
-    let is_listed = |directory: &str| table.iter().any(|mount| mount.point == directory);
-    let points = parts.iter().filter_map(|part| match part {
-        Part::FileSystem(fs) if is_listed(&fs.directory) => Some(fs.directory.clone().into()),
-        Part::FileSystem(fs) => Some(fs::canonicalize(&fs.directory).unwrap_or_else(|_| fs.directory.clone().into())),
-        _ => None,
-    });
+    let points = layout::file_systems(parts).map(|fs| layout::resolve(&fs.directory, table));
     points.collect()
 }
 
-/// Whether another package that is starting or up on this node has a bind mount or network file system at this mount point.
-pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
-    let is_there = |part: &Part| matches!(part, Part::FileSystem(fs) if !fs.is_disk() && fs.directory == directory);
-    StateDir::packages(paths)
+/// A disk that the start has found or left read-only, although its options do not say so. mount(8) only warns of a write-protected one.
+pub(super) fn read_only(file_systems: &[FileSystem]) -> Option<String> {
+    let table = mounts::table();
+    let mut disks = file_systems.iter().filter(|fs| fs.is_disk() && !fs.is_read_only());
+    disks.find_map(|fs| {
+        let point = layout::resolve(&fs.directory, &table);
+        let mount = table.iter().rfind(|mount| Path::new(&mount.point) == point)?;
+        let is_wrong = !mount.writable && !READ_ONLY_TYPES.contains(&mount.kind.as_str());
+        is_wrong.then(|| format!("the file system {} is mounted read-only", fs.directory))
+    })
+}
+
+/// A file system of the package that cannot be reached by its path, and so cannot be unmounted.
+pub(super) fn hidden(record: &StartRecord) -> Option<String> {
+    let table = mounts::table();
+    let mut own = table
         .iter()
-        .filter(|name| *name != package)
-        .any(|name| {
-            let state = StateDir::new(paths, name);
-            state
-                .read()
-                .is_ok_and(|record| record.is_some_and(|record| record.phase != Phase::Halting))
-                && Running::load(&state).is_some_and(|running| running.parts.iter().any(is_there))
-        })
+        .filter(|mount| record.claim_on(mount) > Some(Claim::Presumed));
+    own.find_map(|mount| {
+        let cover = &layout::cover(&table, mount)?.point;
+        Some(format!(
+            "the file system {} is hidden by a mount at {cover}",
+            mount.point
+        ))
+    })
+}
+
+/// A process that uses anything below a new mount point. It would go on with the hidden directory.
+pub(super) fn user(fs: &FileSystem) -> Option<String> {
+    let table = mounts::table();
+    let point = layout::resolve(&fs.directory, &table);
+    let is_mounted = table.iter().any(|mount| Path::new(&mount.point) == point);
+    let users = mounts::users(point.to_str().filter(|_| !is_mounted)?);
+    Some(format!(
+        "process {} is using {}",
+        mounts::describe(*users.first()?),
+        fs.directory
+    ))
 }
 
 /// Why a file system of a package that is up cannot be used. Nothing is judged while the package is being changed.
@@ -71,6 +92,9 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
     if now.device != before.device && now.source != before.source {
         return Some(format!("is hidden or replaced by {}", now.source));
     }
+    if let Some(cover) = layout::cover(table, now) {
+        return Some(format!("is hidden by a mount at {}", cover.point));
+    }
     if before.writable && !now.writable {
         return Some("has become read-only".to_string());
     }
@@ -86,14 +110,13 @@ fn defect(point: &Path, recorded: &[Mount], table: &[Mount]) -> Option<String> {
 /// others to the local one. `log`: the package's own log.
 pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
     let table = mounts::table();
-    // Several packages may share a network file system.
-    let is_shared = |point: &PathBuf| {
-        table
-            .iter()
-            .any(|mount| Path::new(&mount.point) == point && !mount.is_disk())
+    // Several packages may share a bind mount or a network file system.
+    let point = |fs: &FileSystem| {
+        let point = layout::resolve(&fs.directory, &table);
+        let is_mounted = table.iter().any(|mount| Path::new(&mount.point) == point);
+        (fs.is_disk() || !is_mounted).then_some(point)
     };
-    let mut points = mount_points(parts, &table);
-    points.retain(|point| !is_shared(point));
+    let points: Vec<PathBuf> = layout::file_systems(parts).filter_map(point).collect();
     let log = fs::canonicalize(log).unwrap_or_else(|_| log.to_path_buf());
     let written = |link: PathBuf| {
         let path = fs::read_link(&link).ok()?;
@@ -119,7 +142,6 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::FileSystem;
 
     #[test]
     fn changed_mount_is_a_defect() {
@@ -131,6 +153,7 @@ mod tests {
             point: "/".into(),
             source: source.into(),
             writable,
+            kind: "ext4".into(),
         };
         let (disk, other) = (mount("8:16", "/dev/sdb", true), mount("0:9", "tmpfs", true));
         let read_only = mount("8:16", "/dev/sdb", false);

@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
+use super::layout::file_systems;
 use super::running::Running;
 use super::state::{PERMITS, StateDir};
 use crate::configuration::Configuration;
@@ -60,13 +61,6 @@ fn of_node<'a>(configuration: &'a Configuration, node: &str) -> Vec<(&'a Package
     let mut found: Vec<(_, Vec<Part>)> = packages.map(|package| (package, package.parts(None))).collect();
     found.retain(|(_, parts)| !names(parts).is_empty() || file_systems(parts).any(FileSystem::is_disk));
     found
-}
-
-fn file_systems(parts: &[Part]) -> impl Iterator<Item = &FileSystem> {
-    parts.iter().filter_map(|part| match part {
-        Part::FileSystem(fs) => Some(fs),
-        _ => None,
-    })
 }
 
 fn stamp(paths: &Paths, packages: &[(&PackageConfig, Vec<Part>)]) -> String {

@@ -1,25 +1,23 @@
 //! A disk belongs to one package: asks the nodes what the packages' disks are and who uses them, and refuses what could damage one.
 
 mod rules;
+mod start;
 
-use std::sync::mpsc;
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use super::apply::Change;
 use super::{ClusterNodes, Progress, ProposalError};
 use crate::configuration::Configuration;
-use crate::engine::{Engine, LocalRunner};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
 use crate::node::protocol::{Reply, Request};
 use crate::node::{Member, MemberError, connect, root_ssh, this_node};
-use crate::package::disks::{self, Name, Purpose, Source, Storage, StorageNames, Use};
+use crate::package::disks::{Name, Source, Storage, StorageNames, Use};
 use dsau_base::sys::Paths;
 use rules::{Claim, Owner, Survey};
 
 pub use rules::DiskConflict;
-
-/// How long the start of a package waits for what the other nodes have mounted.
-const START_CHECK: Duration = Duration::from_secs(10);
+pub(crate) use start::taken_elsewhere;
+pub use start::{StartCheck, check_start};
 
 /// Somebody who has disks, and the nodes that have to resolve their names.
 struct Claimant<'a> {
@@ -168,18 +166,16 @@ fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> R
     Ok(survey)
 }
 
-/// The devices of a package that runs on several nodes, whose file systems only one node may write to.
-fn exclusive_devices(package: &PackageConfig) -> Vec<Name> {
-    const CLUSTER_TYPES: [&str; 5] = ["gfs2", "ocfs2", "gpfs", "cvfs", "vxfs"];
-    let modules = package.modules.iter().filter(|_| package.kind != PackageType::Failover);
-    let disks = modules.flat_map(|modules| &modules.file_systems).filter(|fs| {
-        let is_read_only = fs
-            .mount_options
-            .split([' ', ','])
-            .any(|option| matches!(option, "ro" | "-r" | "-oro"));
-        fs.is_disk() && !is_read_only && !CLUSTER_TYPES.contains(&fs.kind.as_str())
-    });
-    disks.map(|fs| Name::Device(fs.source())).collect()
+/// The devices that only one node may write to, if the package runs on several nodes.
+fn exclusive_devices(answers: &[Answer<'_>], package: &str, is_applied: bool) -> BTreeSet<Name> {
+    let owner = Owner::Package {
+        name: package.to_string(),
+        moves: false,
+    };
+    let own = answers
+        .iter()
+        .filter(|answer| answer.claimant.owner == owner && answer.claimant.is_applied == is_applied);
+    own.flat_map(|answer| answer.storage.exclusive.clone()).collect()
 }
 
 /// Refuses the conflicts that a change brings about, and warns of those that exist already. Returns what nodes lack for the storage
@@ -201,13 +197,13 @@ pub(super) fn check_change(
     survey.added = change.added().into_iter().map(String::from).collect();
     let mut conflicts = survey.conflicts();
     for package in &after.packages {
-        let applied = change
-            .before
-            .iter()
-            .filter_map(|(_, before)| before.package(&package.name));
-        let applied: Vec<Name> = applied.flat_map(exclusive_devices).collect();
+        let applied = exclusive_devices(&answers, &package.name, true);
         let conflict = |name: Name| survey.parallel_mount(&package.name, &name, applied.contains(&name));
-        conflicts.extend(exclusive_devices(package).into_iter().filter_map(conflict));
+        conflicts.extend(
+            exclusive_devices(&answers, &package.name, false)
+                .into_iter()
+                .filter_map(conflict),
+        );
     }
     let (new, known): (Vec<_>, Vec<_>) = conflicts.into_iter().partition(|conflict| conflict.is_new);
     if !new.is_empty() {
@@ -286,67 +282,4 @@ pub fn check_new_storage(
     let mut conflicts = survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.conflicts();
     conflicts.retain(|conflict| conflict.is_new);
     Ok(conflicts)
-}
-
-/// The use of a disk that keeps a package from starting on a node. `is_up`: the nodes to ask.
-pub fn start_conflict(
-    cluster: &ClusterConfig,
-    package: &PackageConfig,
-    node: &str,
-    is_up: impl Fn(&str) -> bool,
-    paths: &Paths,
-) -> Result<Option<DiskConflict>, MemberError> {
-    let claimants = [Claimant::on(cluster, package, node)];
-    if claimants[0].source == named(Vec::new()) {
-        return Ok(None);
-    }
-    let nodes = reachable(cluster, is_up, paths);
-    Ok(survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.start_conflict())
-}
-
-/// What keeps the cluster from starting a package here: another node has its disk mounted, or has another package with
-/// that disk. The caller has recorded its start, so of two packages that start at once, at least one sees the other. A node that does
-/// not answer in time must not hold up a failover.
-pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> Option<DiskConflict> {
-    let (paths, name, node) = (paths.clone(), package.to_string(), node.to_string());
-    let ask = move || {
-        let configuration = Configuration::load(&paths)?;
-        let cluster = &configuration.cluster;
-        let package = configuration.package(&name)?;
-        let storage = disks::resolve(&paths, &[Source::of(package)]);
-        storage.iter().find(|storage| !storage.volumes.is_empty())?;
-        let engine = Engine::new(&LocalRunner);
-        let (state, flags) = (engine.state().ok()?, engine.flags().ok()?);
-        // A halted node is pending as long as it is switched on.
-        let is_on = |name: &str| {
-            state
-                .node(name)
-                .is_some_and(|node| (node.online || node.pending) && !node.unclean)
-        };
-        let is_up = |name: &str| name == node || is_on(name) || flags.detached_nodes().contains(name);
-        let nodes = reachable(cluster, is_up, &paths);
-        let own = [Claimant::on(cluster, package, &node)];
-        let mut survey = survey(&nodes, &resolve(&nodes, &own).ok()?, &|_| {}).ok()?;
-        survey
-            .uses
-            .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
-        // The instances of a multi-node package share their disks.
-        let mounted = survey
-            .start_conflict()
-            .filter(|_| package.kind == PackageType::Failover);
-        mounted.or_else(|| {
-            let others = survey.running.iter().filter(|(_, other)| *other != name);
-            let others =
-                others.filter_map(|(on, other)| Some(Claimant::on(cluster, configuration.package(other)?, on)));
-            let others: Vec<_> = others.collect();
-            let answers = resolve(&nodes, &others).ok()?;
-            answers
-                .iter()
-                .flat_map(Answer::claims)
-                .find_map(|rival| survey.rivalry(&rival))
-        })
-    };
-    let (sender, receiver) = mpsc::channel();
-    std::thread::spawn(move || sender.send(ask()));
-    receiver.recv_timeout(START_CHECK).ok().flatten()
 }

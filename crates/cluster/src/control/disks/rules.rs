@@ -202,15 +202,14 @@ impl Survey {
         let is_on_old_node = |claim: &Claim| self.predecessors(claim).any(|old| old.node == claim.node);
         let is_new = |(one, other): &(&Claim, &Claim)| !(is_applied && is_on_old_node(one) && is_on_old_node(other));
         let (one, other) = shared.max_by_key(is_new)?;
-        let is_new = is_new(&(one, other));
-        Some(DiskConflict {
-            message: format!(
-                "{one} would be mounted on nodes {} and {} at once",
-                one.node, other.node
-            ),
-            hint: "use a failover package, mount it with '-o ro', or name a cluster file system in fs_type".to_string(),
-            is_new,
-        })
+        Some(mounted_twice(one, other, is_new(&(one, other))))
+    }
+
+    /// The conflict with an instance of the same package on another node.
+    pub fn instance_conflict(&self, other: &Claim) -> Option<DiskConflict> {
+        let is_shared =
+            |own: &&Claim| own.node != other.node && own.name == other.name && own.volume.overlaps(&other.volume);
+        Some(mounted_twice(self.claims.iter().find(is_shared)?, other, true))
     }
 
     /// The first present use that a start would collide with. On its own node, a package takes over what was mounted by hand.
@@ -222,6 +221,17 @@ impl Survey {
             })?;
             Some(in_use(claim, node, used, true))
         })
+    }
+}
+
+fn mounted_twice(one: &Claim, other: &Claim, is_new: bool) -> DiskConflict {
+    DiskConflict {
+        message: format!(
+            "{one} would be mounted on nodes {} and {} at once",
+            one.node, other.node
+        ),
+        hint: "use a failover package, mount it with '-o ro', or name a cluster file system as its type".to_string(),
+        is_new,
     }
 }
 

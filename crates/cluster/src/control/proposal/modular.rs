@@ -187,6 +187,13 @@ fn needs_halt(old: &PackageConfig, new: &PackageConfig) -> Option<String> {
     };
     let mut needed = directories(&before);
     needed.retain(|directory| directories(&after).contains(directory));
+    // Nor at or above the source of a bind mount that stays.
+    needed.extend(before.iter().filter_map(|part| match part {
+        Part::FileSystem(fs) if after.iter().any(|other| other.continues_as(part)) => {
+            fs.bind_source().map(String::from)
+        }
+        _ => None,
+    }));
     let changing = directories(&[only_in(&before, &after), only_in(&after, &before)].concat());
     let covers = |directory: &String| {
         needed

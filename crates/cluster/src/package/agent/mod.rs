@@ -140,7 +140,7 @@ impl Agent {
             supervisor: None,
         };
         self.state.write(&record)?;
-        if let Some(why) = self.disk_conflict() {
+        if let Some(why) = self.storage_conflict(&log) {
             log.line(&format!("Package start failed: {why}"));
             self.state.clear()?;
             return refuse(Status::Generic, why);
@@ -156,7 +156,8 @@ impl Agent {
         self.state.write(&record)?;
         let limit = self.parameters.run_timeout;
         let end = self.run(&self.parameters.run_script, Verb::Start, &log, &mut record);
-        let holdings = holdings.settled(&self.paths);
+        let mut holdings = holdings.settled(&self.paths);
+        holdings.yield_to(&StartRecord::of_others(&self.paths, &self.parameters.package));
         holdings.save(&self.state)?;
         // With status 1 or 2 a script says that it has undone what it did, so the halt script does not run. With any other
         // end something may be left: the state stays, and the cluster's next stop runs the halt script.
@@ -195,6 +196,10 @@ impl Agent {
                 }
                 return refuse(status, why);
             }
+        }
+        if let Some(why) = storage::read_only(&self.file_systems()) {
+            log.line(&format!("Package start failed: {why}"));
+            return refuse(Status::Generic, why);
         }
         record = Record {
             phase: Phase::Up,
@@ -302,6 +307,11 @@ impl Agent {
         let log = self.log()?;
         let limit = self.parameters.halt_timeout;
         let holdings = self.start_record();
+        // A script that cannot unmount it would kill the users of whatever is at its path, which may be the root file system.
+        if let Some(why) = storage::hidden(&holdings).filter(|_| !self.parameters.modular) {
+            log.line(&format!("Package halt failed: {why}; unmount that first"));
+            return refuse(Status::Generic, why);
+        }
         // Without room for the record, the package must halt all the same.
         let _ = holdings.save(&self.state);
         let mut release = Release::new(&self.paths, &self.parameters.package, &log, holdings);

@@ -11,7 +11,7 @@ use crate::package::protocol::{Reply, Request, ServiceStatus};
 use crate::package::running::{Running, Selection};
 use crate::package::script::{HaltReason, ScriptEnd, Verb};
 use crate::package::state::{Phase, Record};
-use crate::package::{WatchedService, mounts, report, settings, storage, units};
+use crate::package::{WatchedService, layout, mounts, report, settings, storage, units};
 use dsau_base::sys::replace;
 
 /// A service that ends within this time counts as a wrong change, not as a failure of the package.
@@ -123,7 +123,7 @@ impl Change<'_> {
         self.save()?;
         let _ = self.agent.configure_services(&self.running.parts);
         for part in new {
-            if let Some(why) = storage::foreign_writer(std::slice::from_ref(&part), &self.agent.parameters.log) {
+            if let Some(why) = self.obstacle(&part) {
                 return Err(ChangeError::InUse(why));
             }
             // It is recorded first: if this process is killed, the halt covers it.
@@ -132,7 +132,7 @@ impl Change<'_> {
             self.running.parts.sort_by_key(place);
             self.save()?;
             match self.run(&part, Verb::Start)? {
-                ScriptEnd::Exited(0) if self.survives(&part) => continue,
+                ScriptEnd::Exited(0) if self.works(&part) => continue,
                 // The script has undone the start.
                 ScriptEnd::Exited(1 | 2) => self.forget(&part)?,
                 _ => {}
@@ -193,7 +193,19 @@ impl Change<'_> {
         end
     }
 
-    fn survives(&self, part: &Part) -> bool {
+    /// Why a file system cannot be added now.
+    fn obstacle(&self, part: &Part) -> Option<String> {
+        let Part::FileSystem(fs) = part else { return None };
+        let Agent { parameters, paths, .. } = self.agent;
+        storage::foreign_writer(std::slice::from_ref(part), &parameters.log)
+            .or_else(|| layout::conflict(paths, &parameters.package, std::slice::from_ref(fs)))
+            .or_else(|| storage::user(fs))
+    }
+
+    fn works(&self, part: &Part) -> bool {
+        if let Part::FileSystem(fs) = part {
+            return storage::read_only(std::slice::from_ref(fs)).is_none();
+        }
         let Part::Service { name, .. } = part else {
             return true;
         };

@@ -6,12 +6,12 @@ use std::time::Duration;
 use super::{Agent, Refusal, Status, refuse};
 use crate::configuration::Configuration;
 use crate::control::taken_elsewhere;
-use crate::model::{PackageConfig, Part};
+use crate::model::{FileSystem, PackageConfig, Part};
 use crate::package::log::PackageLog;
 use crate::package::parameters::Parameters;
 use crate::package::running::{Running, Selection};
 use crate::package::state::SELECTION;
-use crate::package::{disks, resources, settings, storage, units};
+use crate::package::{disks, layout, resources, settings, storage, units};
 
 /// How long a request for a partial start is valid. A later failover must start the whole package.
 const SELECTION_LIFETIME: Duration = Duration::from_secs(600);
@@ -78,17 +78,31 @@ impl Agent {
         }
     }
 
-    /// Why a disk of the package must not be mounted now.
-    pub(super) fn disk_conflict(&self) -> Option<String> {
+    /// The file systems that the control script of this start names.
+    pub(super) fn file_systems(&self) -> Vec<FileSystem> {
+        match Running::load(&self.state).filter(|_| self.parameters.modular) {
+            Some(running) => layout::file_systems(&running.parts).cloned().collect(),
+            None => disks::file_systems_of_script(&self.parameters.package, &self.parameters.run_script),
+        }
+    }
+
+    /// Why the storage of the package must not be mounted now.
+    pub(super) fn storage_conflict(&self, log: &PackageLog) -> Option<String> {
         let Parameters {
             package,
             node,
             run_script,
             ..
         } = &self.parameters;
-        match disks::check_not_held(&self.paths, package, run_script) {
-            Err(held) => Some(held.to_string()),
-            Ok(()) => taken_elsewhere(&self.paths, package, node).map(|conflict| conflict.to_string()),
+        if let Err(held) = disks::check_not_held(&self.paths, package, run_script) {
+            return Some(held.to_string());
         }
+        layout::conflict(&self.paths, package, &self.file_systems()).or_else(|| {
+            let check = taken_elsewhere(&self.paths, package, node);
+            check
+                .warnings()
+                .for_each(|warning| log.line(&format!("WARNING: {warning}")));
+            check.conflict.map(|conflict| conflict.to_string())
+        })
     }
 }

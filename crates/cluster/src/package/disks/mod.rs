@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use identity::{Identity, Volume};
+pub(super) use names::file_systems_of_script;
 pub use names::{Name, StorageNames};
 pub use uses::{Purpose, Use, uses};
 
@@ -51,6 +52,8 @@ impl Source {
 pub struct Storage {
     /// Its disks and volume groups.
     pub volumes: Vec<(Name, Volume)>,
+    /// See [`StorageNames::exclusive`].
+    pub exclusive: Vec<Name>,
     /// What the node lacks to activate and mount them, a sentence for each.
     pub missing: Vec<String>,
     /// Settings of the control script whose values are known only when it runs.
@@ -68,6 +71,7 @@ pub fn resolve(paths: &Paths, sources: &[Source]) -> Vec<Storage> {
         Storage {
             volumes: probe.volumes(&names),
             missing: programs::missing(&probe, &names),
+            exclusive: names.exclusive,
             computed: names.computed,
         }
     };

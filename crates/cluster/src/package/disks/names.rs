@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::files;
-use crate::model::Modules;
+use crate::model::{FileSystem, Modules};
 use crate::package::evidence::read_from;
 
 /// How many files a script may include, directly or not.
@@ -49,10 +49,24 @@ impl fmt::Display for Name {
 pub struct StorageNames {
     /// Volume groups and what is mounted.
     pub names: Vec<Name>,
+    /// The devices among them that only one node may mount at a time.
+    pub exclusive: Vec<Name>,
     /// The types of the file systems.
     pub types: Vec<String>,
     /// Settings of a script whose values are known only when it runs.
     pub computed: Vec<String>,
+}
+
+fn exclusive<'a>(file_systems: impl Iterator<Item = &'a FileSystem>) -> Vec<Name> {
+    const CLUSTER_TYPES: [&str; 5] = ["gfs2", "ocfs2", "gpfs", "cvfs", "vxfs"];
+    let disks =
+        file_systems.filter(|fs| fs.is_disk() && !fs.is_read_only() && !CLUSTER_TYPES.contains(&fs.kind.as_str()));
+    disks.map(|fs| Name::Device(fs.source())).collect()
+}
+
+/// The file systems of a control script whose source, mount point, type and options are known without running it.
+pub(in crate::package) fn file_systems_of_script(package: &str, script: &Path) -> Vec<FileSystem> {
+    Reader::of(package, script).file_systems()
 }
 
 impl StorageNames {
@@ -62,6 +76,7 @@ impl StorageNames {
         let types = modules.file_systems.iter().map(|fs| fs.kind.clone());
         StorageNames {
             names: groups.chain(devices).collect(),
+            exclusive: exclusive(modules.file_systems.iter().map(|fs| &fs.value)),
             types: types.filter(|kind| !kind.is_empty()).collect(),
             computed: Vec::new(),
         }
@@ -69,15 +84,9 @@ impl StorageNames {
 
     /// The values of `VG`, `LV` and `FS_TYPE` in a script and the files that it includes. The script is read, never run.
     pub(super) fn of_script(package: &str, script: &Path) -> StorageNames {
-        let mut reader = Reader {
-            package,
-            script,
-            variables: BTreeMap::new(),
-            includes: 0,
-            unread: Vec::new(),
-        };
-        reader.read(script);
+        let reader = Reader::of(package, script);
         let mut found = StorageNames {
+            exclusive: exclusive(reader.file_systems().iter()),
             computed: reader.unread,
             ..StorageNames::default()
         };
@@ -106,7 +115,37 @@ struct Reader<'a> {
     unread: Vec<String>,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn of(package: &'a str, script: &'a Path) -> Self {
+        let mut reader = Reader {
+            package,
+            script,
+            variables: BTreeMap::new(),
+            includes: 0,
+            unread: Vec::new(),
+        };
+        reader.read(script);
+        reader
+    }
+
+    fn file_systems(&self) -> Vec<FileSystem> {
+        let file_system = |index: &String| {
+            let setting = |name: &str| {
+                let value = self.variables.get(&(name.to_string(), index.clone()));
+                value.map_or(Some(String::new()), Clone::clone)
+            };
+            Some(FileSystem {
+                name: setting("LV")?,
+                directory: setting("FS").filter(|directory| !directory.is_empty())?,
+                kind: setting("FS_TYPE")?,
+                mount_options: setting("FS_MOUNT_OPT")?,
+                ..FileSystem::default()
+            })
+        };
+        let rows = self.variables.keys().filter(|(name, _)| name == "LV");
+        rows.filter_map(|(_, index)| file_system(index)).collect()
+    }
+
     fn read(&mut self, file: &Path) {
         let mut depth = 0_usize;
         for command in commands(&read_from(file, 0)) {

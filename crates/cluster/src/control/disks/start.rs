@@ -1,0 +1,165 @@
+//! Whether another node keeps a package from starting, because it uses a disk of the package.
+
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use super::rules::{Claim, Survey};
+use super::{Answer, Claimant, DiskConflict, named, reachable, resolve, survey};
+use crate::configuration::Configuration;
+use crate::engine::{Engine, LocalRunner};
+use crate::model::{ClusterConfig, PackageConfig, PackageType};
+use crate::node::MemberError;
+use crate::package::disks::{self, Purpose, Source, Storage};
+use dsau_base::sys::Paths;
+
+/// How long an automatic start waits for the answers of the other nodes.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the nodes have said.
+#[derive(Debug, Default)]
+pub struct StartCheck {
+    /// The first reason against the start.
+    pub conflict: Option<DiskConflict>,
+    /// The nodes that did not answer.
+    pub unchecked: Vec<String>,
+}
+
+impl StartCheck {
+    /// A sentence for each node that did not answer.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        let warning = |node| format!("node {node} does not answer over ssh, so its use of the disks is not checked");
+        self.unchecked.iter().map(warning)
+    }
+}
+
+/// Checks a start that an administrator asks for. `is_up`: the nodes to ask.
+pub fn check_start(
+    cluster: &ClusterConfig,
+    package: &PackageConfig,
+    node: &str,
+    is_up: impl Fn(&str) -> bool,
+    paths: &Paths,
+) -> Result<StartCheck, MemberError> {
+    let claimants = [Claimant::on(cluster, package, node)];
+    if claimants[0].source == named(Vec::new()) {
+        return Ok(StartCheck::default());
+    }
+    let nodes = reachable(cluster, &is_up, paths);
+    let survey = survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?;
+    let mut unchecked: Vec<String> = cluster.nodes.iter().map(|node| node.name.to_string()).collect();
+    let is_silent = |name: &String| is_up(name) && nodes.members.iter().all(|member| member.name != *name);
+    unchecked.retain(|name| is_silent(name) && !survey.claims.is_empty());
+    Ok(StartCheck {
+        conflict: survey.start_conflict(),
+        unchecked,
+    })
+}
+
+/// Checks any start on this node: whether another node has a disk mounted, or has a package with that disk. The caller has recorded
+/// its start, so of two packages that start at once, at least one sees the other. A node that does not answer in time must not hold
+/// up a failover, nor hide what the others say.
+pub(crate) fn taken_elsewhere(paths: &Paths, package: &str, node: &str) -> StartCheck {
+    let mut check = StartCheck::default();
+    let Some(start) = Start::of(paths, package, node) else {
+        return check;
+    };
+    check.unchecked = start.nodes_to_ask();
+    let (sender, receiver) = mpsc::channel();
+    for other in check.unchecked.clone() {
+        let (start, sender) = (start.clone(), sender.clone());
+        std::thread::spawn(move || sender.send(start.ask(&other).map(|conflict| (other, conflict))));
+    }
+    drop(sender);
+    let end = Instant::now() + TIMEOUT;
+    while let Ok(answer) = receiver.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        if let Some((other, conflict)) = answer {
+            check.unchecked.retain(|name| *name != other);
+            check.conflict = check.conflict.or(conflict);
+        }
+    }
+    check
+}
+
+/// The start of a package that has disks.
+#[derive(Clone)]
+struct Start {
+    paths: Paths,
+    configuration: Configuration,
+    package: PackageConfig,
+    node: String,
+    storage: Storage,
+}
+
+impl Start {
+    fn of(paths: &Paths, package: &str, node: &str) -> Option<Start> {
+        let configuration = Configuration::load(paths)?;
+        let package = configuration.package(package)?.clone();
+        let storage = disks::resolve(paths, &[Source::of(&package)]).pop()?;
+        (!storage.volumes.is_empty()).then(|| Start {
+            paths: paths.clone(),
+            configuration,
+            package,
+            node: node.to_string(),
+            storage,
+        })
+    }
+
+    /// Those that may be switched on; all, if Pacemaker does not say.
+    fn nodes_to_ask(&self) -> Vec<String> {
+        let engine = Engine::new(&LocalRunner);
+        let known = engine.state().ok().zip(engine.flags().ok());
+        let is_up = |name: &String| {
+            known.as_ref().is_none_or(|(state, flags)| {
+                // A halted node is pending as long as it is switched on.
+                let is_on = state
+                    .node(name)
+                    .is_some_and(|node| (node.online || node.pending) && !node.unclean);
+                *name == self.node || is_on || flags.detached_nodes().contains(name.as_str())
+            })
+        };
+        let names = self
+            .configuration
+            .cluster
+            .nodes
+            .iter()
+            .map(|node| node.name.to_string());
+        names.filter(is_up).collect()
+    }
+
+    /// `None`: the node does not answer.
+    fn ask(&self, other: &str) -> Option<Option<DiskConflict>> {
+        let cluster = &self.configuration.cluster;
+        let nodes = reachable(cluster, |name| name == other, &self.paths);
+        nodes.members.first()?;
+        let own = Answer {
+            node: &self.node,
+            claimant: &Claimant::on(cluster, &self.package, &self.node),
+            storage: self.storage.clone(),
+        };
+        let mut survey = survey(&nodes, &[own], &|_| {}).ok()?;
+        survey
+            .uses
+            .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));
+        let running = survey.running.iter();
+        let running =
+            running.filter_map(|(on, name)| Some(Claimant::on(cluster, self.configuration.package(name)?, on)));
+        let running: Vec<_> = running.collect();
+        let answers = resolve(&nodes, &running).ok()?;
+        Some(self.judge(&survey, answers.iter().flat_map(Answer::claims)))
+    }
+
+    /// `claims`: those of the packages that are starting, up or halting.
+    fn judge(&self, survey: &Survey, mut claims: impl Iterator<Item = Claim>) -> Option<DiskConflict> {
+        // The instances of a multi-node package may share a disk that is read-only or has a cluster file system.
+        let moves = self.package.kind == PackageType::Failover;
+        survey.start_conflict().filter(|_| moves).or_else(|| {
+            claims.find_map(|claim| {
+                if claim.owner.package() != Some(&self.package.name) {
+                    return survey.rivalry(&claim);
+                }
+                let is_exclusive = !moves && self.storage.exclusive.contains(&claim.name);
+                survey.instance_conflict(&claim).filter(|_| is_exclusive)
+            })
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! How the mounts of a package lie among those of the other packages on this node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::disks::file_systems_of_script;
+use super::holdings::{Claim, StartRecord};
+use super::mounts::{self, Mount};
+use super::running::Running;
+use super::state::{Phase, StateDir};
+use crate::configuration::Configuration;
+use crate::model::{FileSystem, PackageConfig, Part};
+use dsau_base::sys::Paths;
+
+pub(super) fn file_systems(parts: &[Part]) -> impl Iterator<Item = &FileSystem> {
+    parts.iter().filter_map(|part| match part {
+        Part::FileSystem(fs) => Some(fs),
+        _ => None,
+    })
+}
+
+/// A directory as the mount table has it: without symbolic links.
+pub(super) fn resolve(directory: &str, table: &[Mount]) -> PathBuf {
+    // Resolving the mount point of a network file system may block, so it is avoided where possible.
+    if table.iter().any(|mount| mount.point == directory) {
+        return directory.into();
+    }
+    fs::canonicalize(directory).unwrap_or_else(|_| directory.into())
+}
+
+/// The file systems in the package file, or in the control script of a legacy package.
+fn configured(package: &PackageConfig) -> Vec<FileSystem> {
+    if package.is_modular() {
+        file_systems(&package.parts(None)).cloned().collect()
+    } else {
+        file_systems_of_script(&package.name, &package.run_script)
+    }
+}
+
+/// Whether another package that is starting or up on this node has a bind mount or network file system at this mount point.
+pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
+    let (table, configuration) = (mounts::table(), Configuration::load(paths));
+    let point = resolve(directory, &table);
+    let has_it = |name: &String| {
+        let state = StateDir::new(paths, name);
+        let record = state.read().ok().flatten()?;
+        let theirs = match Running::load(&state) {
+            Some(running) => file_systems(&running.parts).cloned().collect(),
+            None => configured(configuration.as_ref()?.package(name)?),
+        };
+        let is_there = |fs: &FileSystem| !fs.is_disk() && resolve(&fs.directory, &table) == point;
+        Some(record.phase != Phase::Halting && theirs.iter().any(is_there))
+    };
+    let mut others = StateDir::packages(paths).into_iter().filter(|name| name != package);
+    others.any(|name| has_it(&name) == Some(true))
+}
+
+/// Why these file systems of a package must not be mounted now: one would hide a mount of another package, or bind the local
+/// directory below the mount point of another package's disk.
+pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Option<String> {
+    let table = mounts::table();
+    let is_mounted = |point: &Path| table.iter().any(|mount| Path::new(&mount.point) == point);
+    let hides = |fs: &FileSystem| {
+        let point = Some(resolve(&fs.directory, &table)).filter(|point| !is_mounted(point))?;
+        StartRecord::of_others(paths, package)
+            .iter()
+            .find_map(|(other, record)| {
+                let mut theirs = record.mounts.iter();
+                let (hidden, _) = theirs.find(|(mount, claim)| {
+                    *claim > Claim::Presumed && table.contains(mount) && Path::new(&mount.point).starts_with(&point)
+                })?;
+                Some(format!(
+                    "a mount at {} would hide {} of package {other}",
+                    fs.directory, hidden.point
+                ))
+            })
+    };
+    let binds_too_early = |fs: &FileSystem| {
+        let source = resolve(fs.bind_source()?, &table);
+        let configuration = Configuration::load(paths)?;
+        let mut others = configuration.packages.iter().filter(|other| *other.name != package);
+        others.find_map(|other| {
+            let disks = configured(other).into_iter().filter(FileSystem::is_disk);
+            let mut points = disks.map(|disk| resolve(&disk.directory, &table));
+            let is_own = |point: &PathBuf| own.iter().any(|fs| resolve(&fs.directory, &table) == *point);
+            points.find(|point| source.starts_with(point) && !is_mounted(point) && !is_own(point))?;
+            Some(format!(
+                "{} is on a disk of package {}, which is not mounted on this node",
+                fs.name, other.name
+            ))
+        })
+    };
+    own.iter().find_map(|fs| hides(fs).or_else(|| binds_too_early(fs)))
+}
+
+/// The mount on a directory above `mount` that makes it unreachable.
+pub(super) fn cover<'a>(table: &'a [Mount], mount: &'a Mount) -> Option<&'a Mount> {
+    let parent = |child: &&Mount| {
+        table
+            .iter()
+            .find(|other| other.id == child.parent && other.id != child.id)
+    };
+    let mut chain = std::iter::successors(Some(mount), parent).take(table.len());
+    chain.find_map(|link| {
+        // A mount on / does not change the root directory of any process.
+        let is_above = |other: &Mount| other.point != "/" && other.point != link.point;
+        table.iter().find(|other| {
+            other.parent == link.parent && is_above(other) && Path::new(&link.point).starts_with(&other.point)
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_mount_above_is_a_cover() {
+        let mount = |(id, parent, point): (u32, u32, &str)| Mount {
+            id,
+            parent,
+            device: format!("0:{id}"),
+            root: "/".into(),
+            point: point.into(),
+            source: "none".into(),
+            writable: true,
+            kind: "tmpfs".into(),
+        };
+        let table = [
+            (1, 0, "/"),
+            (2, 1, "/srv/a"),
+            (3, 2, "/srv/a/b"),
+            (4, 1, "/srv"),
+            (5, 4, "/srv/a/c"),
+            (6, 1, "/opt"),
+            (7, 6, "/opt/a"),
+            (8, 6, "/opt"),
+            (9, 1, "/srv2"),
+        ]
+        .map(mount);
+        let covers: Vec<u32> = table
+            .iter()
+            .map(|one| cover(&table, one).map_or(0, |cover| cover.id))
+            .collect();
+        assert_eq!(covers, [0, 4, 4, 0, 0, 0, 8, 0, 0]);
+    }
+}
