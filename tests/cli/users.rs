@@ -133,7 +133,7 @@ fn lock_stops_keys_and_only_state_present_lifts_it() {
     machine
         .0
         .put_system("/etc/shadow", &shadow.replace("anna:*", "anna:$6$hash"));
-    machine.refuses("anna state=locked groups=typo", "group 'typo' does not exist");
+    machine.refuses("anna state=locked groups=777", "group '777' does not exist");
     assert_eq!(machine.login(), ("!$6$hash".into(), "1".into()));
     assert_eq!(machine.apply("anna"), [""; 0]);
     machine.apply("anna state=present");
@@ -202,7 +202,9 @@ fn mistakes_change_nothing() {
         ("$(undefined)", "invalid user name"),
         ("anna shell=/bin/typo", "shell /bin/typo does not exist"),
         ("anna comment=\"a:b\"", "invalid value for comment"),
-        ("bert groups=typo", "group 'typo' does not exist"),
+        ("bert groups=777", "group '777' does not exist"),
+        ("anna password=secret", "must be a password hash"),
+        ("anna passwordfile=@T@/one", "invalid password hash"),
         ("bert uid=0", "useradd failed with status 4"),
         ("anna purgekeys=true sshkeyfile=@T@/absent", "T/absent: No such file"),
         ("anna purgekeys=true sshkeyfile=@T@/one", "T/one:1: invalid public key"),
@@ -234,4 +236,66 @@ fn links_of_the_user_are_not_followed() {
     fs::hard_link(&target, &file).unwrap();
     machine.refuses(&rule, "hard links");
     assert_eq!(fs::read_to_string(target).unwrap(), "# root's\n");
+}
+
+#[test]
+fn named_groups_are_created() {
+    let Some(machine) = Machine::new() else { return };
+    let made = machine.apply("anna group=web groups=ops\nbert groups=ops\nstaff");
+    assert_eq!(made.len(), 3, "{made:?}");
+    assert_eq!(machine.entry("/etc/group", "ops")[3], "anna,bert");
+    assert_eq!(
+        machine.entry("/etc/passwd", "anna")[3],
+        machine.entry("/etc/group", "web")[2]
+    );
+    assert_eq!(machine.entry("/etc/passwd", "staff")[3], "50");
+}
+
+#[test]
+fn missing_password_does_not_age() {
+    let Some(machine) = Machine::new() else { return };
+    machine.0.put_system("/etc/login.defs", "PASS_MAX_DAYS 60\n");
+    machine.apply("anna");
+    assert_eq!(machine.entry("/etc/shadow", "anna")[4], "");
+}
+
+#[test]
+fn conflicting_rules_are_reported_and_do_not_alternate() {
+    let Some(machine) = Machine::new() else { return };
+    let [one, two, old] = ["one", "two", "old"].map(|name| machine.key(name, "ed25519"));
+    machine.apply(&format!("anna shell=/bin/sh sshkey=\"{old}\""));
+    let keys = format!("anna sshkey=\"{one}\" purgekeys=true\nanna sshkey=\"{two}\"");
+    machine.refuses(&keys, "conflicts with the rule at");
+    assert_eq!(machine.0.read_system(KEYS), format!("{one}\n{two}\n"));
+    let before = machine.files();
+    let lint = |rules: &str| {
+        let said = machine.run(&["-p", "--lint"], rules);
+        format!("{}{}", said.out.concat(), said.err).contains("conflicts with the rule at")
+    };
+    for rules in [
+        &keys,
+        "anna shell=/bin/bash\nanna shell=/bin/sh",
+        "anna groups=adm purgegroups=true\nanna groups=staff",
+        "bert\nbert state=absent",
+    ] {
+        machine.refuses(rules, "conflicts with the rule at");
+        assert!(lint(rules), "{rules}");
+        assert_eq!(machine.files(), before, "{rules}");
+    }
+    let exclusive = "linux:: anna shell=/bin/sh\n!linux:: anna shell=/bin/bash";
+    assert!(machine.apply(exclusive).is_empty() && !lint(exclusive));
+
+    machine.refuses("anna state=locked\nanna state=present", "state= differs");
+    assert_eq!(machine.login().1, "1");
+}
+
+#[test]
+fn closed_accounts_lose_their_keys() {
+    let Some(machine) = Machine::new() else { return };
+    let key = machine.key("one", "ed25519");
+    for state in ["locked", "absent"] {
+        machine.apply(&format!("anna state=present sshkey=\"{key}\""));
+        machine.apply(&format!("anna state={state} purgekeys=true"));
+        assert_eq!(machine.0.read_system(KEYS), "");
+    }
 }

@@ -1,6 +1,7 @@
 //! Tests on real hosts, each a set of namespaces. They need root. Without it, or without a required tool, they print
 //! what they skip; with `CI` set they fail instead.
 
+mod accounts;
 mod behaviour;
 mod cluster_commands;
 mod cluster_csync;

@@ -109,6 +109,8 @@ pub(super) static NAMES: &[&str] = &[
     "deletehome",
     "allowremove",
     "containers",
+    "password",
+    "passwordfile",
 ];
 
 static COMMON: &[&str] = &[
@@ -232,6 +234,8 @@ pub(super) fn allowed(section: Section) -> Option<&'static [&'static str]> {
             "purgegroups",
             "purgekeys",
             "deletehome",
+            "password",
+            "passwordfile",
             "action",
         ],
         Section::ShellCommands => &[

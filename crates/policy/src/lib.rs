@@ -13,6 +13,7 @@
 //! | `context`, `expand`, `arguments` | classes and variables; expansion and iteration; method arguments |
 //! | `functions`, `class_functions`, `values`, `ranges` | the table of functions; class functions; value functions |
 //! | `check` | semantic errors of rules |
+//! | `accounts` | rules of `users:`: password hashes, conflicts |
 //! | `lint` | valid but probably unintended statements: `cfagent -p --lint` |
 //! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
 //! | `definers`, `uses` | where classes are defined, where classes and variables are used |
@@ -23,6 +24,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod arguments;
 mod ast;
 mod attr;
@@ -66,6 +68,7 @@ mod uses;
 mod values;
 mod world;
 
+pub use accounts::{AccountRule, is_password_hash};
 pub use arguments::inert;
 pub use class::{ClassExpr, ClassExprError, canonify};
 pub use context::{Context, Scope, class_list};

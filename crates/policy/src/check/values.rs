@@ -139,6 +139,11 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             message: "validate= on a service checks the installed files and does not accept %s".into(),
             hint: Some("to check one file before it is installed, use validate= on its copy rule".into()),
         }),
+        "password" if !crate::is_password_hash(value) => Err(ValueError {
+            message: "password= must be a password hash".into(),
+            hint: Some("create one with 'openssl passwd -6'".into()),
+        }),
+        "passwordfile" => check(value.starts_with(b"/"), "passwordfile= must be an absolute path".into()),
         "validate" | "health" | "watch" | "shell" | "home" | "sshkeyfile" => check(
             value.starts_with(b"/"),
             format!("{}= must begin with an absolute path: {value}", attr.name),

@@ -7,6 +7,7 @@
 //! | `variables` | unset and unused variables |
 //! | `sequence` | rules whose action is not in the action sequence |
 //! | `overrides` | contradicting promises |
+//! | `accounts` | contradicting rules for one account |
 //! | `access` | admit and deny rules without effect or too open |
 //! | `dangers` | world-writable files, rules that clear system directories or give all in them one mode |
 //! | `no_effect` | rules that can choose no file |
@@ -17,6 +18,7 @@
 //! | `golden_files` | the tree of golden files, `master_files` |
 
 mod access;
+mod accounts;
 mod classes;
 mod dangers;
 mod golden_files;
@@ -148,6 +150,7 @@ pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
     sequence::check(&mut lint);
     variables::check(&mut lint);
     overrides::check(&mut lint);
+    accounts::check(&mut lint);
     access::check(&mut lint);
     no_effect::check(&mut lint);
     dangers::check(&mut lint);

@@ -1,14 +1,18 @@
 //! Accounts and groups: passwd(5), shadow(5) and group(5), then the name service for those that are not local.
 
 use std::collections::BTreeSet;
+use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
+use nix::errno::Errno;
+use nix::unistd::Gid;
 
 use super::UserError;
+use super::sshd_config::Identity;
 use crate::BytesPath;
 use dsau_base::sys::Paths;
 
@@ -46,18 +50,31 @@ enum LoginEntry {
 
 /// The fields of shadow(5) that decide whether an account can log in.
 pub(super) struct Login {
-    password: BString,
-    expiry: BString,
+    pub password: BString,
+    /// Dates are in days since 1970.
+    pub expiry: Option<i64>,
+    last_change: Option<i64>,
+    max_age: Option<i64>,
 }
 
 impl Login {
     pub fn is_locked(&self) -> bool {
-        self.password.starts_with(b"!") && self.has_locked_expiry()
+        self.password.starts_with(b"!") && self.expiry == Some(1)
     }
 
     /// Any other date is one that an administrator has chosen.
     pub fn has_locked_expiry(&self) -> bool {
-        self.expiry == LOCKED_EXPIRY
+        matches!(self.expiry, Some(0 | 1))
+    }
+
+    /// Whether the password has expired or will. chage(1) takes 10000 days and more as no limit.
+    pub fn ages(&self) -> bool {
+        self.last_change == Some(0) || self.max_age.is_some_and(|days| days < 10_000)
+    }
+
+    pub fn has_aged(&self, today: i64) -> bool {
+        let dates = self.last_change.zip(self.max_age);
+        self.last_change == Some(0) || dates.is_some_and(|(changed, days)| today - changed > days)
     }
 
     /// Whether the password field has a hash, locked or not.
@@ -88,6 +105,7 @@ pub(super) struct Group {
     pub name: BString,
     pub gid: u32,
     pub members: Vec<BString>,
+    pub is_local: bool,
 }
 
 pub(super) struct Database {
@@ -101,8 +119,25 @@ fn entries(text: &[u8]) -> impl Iterator<Item = Vec<&[u8]>> {
     text.lines().map(|line| line.split_str(":").collect())
 }
 
+/// The entries with this name.
+fn named<'a>(text: &'a [u8], name: &[u8]) -> impl Iterator<Item = Vec<&'a [u8]>> {
+    let has_name = move |line: &&[u8]| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(b":"));
+    text.lines().filter(has_name).flat_map(entries)
+}
+
 fn number(text: &[u8]) -> Option<u32> {
     text.to_str().ok()?.parse().ok()
+}
+
+/// getpwnam(3) may also report a missing name with these two errors; `directory` decides whether to believe them.
+fn answer<T>(name: &str, result: nix::Result<Option<T>>) -> Result<Option<T>, UserError> {
+    match result {
+        Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),
+        result => result.map_err(|errno| UserError::Lookup {
+            name: name.into(),
+            why: format!("{}; check the directory service", errno.desc()),
+        }),
+    }
 }
 
 impl Database {
@@ -116,21 +151,23 @@ impl Database {
         })
     }
 
-    pub fn account(&self, name: &[u8]) -> Option<Account> {
-        let mut local = entries(&self.passwd).filter(|fields| fields.first() == Some(&name));
-        local.find_map(|fields| self.local_account(&fields)).or_else(|| {
-            let name = name.to_str().ok().filter(|_| self.asks_name_service)?;
-            let user = nix::unistd::User::from_name(name).ok()??;
-            Some(Account {
-                name: user.name.into(),
-                uid: user.uid.as_raw(),
-                gid: user.gid.as_raw(),
-                comment: user.gecos.into_bytes().into(),
-                home: user.dir.into_os_string().into_vec().into(),
-                shell: user.shell.into_os_string().into_vec().into(),
-                login: LoginEntry::NotLocal,
-            })
-        })
+    pub fn account(&self, name: &[u8]) -> Result<Option<Account>, UserError> {
+        let mut local = named(&self.passwd, name);
+        if let Some(account) = local.find_map(|fields| self.local_account(&fields)) {
+            return Ok(Some(account));
+        }
+        let Some(name) = name.to_str().ok().filter(|_| self.asks_name_service) else {
+            return Ok(None);
+        };
+        Ok(answer(name, nix::unistd::User::from_name(name))?.map(|user| Account {
+            name: user.name.into(),
+            uid: user.uid.as_raw(),
+            gid: user.gid.as_raw(),
+            comment: user.gecos.into_bytes().into(),
+            home: user.dir.into_os_string().into_vec().into(),
+            shell: user.shell.into_os_string().into_vec().into(),
+            login: LoginEntry::NotLocal,
+        }))
     }
 
     fn local_account(&self, fields: &[&[u8]]) -> Option<Account> {
@@ -139,11 +176,14 @@ impl Database {
         };
         let login = match &self.shadow {
             Ok(shadow) => {
-                let entry = entries(shadow).find(|fields| fields.first() == Some(&name));
+                let entry = named(shadow, name).next();
                 let field = |index: usize| entry.as_ref()?.get(index).copied();
+                let days = |index: usize| field(index).and_then(number).map(i64::from);
                 LoginEntry::Local(Login {
                     password: field(1).unwrap_or(password).into(),
-                    expiry: field(7).unwrap_or_default().into(),
+                    expiry: days(7),
+                    last_change: days(2),
+                    max_age: days(4),
                 })
             }
             Err(error) => LoginEntry::Unreadable(error.kind()),
@@ -166,8 +206,7 @@ impl Database {
             fs::canonicalize(&home).unwrap_or(home)
         };
         let home = resolved(account);
-        let mut accounts = entries(&self.passwd).filter_map(|fields| self.local_account(&fields));
-        let other = accounts.find(|other| other.name != account.name && resolved(other).starts_with(&home));
+        let other = self.others(account).find(|other| resolved(other).starts_with(&home));
         other.map(|other| other.name)
     }
 
@@ -178,23 +217,87 @@ impl Database {
                 name: name.into(),
                 gid: number(gid)?,
                 members: members.split_str(",").map(BString::from).collect(),
+                is_local: true,
             })
         })
     }
 
     /// A group by name or number.
-    pub fn group(&self, name: &[u8]) -> Option<Group> {
+    pub fn group(&self, name: &[u8]) -> Result<Option<Group>, UserError> {
         let mut local = self.local_groups();
         let local = local.find(|group| group.name == name || Some(group.gid) == number(name));
-        local.or_else(|| {
-            let name = name.to_str().ok().filter(|_| self.asks_name_service)?;
-            let group = nix::unistd::Group::from_name(name).ok()??;
-            Some(Group {
-                name: group.name.into(),
-                gid: group.gid.as_raw(),
-                members: group.mem.into_iter().map(BString::from).collect(),
-            })
-        })
+        let Some(name) = name.to_str().ok().filter(|_| self.asks_name_service && local.is_none()) else {
+            return Ok(local);
+        };
+        Ok(answer(name, nix::unistd::Group::from_name(name))?.map(|group| Group {
+            name: group.name.into(),
+            gid: group.gid.as_raw(),
+            members: group.mem.into_iter().map(BString::from).collect(),
+            is_local: false,
+        }))
+    }
+
+    /// Adds a group that a dry run would have created.
+    pub fn plan_group(&mut self, name: &BString) {
+        self.group.extend(format!("\n{name}:x:{}:\n", u32::MAX).bytes());
+    }
+
+    /// The local accounts besides this one.
+    pub fn others(&self, account: &Account) -> impl Iterator<Item = Account> {
+        let accounts = entries(&self.passwd).filter_map(|fields| self.local_account(&fields));
+        accounts.filter(|other| other.name != account.name)
+    }
+
+    fn uids(&self) -> impl Iterator<Item = u32> {
+        entries(&self.passwd).filter_map(|fields| number(fields.get(2)?))
+    }
+
+    pub fn has_uid(&self, uid: u32) -> bool {
+        self.uids().any(|known| known == uid)
+    }
+
+    /// The ID that useradd(8) gives the next account, with the usual range of login.defs(5).
+    pub fn next_uid(&self) -> u32 {
+        let used = self.uids().filter(|uid| (1000..60_000).contains(uid));
+        used.max().map_or(1000, |uid| uid + 1)
+    }
+
+    /// All groups of an account.
+    pub fn gids(&self, account: &Account) -> Vec<u32> {
+        let name = CString::new(account.name.to_vec())
+            .ok()
+            .filter(|_| self.asks_name_service);
+        if let Some(gids) = name.and_then(|name| nix::unistd::getgrouplist(&name, Gid::from_raw(account.gid)).ok()) {
+            return gids.into_iter().map(Gid::as_raw).collect();
+        }
+        let groups = self
+            .local_groups()
+            .filter(|group| group.members.contains(&account.name));
+        groups.map(|group| group.gid).chain([account.gid]).collect()
+    }
+
+    pub fn identity(&self, account: &Account) -> Identity {
+        let name = |gid: u32| {
+            let mut local = entries(&self.group);
+            let local = local.find(|fields| fields.get(2).and_then(|field| number(field)) == Some(gid));
+            local.map_or_else(|| crate::owner::group_name(gid).into(), |fields| fields[0].into())
+        };
+        Identity {
+            user: account.name.clone(),
+            groups: self.gids(account).into_iter().map(name).collect(),
+        }
+    }
+
+    pub fn is_only_member(&self, account: &Account, gid: u32) -> bool {
+        let members = self
+            .local_groups()
+            .filter(|group| group.gid == gid)
+            .flat_map(|group| group.members);
+        account.gid == gid
+            && !self.others(account).any(|other| other.gid == gid)
+            && members
+                .into_iter()
+                .all(|member| member.is_empty() || member == account.name)
     }
 
     /// The local groups that list this user as a member.

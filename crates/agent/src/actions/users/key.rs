@@ -35,6 +35,13 @@ impl Key {
         })
     }
 
+    /// The key type, which is the first string of the data.
+    pub fn kind(&self) -> &[u8] {
+        let parts = self.data.split_first_chunk();
+        let kind = parts.and_then(|(length, rest)| rest.get(..u32::from_be_bytes(*length) as usize));
+        kind.unwrap_or_default()
+    }
+
     pub fn is_same(&self, other: &Key) -> bool {
         self.data == other.data
     }

@@ -1,79 +1,51 @@
-//! `users`: local accounts, changed with useradd(8), usermod(8) and userdel(8), and their authorized keys.
+//! `users`: local accounts, and the keys that can log in to them.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `rule`, `authorized_keys`, `key` | what a rule asks for |
+//! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
+//! | `account` | changing them |
+//! | `sshd`, `sshd_config` | the settings of sshd for an account |
+//! | `key_sources`, `key_file` | the places where sshd finds keys |
+//! | `login` | what else keeps a key from logging in |
 
+mod account;
 mod authorized_keys;
 mod database;
+mod directory;
+mod error;
 mod key;
+mod key_file;
+mod key_sources;
+mod login;
 mod rule;
+mod sshd;
+mod sshd_config;
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
 
+use crate::action::Promises;
 use crate::event::ChangeKind;
-use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
-use database::{Account, Database, LOCKED_EXPIRY};
-use dsau_base::sys::process::{self, Argv, Command};
-use dsau_policy::Section;
+use crate::report::RuleSwitches;
+use crate::{Action, Job, Level, Outcome, Run, Work};
+use authorized_keys::Keys;
+use database::{Account, Database};
+use directory::Directory;
+use dsau_policy::{Rule, Section};
+use error::UserError;
 use rule::{Attributes, State};
 
 pub static ACTION: Action = Action {
     name: "users",
     section: Section::Users,
     operator: "users",
-    work: Work::Each(keep),
+    work: Work::All(keep_all),
     ..Action::DEFAULT
 };
-
-/// A password field that matches no password. With the `!` of useradd(8), sshd without PAM would refuse keys as well.
-const NO_PASSWORD: &str = "*";
-
-#[derive(Debug, thiserror::Error)]
-enum UserError {
-    #[error("invalid user name")]
-    Name,
-    #[error("invalid value for {attribute}: '{value}'")]
-    Attribute { attribute: &'static str, value: BString },
-    #[error("{place}: {why}")]
-    Key { place: String, why: key::KeyError },
-    #[error("group '{0}' does not exist")]
-    UnknownGroup(BString),
-    #[error("shell {0} does not exist")]
-    UnknownShell(BString),
-    #[error("not a local account; it is provided by a directory service")]
-    NotLocal,
-    #[error("refusing to lock or remove an account with user ID 0")]
-    Superuser,
-    #[error("refusing to delete {home}: it contains the home directory of {other}; remove deletehome=")]
-    SharedHome { home: BString, other: BString },
-    #[error("{}: {}", path.display(), dsau_base::diag::plain(&source.to_string()))]
-    File { path: PathBuf, source: io::Error },
-    #[error("{program} failed with status {status}: {output}")]
-    Tool {
-        program: &'static str,
-        status: i32,
-        output: BString,
-    },
-    #[error("the account database does not reflect the change")]
-    NotApplied,
-}
-
-impl UserError {
-    /// Whether a package or a command could provide what is missing.
-    fn is_missing_object(&self) -> bool {
-        match self {
-            UserError::File { source, .. } => source.kind() == io::ErrorKind::NotFound,
-            other => matches!(other, UserError::UnknownGroup(_) | UserError::UnknownShell(_)),
-        }
-    }
-
-    fn file(path: &Path) -> impl Fn(io::Error) -> UserError {
-        |source| UserError::File {
-            path: path.to_path_buf(),
-            source,
-        }
-    }
-}
 
 /// Options of one of the tools, and what they do in words.
 #[derive(Default)]
@@ -97,93 +69,316 @@ const CHANGE: Verb = ("Changed", "change", ChangeKind::Changed);
 const LOCK: Verb = ("Locked", "lock", ChangeKind::Disabled);
 const REMOVE: Verb = ("Removed", "remove", ChangeKind::Removed);
 
+/// What the rules of one pass share.
+struct Shared {
+    /// The rules of each account, whether their classes hold or not.
+    rules: HashMap<BString, Vec<Rc<Rule>>>,
+    directory: Directory,
+    /// Asked when the first rule needs it.
+    sshd: Option<sshd::Sshd>,
+    /// Groups whose creation is reported.
+    new_groups: HashSet<BString>,
+}
+
 /// The work on one account.
 struct User<'a, 'r> {
     run: &'a mut Run<'r>,
     job: &'a Job,
+    shared: &'a mut Shared,
     /// `action=warn`
     warns: bool,
     differs: bool,
+    errors: Vec<UserError>,
 }
 
-fn keep(run: &mut Run<'_>, job: &Job) {
-    let action = run.query.value(job, "action");
-    let warns = action.is_some_and(|action| action.eq_ignore_ascii_case(b"warn"));
-    let mut user = User {
-        run,
-        job,
-        warns,
-        differs: false,
-    };
-    match (user.converge(), user.differs) {
-        (Ok(()), false) => run.record(job, Outcome::Kept),
-        (Ok(()), true) if warns => run.effects.left(job),
-        (Ok(()), true) => run.record(job, Outcome::Repaired),
-        (Err(error), _) => {
-            let object = format!("user {}", job.object);
-            if error.is_missing_object() && run.may_follow(job, &object, format_args!("changed (currently: {error})")) {
+fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
+    let mut shared = None;
+    for rule in promises.rules(run) {
+        for job in promises.due_of(run, rule) {
+            if promises.begin(run, &job) {
+                run.effects.report.rule = run.rule_switches(&job);
+                let shared = shared.get_or_insert_with(|| Shared::new(run));
+                keep(run, &job, shared);
+                run.effects.report.rule = RuleSwitches::default();
+                promises.end(run, &job);
+            }
+            if run.effects.stop.is_some() {
                 return;
             }
-            run.effects
-                .report
-                .error(format_args!("{}: {object}: {error}", job.rule.pos));
-            run.effects.failed(object, &error, &[""; 0]);
-            run.record(job, Outcome::Failed);
         }
     }
 }
 
+impl Shared {
+    fn new(run: &Run<'_>) -> Shared {
+        let mut rules: HashMap<BString, Vec<Rc<Rule>>> = HashMap::new();
+        for rule in run.query.rules(Section::Users) {
+            for name in run.query.iterate(rule.promiser.as_bstr()) {
+                rules.entry(name).or_default().push(Rc::clone(&rule));
+            }
+        }
+        Shared {
+            rules,
+            directory: Directory::new(run),
+            sshd: None,
+            new_groups: HashSet::new(),
+        }
+    }
+}
+
+fn warns(run: &Run<'_>, job: &Job) -> bool {
+    let action = run.query.value(job, "action");
+    action.is_some_and(|action| action.eq_ignore_ascii_case(b"warn"))
+}
+
+fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
+    let warns = warns(run, job);
+    let mut user = User {
+        run,
+        job,
+        shared,
+        warns,
+        differs: false,
+        errors: Vec::new(),
+    };
+    if let Err(error) = user.converge() {
+        user.fail(error);
+    }
+    let User { differs, errors, .. } = user;
+    let object = format!("user {}", job.object);
+    let Some(first) = errors.first() else {
+        return match differs {
+            false => run.record(job, Outcome::Kept),
+            true if warns => run.effects.left(job),
+            true => run.record(job, Outcome::Repaired),
+        };
+    };
+    if errors.iter().all(UserError::is_missing_object)
+        && run.may_follow(job, &object, format_args!("changed (currently: {first})"))
+    {
+        return;
+    }
+    for error in &errors {
+        run.effects
+            .report
+            .error(format_args!("{}: {object}: {error}", job.rule.pos));
+    }
+    run.effects.failed(object, first, &[""; 0]);
+    run.record(job, Outcome::Failed);
+}
+
 impl User<'_, '_> {
+    /// Access is taken away first, and a step that fails there does not stop the next.
     fn converge(&mut self) -> Result<(), UserError> {
-        let name = self.job.object.as_bstr();
+        let name = &self.job.object;
         if !rule::is_name(name) {
             return Err(UserError::Name);
         }
-        let state = State::of(&self.run.query, self.job)?;
         let database = self.database()?;
-        let account = database.account(name);
-        if let (Some(State::Locked | State::Absent), Some(account)) = (state, &account) {
-            if account.uid == 0 {
-                return Err(UserError::Superuser);
+        let account = database.account(name)?;
+        match &account {
+            Some(account) if account.is_local() => {}
+            Some(_) => {
+                let remembered = self.shared.directory.remember(self.run, ("passwd", name));
+                self.attempt(remembered);
             }
-            if state == Some(State::Absent) {
-                return self.remove(&database, account);
-            }
-            // First, so that a mistake in another attribute leaves no account open.
-            self.lock(account)?;
+            None => self.shared.directory.confirm_missing(("passwd", name))?,
+        }
+        let state = self.attempt(State::of(&self.run.query, self.job));
+        let others = self.other_rules();
+        let is_agreed = self.check_conflicts(&others) && state.is_some();
+        let state = state.flatten();
+        let closes = matches!(state, Some(State::Locked | State::Absent));
+        if closes && account.as_ref().is_some_and(|account| account.uid == 0) {
+            return Err(UserError::Superuser);
         }
         if state == Some(State::Absent) {
+            return account.map_or(Ok(()), |account| self.keep_absent(&database, &account));
+        }
+        let keys = self.keys(&others);
+        let home = self.run.query.value(self.job, "home");
+        let moves = account
+            .as_ref()
+            .zip(home)
+            .is_some_and(|(account, home)| account.home != home);
+        if let Some(account) = &account {
+            if let Some(keys) = keys.as_ref().filter(|keys| keys.is_managed()) {
+                self.converge_keys(&database, account, keys, is_agreed && !moves);
+            }
+            if closes {
+                self.lock(account)
+                    .inspect_err(|_| self.revoke_all(&database, account))?;
+            }
+        }
+        let wanted = Attributes::of(self.run, self.job)?;
+        let Some(keys) = keys.filter(|_| is_agreed) else {
+            return Ok(());
+        };
+        let is_new = account.is_none();
+        let account = match account {
+            Some(account) => Some(self.modify(account, &wanted, state)?),
+            None => self.create(&wanted, state)?,
+        };
+        if let Some(hash) = &wanted.password {
+            let set = self.set_password(account.as_ref(), hash);
+            self.attempt(set);
+        }
+        let Some(account) = account.filter(|_| self.changes() || !moves) else {
+            if let added @ 1.. = keys.merge(b"", true).added {
+                self.report_keys(added, 0);
+            }
+            return Ok(());
+        };
+        let database = if self.differs { self.database()? } else { database };
+        // A new home directory, user ID or group may have other key files.
+        if keys.is_managed() && self.changes() && (is_new || self.differs) {
+            self.converge_keys(&database, &account, &keys, true);
+        }
+        if closes || others.iter().any(|job| self.is_locking(job)) {
             return Ok(());
         }
-        let wanted = Attributes::of(&self.run.query, self.job)?;
-        let keys = authorized_keys::wanted(self.run, self.job)?;
-        let account = match account {
-            Some(account) => self.modify(&database, account, &wanted, state)?,
-            None => match self.create(&database, &wanted, state)? {
-                Some(account) => account,
-                None => {
-                    if let Some(count @ 1..) = keys.map(|keys| keys.count()) {
-                        authorized_keys::report(self, count, 0);
-                    }
-                    return Ok(());
-                }
-            },
-        };
-        match keys {
-            Some(keys) => authorized_keys::converge(self, &account, &keys),
-            None => Ok(()),
+        if keys.purge {
+            let checked = self.check_other_sources(&database, &account, &keys);
+            self.attempt(checked);
         }
+        if keys.named.is_empty() && state != Some(State::Present) {
+            return Ok(());
+        }
+        self.keep_usable(&database, &account, &wanted, &keys)
+    }
+
+    /// The home directory may outlive the account, so `purgekeys=` empties its key files.
+    fn keep_absent(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
+        if self.run.query.flag(self.job, "purgekeys", false) {
+            self.converge_keys(database, account, &Keys::none(), false);
+        }
+        self.remove(database, account).inspect_err(|_| {
+            let now = self.database().and_then(|database| database.account(&account.name));
+            if matches!(now, Ok(Some(now)) if now.login().is_ok_and(|login| !login.is_locked())) {
+                self.revoke_all(database, account);
+            }
+        })
+    }
+
+    /// For a local account that cannot be locked.
+    fn revoke_all(&mut self, database: &Database, account: &Account) {
+        if self.changes() && account.is_local() && !database.others(account).any(|other| other.home == account.home) {
+            self.converge_keys(database, account, &Keys::none(), false);
+        }
+    }
+
+    /// Fails if the named keys cannot log in, or if the account has expired.
+    fn keep_usable(
+        &mut self,
+        database: &Database,
+        account: &Account,
+        wanted: &Attributes,
+        keys: &Keys,
+    ) -> Result<(), UserError> {
+        let settings = (!keys.named.is_empty()).then(|| self.settings(database, account));
+        if let Some(settings) = settings.as_ref().filter(|_| wanted.password.is_none()) {
+            self.admit_keys(account, !settings.is("usepam", "no"))?;
+        }
+        // Changes that were not made may remove an obstacle.
+        if !self.changes() && (self.differs || self.run.effects.is_planned(Path::new(sshd::CONFIG))) {
+            return Ok(());
+        }
+        let current = if self.differs {
+            self.database()?.account(&account.name)?
+        } else {
+            None
+        };
+        let account = current.as_ref().unwrap_or(account);
+        let today = self.run.query.now.timestamp().as_second() / 86_400;
+        let shadow = account.login().ok();
+        let mut checks = vec![shadow.map(|shadow| login::check_expiry(shadow, today))];
+        if let Some(settings) = &settings {
+            let files = self.key_files(database, account).own;
+            if files.is_empty() {
+                checks.push(Some(Err(
+                    "sshd reads no key file of this user alone; see AuthorizedKeysFile in sshd_config".into(),
+                )));
+            }
+            if settings.is_observed {
+                checks.extend([
+                    shadow.map(|shadow| login::check_password(shadow, settings, today)),
+                    Some(login::check_shell(&account.shell, wanted.shell.is_some(), settings)),
+                    Some(login::check_settings(
+                        settings,
+                        &database.identity(account),
+                        account,
+                        &keys.named,
+                    )),
+                    files
+                        .first()
+                        .map(|file| login::check_path(file, database, account, settings)),
+                ]);
+            }
+        }
+        for why in checks.into_iter().flatten().filter_map(Result::err) {
+            self.fail(UserError::Blocked(why));
+        }
+        Ok(())
+    }
+
+    /// The other rules that change this account now.
+    fn other_rules(&self) -> Vec<Job> {
+        let rules = self.shared.rules.get(&self.job.object).into_iter().flatten();
+        let others = rules.filter(|rule| !Rc::ptr_eq(rule, &self.job.rule) && self.run.query.holds(&rule.class));
+        let jobs = others.map(|rule| Job {
+            rule: Rc::clone(rule),
+            ..self.job.clone()
+        });
+        jobs.filter(|job| !self.warns && !warns(self.run, job)).collect()
+    }
+
+    fn is_locking(&self, job: &Job) -> bool {
+        matches!(State::of(&self.run.query, job), Ok(Some(State::Locked)))
+    }
+
+    /// False if another rule contradicts this one.
+    fn check_conflicts(&mut self, others: &[Job]) -> bool {
+        let before = self.errors.len();
+        for other in others {
+            let context = &self.run.query.context();
+            let account = |rule| dsau_policy::AccountRule { rule, context };
+            if let Some(why) = account(&self.job.rule).conflict(&account(&other.rule)) {
+                let place = other.rule.pos.to_string();
+                self.errors.push(UserError::Conflict { place, why });
+            }
+        }
+        self.errors.len() == before
+    }
+
+    /// The keys of the rule, or `None` if they are unknown. Keys that another rule names are reported, and not purged.
+    fn keys(&mut self, others: &[Job]) -> Option<Keys> {
+        let mut keys = self.attempt(Keys::of(self.run, self.job))?;
+        for other in others {
+            // The other rule reports its own errors.
+            let Ok(theirs) = Keys::of(self.run, other) else {
+                continue;
+            };
+            if let Some(why) = keys.spare(theirs) {
+                let (place, why) = (other.rule.pos.to_string(), why.into());
+                self.fail(UserError::Conflict { place, why });
+            }
+        }
+        Some(keys)
+    }
+
+    fn fail(&mut self, error: UserError) {
+        if !self.errors.iter().any(|known| known.to_string() == error.to_string()) {
+            self.errors.push(error);
+        }
+    }
+
+    /// For a step whose failure does not end the rule.
+    fn attempt<T>(&mut self, result: Result<T, UserError>) -> Option<T> {
+        result.map_err(|error| self.fail(error)).ok()
     }
 
     fn database(&self) -> Result<Database, UserError> {
         Database::read(self.run.query.paths)
-    }
-
-    /// The account as it is after a change.
-    fn reread(&self) -> Result<(Database, Account), UserError> {
-        let database = self.database()?;
-        let account = database.account(&self.job.object).ok_or(UserError::NotApplied)?;
-        Ok((database, account))
     }
 
     /// False in a dry run, and for a rule that only warns.
@@ -191,9 +386,12 @@ impl User<'_, '_> {
         !self.warns && !self.run.effects.dry
     }
 
-    fn report(&mut self, (done, needed, kind): Verb, details: &str) {
+    fn report(&mut self, verb: Verb, details: &str) {
+        self.report_on(format!("user {}", self.job.object), verb, details);
+    }
+
+    fn report_on(&mut self, object: String, (done, needed, kind): Verb, details: &str) {
         self.differs = true;
-        let object = format!("user {}", self.job.object);
         let (what, detail) = match details {
             "" => (object.clone(), String::new()),
             _ if kind == ChangeKind::Changed => (format!("{object}: {details}"), details.to_string()),
@@ -207,177 +405,6 @@ impl User<'_, '_> {
         } else {
             effects.say_change(format_args!("{done} {what}"), format_args!("{needed} {what}"));
             effects.changed(object, kind, detail);
-        }
-    }
-
-    /// Runs a tool and reports the change. Returns [`User::changes`].
-    fn apply(&mut self, program: &'static str, verb: Verb, edit: &Edit) -> Result<bool, UserError> {
-        if self.changes() {
-            self.execute(program, &edit.options)?;
-        }
-        self.report(verb, &edit.details.join(", "));
-        Ok(self.changes())
-    }
-
-    fn execute(&self, program: &'static str, options: &[BString]) -> Result<(), UserError> {
-        let path = Path::new("/usr/sbin").join(program);
-        let mut words = vec![BString::from(path.as_os_str().as_encoded_bytes())];
-        if let Some(root) = database::prefix(self.run.query.paths) {
-            words.extend(["--prefix".into(), root.as_os_str().as_encoded_bytes().into()]);
-        }
-        words.extend_from_slice(options);
-        words.extend(["--".into(), self.job.object.clone()]);
-        let mut command = Command::new(Argv::Direct(words));
-        command.umask = Some(0o022);
-        let mut lines: Vec<BString> = Vec::new();
-        let outcome = process::run(&command, &mut |line| lines.push(line.into())).map_err(UserError::file(&path))?;
-        if outcome.success() {
-            return Ok(());
-        }
-        Err(UserError::Tool {
-            program,
-            status: outcome.status,
-            output: bstr::join("; ", lines).into(),
-        })
-    }
-
-    /// Locking the password does not stop ssh keys; an expired account does.
-    fn lock(&mut self, account: &Account) -> Result<(), UserError> {
-        if account.login()?.is_locked() {
-            return Ok(());
-        }
-        let edit = Edit {
-            options: ["--lock", "--expiredate", LOCKED_EXPIRY].map(BString::from).to_vec(),
-            details: Vec::new(),
-        };
-        if self.apply("usermod", LOCK, &edit)? && !self.reread()?.1.login()?.is_locked() {
-            return Err(UserError::NotApplied);
-        }
-        Ok(())
-    }
-
-    fn remove(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
-        account.login()?;
-        let removed = self.delete(database, account);
-        // userdel(8) refuses while the user has processes. Until they end, no new login is allowed.
-        if removed.is_err()
-            && let Some(account) = self.database()?.account(&self.job.object)
-        {
-            self.lock(&account)?;
-        }
-        removed
-    }
-
-    fn delete(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
-        let mut edit = Edit::default();
-        let home = account.home_below(self.run.query.paths);
-        if self.run.query.flag(self.job, "deletehome", false) && home.exists() {
-            if let Some(other) = database.other_home_within(account, self.run.query.paths) {
-                let home = account.home.clone();
-                return Err(UserError::SharedHome { home, other });
-            }
-            edit.options.push("--remove".into());
-            edit.details.push(format!("including {}", account.home));
-            if !self.warns {
-                self.run.effects.plan_removal(&home);
-            }
-        }
-        let removed = self.apply("userdel", REMOVE, &edit)?;
-        if removed
-            && self
-                .database()?
-                .account(&self.job.object)
-                .is_some_and(|account| account.is_local())
-        {
-            return Err(UserError::NotApplied);
-        }
-        Ok(())
-    }
-
-    /// Returns the new account, unless nothing is changed.
-    fn create(
-        &mut self,
-        database: &Database,
-        wanted: &Attributes,
-        state: Option<State>,
-    ) -> Result<Option<Account>, UserError> {
-        let name = &self.job.object;
-        let mut edit = wanted.edit(database, name, None)?;
-        self.check_shell(wanted)?;
-        if self.run.query.flag(self.job, "system", false) {
-            edit.options.push("--system".into());
-        }
-        edit.options.extend(["--create-home".into(), "--password".into()]);
-        if state == Some(State::Locked) {
-            let options = ["!*", "--expiredate", LOCKED_EXPIRY];
-            edit.options.extend(options.map(BString::from));
-            edit.details.push("locked".into());
-        } else {
-            edit.options.push(NO_PASSWORD.into());
-        }
-        if !self.apply("useradd", CREATE, &edit)? {
-            let home = wanted.home.clone().unwrap_or_else(|| format!("/home/{name}").into());
-            let home = database::below(self.run.query.paths, &home);
-            if !self.warns {
-                self.run.effects.plan(&home, None);
-                // Later rules may name the user as an owner.
-                self.run.effects.plan_unknown_effects();
-            }
-            return Ok(None);
-        }
-        crate::owner::forget();
-        self.verified(wanted).map(Some)
-    }
-
-    fn modify(
-        &mut self,
-        database: &Database,
-        account: Account,
-        wanted: &Attributes,
-        state: Option<State>,
-    ) -> Result<Account, UserError> {
-        let mut edit = wanted.edit(database, &self.job.object, Some(&account))?;
-        if state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry() {
-            edit.options.extend(["--expiredate".into(), BString::default()]);
-            if account.login()?.has_password() {
-                edit.options.push("--unlock".into());
-            } else {
-                edit.options.extend(["--password".into(), NO_PASSWORD.into()]);
-            }
-            edit.details.push("unlocked".into());
-        }
-        if edit.options.is_empty() {
-            return Ok(account);
-        }
-        if !account.is_local() {
-            return Err(UserError::NotLocal);
-        }
-        if wanted.shell.as_ref() != Some(&account.shell) {
-            self.check_shell(wanted)?;
-        }
-        if !self.apply("usermod", CHANGE, &edit)? {
-            return Ok(account);
-        }
-        crate::owner::forget();
-        self.verified(wanted)
-    }
-
-    /// The tools only warn about a missing shell, and the user could not log in any more.
-    fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
-        let exists = |shell: &BString| shell.as_path().is_file() || self.run.effects.is_planned(shell.as_path());
-        match wanted.shell.as_ref().filter(|shell| !exists(shell)) {
-            Some(shell) => Err(UserError::UnknownShell(shell.clone())),
-            None => Ok(()),
-        }
-    }
-
-    fn verified(&self, wanted: &Attributes) -> Result<Account, UserError> {
-        let (database, account) = self.reread()?;
-        let left = wanted.edit(&database, &self.job.object, Some(&account))?;
-        if left.options.is_empty() {
-            Ok(account)
-        } else {
-            Err(UserError::NotApplied)
         }
     }
 }

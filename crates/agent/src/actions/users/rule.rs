@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use bstr::{BString, ByteSlice};
 
 use super::database::{Account, Database};
-use super::{Edit, UserError};
-use crate::{Job, Query};
+use super::{Edit, UserError, key_file};
+use crate::{BytesPath, Job, Query, Run};
+use dsau_base::sys::at;
 
 /// `state=`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,19 +51,57 @@ fn parsed<T>(
     parsed.transpose()
 }
 
+/// `password=` or `passwordfile=`
+fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
+    let file = parsed(&run.query, job, "passwordfile", |value| {
+        value
+            .starts_with(b"/")
+            .then(|| BString::from(value.replace("%u", &job.object)))
+    })?;
+    let (place, hash) = match (file, run.query.value(job, "password")) {
+        (None, None) => return Ok(None),
+        (None, Some(hash)) => ("password".into(), hash),
+        (Some(value), Some(_)) => {
+            let attribute = "passwordfile beside password";
+            return Err(UserError::Attribute { attribute, value });
+        }
+        (Some(name), None) => {
+            let path = name.as_path();
+            let content = match run.effects.planned_content(path) {
+                Some(content) => content,
+                // A dry run does not know the hash.
+                None if run.effects.is_planned(path) && !path.exists() => return Ok(None),
+                None => at::open_plain(path)
+                    .and_then(key_file::read)
+                    .map_err(UserError::file(path))?,
+            };
+            let text = dsau_base::text::read(&content).map_err(|_| UserError::Password(name.clone()))?;
+            (name, BString::from(text.trim()))
+        }
+    };
+    if dsau_policy::is_password_hash(&hash) {
+        Ok(Some(hash))
+    } else {
+        Err(UserError::Password(place))
+    }
+}
+
 /// The attributes that a rule sets. Others are not changed.
 pub(super) struct Attributes {
-    uid: Option<u32>,
-    group: Option<BString>,
-    groups: Vec<BString>,
+    pub uid: Option<u32>,
+    pub group: Option<BString>,
+    pub groups: Vec<BString>,
     purge_groups: bool,
     pub shell: Option<BString>,
     pub home: Option<BString>,
     comment: Option<BString>,
+    /// A hash. It must not reach a message or the arguments of a command.
+    pub password: Option<BString>,
 }
 
 impl Attributes {
-    pub fn of(query: &Query<'_>, job: &Job) -> Result<Attributes, UserError> {
+    pub fn of(run: &Run<'_>, job: &Job) -> Result<Attributes, UserError> {
+        let query = &run.query;
         let field = |value: &BString| {
             let fits = !value.iter().any(|byte| *byte == b':' || byte.is_ascii_control());
             (fits && !value.contains_str("$(") && !value.contains_str("${")).then(|| value.clone())
@@ -79,7 +118,14 @@ impl Attributes {
             shell: parsed(query, job, "shell", path)?,
             home: parsed(query, job, "home", path)?,
             comment: parsed(query, job, "comment", field)?,
+            password: password(run, job)?,
         })
+    }
+
+    /// Whether the rule sets something that only a local account can get.
+    pub fn describes_account(&self) -> bool {
+        let fields = [&self.group, &self.shell, &self.home, &self.comment, &self.password];
+        self.uid.is_some() || fields.iter().any(|field| field.is_some())
     }
 
     /// The options of usermod(8) that make an account match, or those of useradd(8) if there is none.
@@ -89,12 +135,15 @@ impl Attributes {
             edit.set("--uid", uid.to_string(), "user ID");
         }
         if let Some(group) = &self.group {
-            match database.group(group) {
+            match database.group(group)? {
                 Some(found) if account.is_some_and(|account| account.gid == found.gid) => {}
                 Some(found) => edit.set("--gid", found.name, "group"),
                 None if group == name && account.is_none() => edit.options.push("--user-group".into()),
                 None => return Err(UserError::UnknownGroup(group.clone())),
             }
+        } else if account.is_none() && database.group(name)?.is_some() {
+            // useradd(8) would refuse to create this group again.
+            edit.set("--gid", name.clone(), "group");
         }
         self.edit_groups(database, name, account, &mut edit)?;
         let home_option = if account.is_some() { "--home" } else { "--home-dir" };
@@ -126,7 +175,7 @@ impl Attributes {
         let (mut wanted, mut missing) = (BTreeSet::new(), BTreeSet::new());
         for group in &self.groups {
             let found = database
-                .group(group)
+                .group(group)?
                 .ok_or_else(|| UserError::UnknownGroup(group.clone()))?;
             if account.is_none() || !found.members.contains(name) {
                 missing.insert(found.name.clone());

@@ -1,0 +1,311 @@
+//! Changes of accounts and groups, with the tools of the shadow suite.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::Stdio;
+
+use bstr::{BString, ByteSlice};
+
+use super::database::{self, Account, Database, LOCKED_EXPIRY};
+use super::rule::{self, Attributes, State};
+use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
+use crate::BytesPath;
+use dsau_base::sys::process::{self, Argv, Command};
+
+/// A password field that matches no password. With the `!` of useradd(8), sshd without PAM would refuse keys as well.
+const NO_PASSWORD: &str = "*";
+
+impl User<'_, '_> {
+    /// The account as it is after a change.
+    fn reread(&self) -> Result<(Database, Account), UserError> {
+        let database = self.database()?;
+        let account = database.account(&self.job.object)?.ok_or(UserError::NotApplied)?;
+        Ok((database, account))
+    }
+
+    /// Runs a tool and reports the change. Returns [`User::changes`].
+    fn apply(&mut self, program: &'static str, verb: Verb, edit: &Edit) -> Result<bool, UserError> {
+        if self.changes() {
+            self.execute(program, &edit.options, &self.job.object)?;
+        }
+        self.report(verb, &edit.details.join(", "));
+        Ok(self.changes())
+    }
+
+    fn execute(&self, program: &'static str, options: &[BString], name: &BString) -> Result<(), UserError> {
+        let is_chage = program == "chage";
+        let path = Path::new(if is_chage { "/usr/bin" } else { "/usr/sbin" }).join(program);
+        let mut words = vec![BString::from(path.as_os_str().as_encoded_bytes())];
+        if let Some(root) = database::prefix(self.run.query.paths) {
+            let option = if is_chage { "--root" } else { "--prefix" };
+            words.extend([option.into(), root.as_os_str().as_encoded_bytes().into()]);
+        }
+        words.extend_from_slice(options);
+        words.extend(["--".into(), name.clone()]);
+        let mut command = Command::new(Argv::Direct(words));
+        command.umask = Some(0o022);
+        let mut lines: Vec<BString> = Vec::new();
+        let outcome = process::run(&command, &mut |line| lines.push(line.into())).map_err(UserError::file(&path))?;
+        if outcome.success() {
+            return Ok(());
+        }
+        Err(UserError::Tool {
+            program,
+            status: outcome.status,
+            output: bstr::join("; ", lines).into(),
+        })
+    }
+
+    /// Locking the password does not stop ssh keys; an expired account does.
+    pub(super) fn lock(&mut self, account: &Account) -> Result<(), UserError> {
+        if account.login()?.is_locked() {
+            return Ok(());
+        }
+        let edit = Edit {
+            options: ["--lock", "--expiredate", LOCKED_EXPIRY].map(BString::from).to_vec(),
+            details: Vec::new(),
+        };
+        if self.apply("usermod", LOCK, &edit)? && !self.reread()?.1.login()?.is_locked() {
+            return Err(UserError::NotApplied);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
+        account.login()?;
+        let removed = self.delete(database, account);
+        // userdel(8) refuses while the user has processes. Until they end, no new login is allowed.
+        if removed.is_err()
+            && let Some(account) = self.database()?.account(&self.job.object)?
+        {
+            self.lock(&account)?;
+        }
+        removed
+    }
+
+    fn delete(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
+        let mut edit = Edit::default();
+        let home = account.home_below(self.run.query.paths);
+        if self.run.query.flag(self.job, "deletehome", false) && home.exists() {
+            if let Some(other) = database.other_home_within(account, self.run.query.paths) {
+                let home = account.home.clone();
+                return Err(UserError::SharedHome { home, other });
+            }
+            edit.options.push("--remove".into());
+            edit.details.push(format!("including {}", account.home));
+            if !self.warns {
+                self.run.effects.plan_removal(&home);
+            }
+        }
+        let removed = self.apply("userdel", REMOVE, &edit)?;
+        if removed
+            && self
+                .database()?
+                .account(&self.job.object)?
+                .is_some_and(|account| account.is_local())
+        {
+            return Err(UserError::NotApplied);
+        }
+        Ok(())
+    }
+
+    /// Returns the new account, unless nothing is changed.
+    pub(super) fn create(&mut self, wanted: &Attributes, state: Option<State>) -> Result<Option<Account>, UserError> {
+        let name = &self.job.object;
+        let home = wanted.home.clone().unwrap_or_else(|| format!("/home/{name}").into());
+        let home = database::below(self.run.query.paths, &home);
+        let is_described = state.is_some() || wanted.describes_account();
+        let directory = &self.shared.directory;
+        directory.confirm_new(&self.database()?, name, (&home, wanted.uid), is_described)?;
+        self.check_shell(wanted)?;
+        let database = self.create_groups(wanted, true)?;
+        let mut edit = wanted.edit(&database, name, None)?;
+        if wanted.password.is_none() {
+            // sshd also refuses keys when the password is too old.
+            edit.options.extend(["--key".into(), "PASS_MAX_DAYS=-1".into()]);
+        }
+        if self.run.query.flag(self.job, "system", false) {
+            edit.options.push("--system".into());
+        }
+        edit.options.extend(["--create-home".into(), "--password".into()]);
+        if state == Some(State::Locked) {
+            let options = ["!*", "--expiredate", LOCKED_EXPIRY];
+            edit.options.extend(options.map(BString::from));
+            edit.details.push("locked".into());
+        } else {
+            edit.options.push(NO_PASSWORD.into());
+        }
+        if !self.apply("useradd", CREATE, &edit)? {
+            if !self.warns {
+                self.run.effects.plan(&home, None);
+                // Later rules may name the user as an owner.
+                self.run.effects.plan_unknown_effects();
+            }
+            return Ok(None);
+        }
+        crate::owner::forget();
+        self.verified(wanted).map(Some)
+    }
+
+    pub(super) fn modify(
+        &mut self,
+        account: Account,
+        wanted: &Attributes,
+        state: Option<State>,
+    ) -> Result<Account, UserError> {
+        if wanted.shell.as_ref() != Some(&account.shell) {
+            self.check_shell(wanted)?;
+        }
+        let database = if account.is_local() {
+            self.create_groups(wanted, false)?
+        } else {
+            self.database()?
+        };
+        let mut edit = wanted.edit(&database, &self.job.object, Some(&account))?;
+        if state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry() {
+            edit.options.extend(["--expiredate".into(), BString::default()]);
+            if account.login()?.has_password() {
+                edit.options.push("--unlock".into());
+            } else {
+                edit.options.extend(["--password".into(), NO_PASSWORD.into()]);
+            }
+            edit.details.push("unlocked".into());
+        }
+        if edit.options.is_empty() {
+            return Ok(account);
+        }
+        if !account.is_local() {
+            return Err(UserError::NotLocal);
+        }
+        if !self.apply("usermod", CHANGE, &edit)? {
+            return Ok(account);
+        }
+        crate::owner::forget();
+        self.verified(wanted)
+    }
+
+    /// Creates the missing groups of a rule. Returns a database that has them, also if nothing is changed.
+    fn create_groups(&mut self, wanted: &Attributes, is_new: bool) -> Result<Database, UserError> {
+        let mut database = self.database()?;
+        let own = self.job.object.clone();
+        // useradd(8) creates the group with the name of a new user.
+        let primary = wanted.group.iter().filter(|group| !is_new || **group != own);
+        for name in primary.chain(&wanted.groups) {
+            match database.group(name)? {
+                Some(group) if group.is_local => continue,
+                Some(_) => {
+                    self.shared.directory.remember(self.run, ("group", name))?;
+                    continue;
+                }
+                None if !rule::is_name(name) => return Err(UserError::UnknownGroup(name.clone())),
+                None => self.shared.directory.confirm_missing(("group", name))?,
+            }
+            if self.changes() {
+                let is_system = self.run.query.flag(self.job, "system", false);
+                self.execute("groupadd", is_system.then(|| "--system".into()).as_slice(), name)?;
+                crate::owner::forget();
+                database = self.database()?;
+            } else {
+                database.plan_group(name);
+            }
+            if self.warns || self.shared.new_groups.insert(name.clone()) {
+                self.report_on(format!("group {name}"), CREATE, "");
+            }
+            if self.run.effects.dry && !self.warns {
+                self.run.effects.plan_unknown_effects();
+            }
+        }
+        Ok(database)
+    }
+
+    /// Sets the hash of the rule. A lock on the password stays.
+    pub(super) fn set_password(&mut self, account: Option<&Account>, hash: &BString) -> Result<(), UserError> {
+        let old = account.map(Account::login).transpose()?;
+        let has_hash = |field: &BString| field.trim_start_with(|c| c == '!') == hash.as_slice();
+        if old.is_some_and(|old| has_hash(&old.password)) {
+            return Ok(());
+        }
+        if self.changes() {
+            let is_locked =
+                old.is_some_and(|old| old.is_locked() || old.has_password() && old.password.starts_with(b"!"));
+            self.chpasswd(if is_locked { "!" } else { "" }, hash)?;
+            if !has_hash(&self.reread()?.1.login()?.password) {
+                return Err(UserError::NotApplied);
+            }
+        }
+        self.report(CHANGE, "password");
+        Ok(())
+    }
+
+    /// The hash goes through a pipe, because every user can read the arguments of a process.
+    fn chpasswd(&self, lock: &str, hash: &BString) -> Result<(), UserError> {
+        let path = Path::new("/usr/sbin/chpasswd");
+        let mut command = std::process::Command::new(path);
+        if let Some(root) = database::prefix(self.run.query.paths) {
+            command.arg("--root").arg(root);
+        }
+        command
+            .arg("--encrypted")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(UserError::file(path))?;
+        let line = format!("{}:{lock}{hash}\n", self.job.object);
+        let written = child
+            .stdin
+            .take()
+            .map_or(Ok(()), |mut input| input.write_all(line.as_bytes()));
+        let output = child.wait_with_output().map_err(UserError::file(path))?;
+        if output.status.success() {
+            return written.map_err(UserError::file(path));
+        }
+        Err(UserError::Tool {
+            program: "chpasswd",
+            status: output.status.code().unwrap_or(-1),
+            output: bstr::join("; ", output.stderr.replace(hash, "...").lines()).into(),
+        })
+    }
+
+    /// Keeps a password that does not exist from blocking keys: by its age, or by the `!` that useradd(8) leaves.
+    pub(super) fn admit_keys(&mut self, account: &Account, has_pam: bool) -> Result<(), UserError> {
+        let usable = account
+            .login()
+            .ok()
+            .filter(|login| !login.has_password() && !login.has_locked_expiry());
+        let Some(login) = usable else { return Ok(()) };
+        let edit = |options: &[&str], detail: &str| Edit {
+            options: options.iter().copied().map(BString::from).collect(),
+            details: vec![detail.into()],
+        };
+        if !has_pam && (login.password == "!" || login.password == "!!") {
+            self.apply("usermod", CHANGE, &edit(&["--password", NO_PASSWORD], "no password"))?;
+        }
+        if login.ages() {
+            self.apply(
+                "chage",
+                CHANGE,
+                &edit(&["--maxdays", "-1", "--lastday", "-1"], "no password ageing"),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// The tools only warn about a missing shell, and the user could not log in any more.
+    fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
+        let exists = |shell: &BString| shell.as_path().is_file() || self.run.effects.is_planned(shell.as_path());
+        match wanted.shell.as_ref().filter(|shell| !exists(shell)) {
+            Some(shell) => Err(UserError::UnknownShell(shell.clone())),
+            None => Ok(()),
+        }
+    }
+
+    fn verified(&self, wanted: &Attributes) -> Result<Account, UserError> {
+        let (database, account) = self.reread()?;
+        let left = wanted.edit(&database, &self.job.object, Some(&account))?;
+        if left.options.is_empty() {
+            Ok(account)
+        } else {
+            Err(UserError::NotApplied)
+        }
+    }
+}

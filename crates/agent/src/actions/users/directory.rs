@@ -1,0 +1,160 @@
+//! Whether "not found" from the name service can be believed. The modules of systemd and SSSD also give that answer during an
+//! outage, and a local account that is created then hides the real one for good.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+
+use bstr::{BString, ByteSlice};
+
+use super::UserError;
+use super::database::{self, Database};
+use crate::Run;
+
+/// In the state directory: the names that a directory has provided, as lines `passwd NAME` and `group NAME`.
+const FILE: &str = "directory-names";
+/// The sockets of the services behind nss-systemd(8).
+const USERDB: &str = "/run/systemd/userdb";
+/// A source of nsswitch.conf(5), the file that shows that it is set up, and the socket of its daemon.
+const SERVICES: [(&str, &str, Option<&str>); 5] = [
+    ("sss", "/etc/sssd/sssd.conf", Some("/var/lib/sss/pipes/nss")),
+    ("ldap", "/etc/nslcd.conf", Some("/run/nslcd/socket")),
+    ("ldap", "/etc/ldap.conf", None),
+    ("winbind", "/etc/samba/smb.conf", None),
+    ("nis", "/etc/yp.conf", None),
+];
+
+/// The database `passwd` or `group`, and a name in it.
+pub(super) type Entry<'a> = (&'static str, &'a BString);
+
+pub(super) struct Directory {
+    nsswitch: String,
+    path: PathBuf,
+    known: BTreeSet<BString>,
+}
+
+fn line((database, name): Entry<'_>) -> BString {
+    format!("{database} {name}").into()
+}
+
+fn doubt(name: &BString, why: String) -> Result<(), UserError> {
+    Err(UserError::Lookup {
+        name: name.clone(),
+        why,
+    })
+}
+
+impl Directory {
+    pub fn new(run: &Run<'_>) -> Directory {
+        let (paths, store) = (run.query.paths, run.effects.state.store());
+        let path = store
+            .map_or_else(|| paths.state(), |store| store.dir().into())
+            .join(FILE);
+        let nsswitch = fs::read_to_string("/etc/nsswitch.conf").ok();
+        Directory {
+            nsswitch: nsswitch
+                .filter(|_| database::prefix(paths).is_none())
+                .unwrap_or_default(),
+            known: fs::read(&path).unwrap_or_default().lines().map(BString::from).collect(),
+            path,
+        }
+    }
+
+    /// The sources of a database besides the local file.
+    fn sources(&self, database: &str) -> Vec<&str> {
+        let lines = self
+            .nsswitch
+            .lines()
+            .filter_map(|line| line.split('#').next()?.split_once(':'));
+        let lists = lines.filter(|(name, _)| name.trim() == database);
+        let words = lists.flat_map(|(_, list)| list.split_whitespace());
+        words
+            .filter(|word| *word != "files" && !word.contains(['[', ']']))
+            .collect()
+    }
+
+    /// The network directories that are set up, with their sockets.
+    fn services(&self, database: &str) -> Vec<(&'static str, Option<&'static str>)> {
+        let sources = self.sources(database);
+        let used = SERVICES
+            .iter()
+            .filter(|(name, file, _)| sources.contains(name) && Path::new(file).exists());
+        used.map(|(name, _, socket)| (*name, *socket)).collect()
+    }
+
+    pub fn remember(&mut self, run: &Run<'_>, entry: Entry<'_>) -> Result<(), UserError> {
+        let is_new = self.known.insert(line(entry));
+        match run.effects.state.store().filter(|_| is_new && !run.effects.dry) {
+            Some(store) => store
+                .keep(FILE, &[&bstr::join("\n", &self.known), b"\n"])
+                .map_err(UserError::file(&self.path)),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if a name that was not found may exist all the same.
+    pub fn confirm_missing(&self, entry: Entry<'_>) -> Result<(), UserError> {
+        let (database, name) = entry;
+        let sources = self.sources(database);
+        if !sources.is_empty() && self.known.contains(&line(entry)) {
+            let file = self.path.display();
+            let hint = format!("if it was deleted there, remove its line from {file}");
+            return doubt(
+                name,
+                format!("the directory service that provided it does not answer for it; {hint}"),
+            );
+        }
+        let services = self.services(database);
+        let mut sockets: Vec<PathBuf> = services
+            .iter()
+            .filter_map(|(_, socket)| socket.map(PathBuf::from))
+            .collect();
+        if sources.contains(&"systemd") {
+            let entries = fs::read_dir(USERDB).into_iter().flatten().flatten();
+            // systemd leaves its own sockets behind when their services are stopped.
+            let others = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"io.systemd."));
+            sockets.extend(others.map(|entry| entry.path()));
+        }
+        for socket in sockets {
+            if let Err(error) = UnixStream::connect(&socket)
+                && error.kind() != io::ErrorKind::PermissionDenied
+            {
+                return doubt(
+                    name,
+                    format!("no directory service listens on {}; start it", socket.display()),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if an account that this host has never seen is probably one of a directory. `is_described`: the rule has more
+    /// than keys.
+    pub fn confirm_new(
+        &self,
+        database: &Database,
+        name: &BString,
+        (home, uid): (&Path, Option<u32>),
+        is_described: bool,
+    ) -> Result<(), UserError> {
+        if let Some((service, _)) = self.services("passwd").first().filter(|_| !is_described) {
+            let why = format!("{service} does not know it or is offline; add state=present for a local account");
+            return doubt(name, why);
+        }
+        let owner = fs::metadata(home).ok().map(|meta| meta.uid());
+        match owner.filter(|owner| uid.is_none() && !database.has_uid(*owner) && *owner != database.next_uid()) {
+            Some(owner) if !self.sources("passwd").is_empty() => {
+                let home = home.display();
+                let hint = format!("check the directory service, or set uid={owner} for a local account");
+                doubt(
+                    name,
+                    format!("it was not found, but {home} belongs to the unknown user ID {owner}; {hint}"),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! One file of authorized keys. A user may own the directories on its path, so only links that root controls are followed.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::database::Account;
+use super::key::{Key, is_comment};
+use crate::Run;
+use dsau_base::sys::{Paths, at};
+use dsau_transfer::fsx::{self, Dir, Meta, Wanted};
+
+const MAX_SIZE: u64 = 4 << 20;
+
+pub(super) struct KeyFile<'a> {
+    pub path: PathBuf,
+    account: &'a Account,
+    /// The home directory, or the root directory for a file outside of it.
+    base: PathBuf,
+    is_in_home: bool,
+    directories: Vec<BString>,
+    name: BString,
+}
+
+/// A file that exists.
+pub(super) struct Existing {
+    dir: Dir,
+    meta: Meta,
+    pub content: Vec<u8>,
+}
+
+pub(super) fn read(file: std::fs::File) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if file.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(content)
+}
+
+fn refusal(name: &BStr, why: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, format!("{name} {why}"))
+}
+
+impl<'a> KeyFile<'a> {
+    /// `path` is below `DSAU_ROOT`.
+    pub fn new(paths: &Paths, account: &'a Account, path: PathBuf) -> KeyFile<'a> {
+        let (home, root) = (account.home_below(paths), paths.at("/"));
+        let is_in_home = path.starts_with(&home) && home != root;
+        let base = if is_in_home { home } else { root };
+        let names = path.strip_prefix(&base).unwrap_or(Path::new("")).iter();
+        let mut directories: Vec<BString> = names.map(|name| name.as_encoded_bytes().into()).collect();
+        KeyFile {
+            name: directories.pop().unwrap_or_default(),
+            path,
+            account,
+            base,
+            is_in_home,
+            directories,
+        }
+    }
+
+    fn check(&self, meta: Meta, name: &BStr) -> io::Result<Meta> {
+        if meta.is_link() {
+            Err(refusal(name, "is a symbolic link"))
+        } else if meta.uid() != self.account.uid && meta.uid() != 0 {
+            Err(refusal(name, "belongs to another user"))
+        } else {
+            Ok(meta)
+        }
+    }
+
+    /// The directory of the file.
+    fn directory(&self, creates: bool) -> io::Result<Dir> {
+        let mut dir = Dir::open(&self.base)?;
+        for name in self.directories.iter().map(|name| name.as_bstr()) {
+            let is_roots = dir
+                .self_meta()
+                .map(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0)?;
+            dir = match dir.look(name)? {
+                Some(meta) if meta.is_link() && meta.uid() == 0 && is_roots => dir.dir_following(name)?,
+                Some(meta) => self.check(meta, name).and_then(|_| dir.dir(name))?,
+                None if creates => self.create_directory(&dir, name)?,
+                None => return Err(io::ErrorKind::NotFound.into()),
+            };
+        }
+        Ok(dir)
+    }
+
+    fn create_directory(&self, parent: &Dir, name: &BStr) -> io::Result<Dir> {
+        parent.mkdir(name, 0o700)?;
+        let dir = parent.dir(name)?;
+        // The user could have put another directory in its place.
+        if dir.names()?.is_empty() {
+            if self.is_in_home {
+                dir.as_object()?.chown(Some(self.account.uid), Some(self.account.gid))?;
+            } else {
+                dir.chmod_self(0o755)?;
+            }
+        }
+        Ok(dir)
+    }
+
+    /// Fails if the file could not be created.
+    pub fn check_base(&self) -> Result<(), super::UserError> {
+        Dir::open(&self.base)
+            .map(drop)
+            .map_err(super::UserError::file(&self.base))
+    }
+
+    pub fn existing(&self) -> io::Result<Option<Existing>> {
+        let dir = match self.directory(false) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            dir => dir?,
+        };
+        let name = self.name.as_bstr();
+        let Some(meta) = dir.look(name)? else { return Ok(None) };
+        self.check(meta, name)?;
+        let file = dir.read(name)?;
+        let meta = self.check(at::file_meta(&file)?, name)?;
+        if dir.may_be_planted(&meta)? {
+            return Err(io::Error::other("the file has other hard links"));
+        }
+        let content = read(file)?;
+        Ok(Some(Existing { dir, meta, content }))
+    }
+
+    /// sshd reads the file as the user, and ignores one that others can write.
+    fn usable_mode(&self, old: &Existing) -> u32 {
+        let mode = old.meta.mode() & 0o644;
+        let is_public = || {
+            old.content
+                .lines()
+                .all(|line| is_comment(line) || Key::parse(line).is_ok())
+        };
+        if old.meta.uid() == self.account.uid {
+            mode | 0o400
+        } else if old.meta.gid() == self.account.gid && mode & 0o040 != 0 || !is_public() {
+            // The user may have renamed another file of root.
+            mode
+        } else {
+            mode | 0o044
+        }
+    }
+
+    /// Whether the mode of the file keeps sshd from using it.
+    pub fn has_bad_mode(&self, old: &Existing, is_strict: bool) -> bool {
+        let mode = old.meta.mode();
+        self.usable_mode(old) & !mode != 0 || is_strict && mode & 0o022 != 0
+    }
+
+    /// The mode that the user's own directory of the file needs, if it has another.
+    pub fn directory_mode(&self, is_strict: bool) -> Option<u32> {
+        let meta = self.directory(false).and_then(|dir| dir.self_meta()).ok()?;
+        let is_own = self.is_in_home && !self.directories.is_empty() && meta.uid() == self.account.uid;
+        let mode = meta.mode() & 0o7777;
+        let wanted = if is_strict { mode & !0o022 } else { mode } | 0o100;
+        (is_own && wanted != mode).then_some(wanted)
+    }
+
+    pub fn set_directory_mode(&self, mode: u32) -> io::Result<()> {
+        let dir = self.directory(false)?;
+        if dir.self_meta()?.uid() != self.account.uid {
+            return Err(io::Error::other("the directory was replaced"));
+        }
+        dir.chmod_self(mode)
+    }
+
+    /// An existing file keeps its owner, so that one that belongs to root stays out of the user's reach.
+    pub fn write(&self, run: &mut Run<'_>, old: Option<&Existing>, content: &[u8]) -> io::Result<()> {
+        let (dir, mode, uid, gid) = match old {
+            Some(old) => (
+                old.dir.try_clone()?,
+                self.usable_mode(old),
+                old.meta.uid(),
+                old.meta.gid(),
+            ),
+            None if self.is_in_home => (self.directory(true)?, 0o600, self.account.uid, self.account.gid),
+            None => (self.directory(true)?, 0o644, 0, 0),
+        };
+        let wanted = Wanted {
+            mode,
+            uid: Some(uid),
+            gid: Some(gid),
+            ..Wanted::default()
+        };
+        let name = self.name.as_bstr();
+        run.effects.sweep(&dir);
+        run.effects.with_undo((&dir, name, &self.path), || {
+            fsx::write_whole(&dir, name, content, &wanted, None).map(drop)
+        })
+    }
+}

@@ -1,0 +1,137 @@
+//! What keeps a key in the right file from logging in: the account, the settings of sshd, and permissions.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use bstr::{BString, ByteSlice};
+
+use super::database::{Account, Database, Login};
+use super::key::Key;
+use super::sshd::Settings;
+use super::sshd_config::Identity;
+use crate::BytesPath;
+use dsau_base::text::wildcard;
+
+/// An obstacle with a hint.
+type Checked = Result<(), String>;
+
+fn refuse_if(is_blocked: bool, why: impl FnOnce() -> String) -> Checked {
+    if is_blocked { Err(why()) } else { Ok(()) }
+}
+
+/// `today` is in days since 1970.
+pub(super) fn check_expiry(login: &Login, today: i64) -> Checked {
+    refuse_if(login.has_locked_expiry(), || {
+        "the account is locked; add state=present or state=locked".into()
+    })?;
+    refuse_if(login.expiry.is_some_and(|day| day <= today), || {
+        "the account has expired; change the date with 'chage -E', or add state=locked".into()
+    })
+}
+
+pub(super) fn check_password(login: &Login, settings: &Settings, today: i64) -> Checked {
+    refuse_if(settings.is("usepam", "no") && login.password.starts_with(b"!"), || {
+        "the password is locked, so sshd without PAM refuses keys too; run 'usermod -U', or add state=locked".into()
+    })?;
+    refuse_if(settings.is("usepam", "yes") && login.has_aged(today), || {
+        "the password has expired, so sshd refuses keys too; set a new one, or run 'chage -M -1'".into()
+    })
+}
+
+/// `is_named`: the rule asks for this shell.
+pub(super) fn check_shell(shell: &BString, is_named: bool, settings: &Settings) -> Checked {
+    let is_program = fs::metadata(shell.as_path()).is_ok_and(|meta| meta.is_file() && meta.mode() & 0o111 != 0);
+    refuse_if(!shell.is_empty() && !is_program, || {
+        format!("shell {shell} does not exist or is not executable; set shell=")
+    })?;
+    let refuses = shell.ends_with(b"/nologin") || shell.ends_with(b"/false");
+    refuse_if(
+        refuses && !is_named && !settings.is("forcecommand", "internal-sftp"),
+        || format!("shell {shell} runs no commands; set shell=, to the same value if that is intended"),
+    )
+}
+
+pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: &Account, keys: &[Key]) -> Checked {
+    let refuse = |keyword: &str, is_blocked: bool| {
+        refuse_if(is_blocked, || format!("sshd refuses it; see {keyword} in sshd_config"))
+    };
+    let is = |keyword: &str, value: &str| settings.fixed(keyword).first().is_some_and(|word| word == value);
+    let lacks = |keyword: &str, test: &dyn Fn(&BString) -> bool| {
+        let words = settings.fixed(keyword);
+        !words.is_empty() && !words.iter().any(test)
+    };
+    // USER@HOST allows some connections, or denies some.
+    let names = |pattern: &[u8]| wildcard::matches(pattern, &identity.user);
+    let allows = |pattern: &BString| {
+        names(
+            pattern
+                .rsplit_once_str("@")
+                .map_or(pattern.as_slice(), |(user, _)| user),
+        )
+    };
+    let denies = |pattern: &BString| names(pattern.strip_suffix(b"@*").unwrap_or(pattern));
+    let has_group = |pattern: &BString| identity.groups.iter().any(|group| wildcard::matches(pattern, group));
+    refuse("PubkeyAuthentication", is("pubkeyauthentication", "no"))?;
+    refuse("DenyUsers", settings.fixed("denyusers").iter().any(denies))?;
+    refuse("AllowUsers", lacks("allowusers", &allows))?;
+    refuse("DenyGroups", settings.fixed("denygroups").iter().any(has_group))?;
+    refuse("AllowGroups", lacks("allowgroups", &has_group))?;
+    let takes_keys = |list: &BString| list == "any" || list.contains_str("publickey");
+    refuse("AuthenticationMethods", lacks("authenticationmethods", &takes_keys))?;
+    let is_unforced = || {
+        keys.iter()
+            .any(|key| !key.line.to_ascii_lowercase().contains_str("command=\""))
+    };
+    let refuses_root = is("permitrootlogin", "no") || is("permitrootlogin", "forced-commands-only") && is_unforced();
+    refuse("PermitRootLogin", account.uid == 0 && refuses_root)?;
+    for key in keys {
+        let kind = key.kind();
+        let signs = |name: &[u8]| name == kind || kind == b"ssh-rsa" && name.starts_with(b"rsa-sha2-");
+        let accepts = |list: &BString| list.split_str(",").any(signs);
+        refuse("PubkeyAcceptedAlgorithms", lacks("pubkeyacceptedalgorithms", &accepts))?;
+        refuse("PubkeyAcceptedKeyTypes", lacks("pubkeyacceptedkeytypes", &accepts))?;
+    }
+    // Only a list in text form is read. sshd refuses all keys if it cannot read the file.
+    let revoked = settings.fixed("revokedkeys").first().filter(|file| *file != "none");
+    let lists = |line: &[u8]| Key::parse(line).is_ok_and(|listed| keys.iter().any(|key| key.is_same(&listed)));
+    let revokes = |file: &BString| fs::read(file.as_path()).map_or(true, |text| text.lines().any(lists));
+    refuse("RevokedKeys", revoked.is_some_and(revokes))
+}
+
+/// sshd reads the file as the user. With `StrictModes` it checks the path up to the home directory.
+pub(super) fn check_path(file: &Path, database: &Database, account: &Account, settings: &Settings) -> Checked {
+    // A file that could not be written is reported already.
+    let Ok(file) = fs::canonicalize(file) else {
+        return Ok(());
+    };
+    let home = fs::canonicalize(account.home.as_path()).ok();
+    let gids = database.gids(account);
+    let mut is_strict = settings.is("strictmodes", "yes");
+    for path in file.ancestors() {
+        let shown = path.display();
+        let meta = fs::metadata(path).map_err(|error| format!("{shown}: {error}"))?;
+        let shift = match (meta.uid() == account.uid, gids.contains(&meta.gid())) {
+            (true, _) => 6,
+            (false, true) => 3,
+            (false, false) => 0,
+        };
+        let needed = if meta.is_dir() { 1 } else { 4 };
+        let has_acl = || matches!(xattr::get(path, "system.posix_acl_access"), Ok(Some(_)));
+        refuse_if(
+            account.uid != 0 && (meta.mode() >> shift) & needed == 0 && !has_acl(),
+            || format!("the user cannot read {shown}; correct its owner or mode"),
+        )?;
+        refuse_if(is_strict && meta.uid() != 0 && meta.uid() != account.uid, || {
+            format!("{shown} belongs to another user, which sshd refuses (StrictModes); correct its owner")
+        })?;
+        // Debian's sshd accepts a group whose only member is the user.
+        let is_private = || Path::new("/etc/debian_version").exists() && database.is_only_member(account, meta.gid());
+        let is_open = meta.mode() & 0o002 != 0 || meta.mode() & 0o020 != 0 && !is_private();
+        refuse_if(is_strict && is_open, || {
+            format!("others can write to {shown}, which sshd refuses (StrictModes); run 'chmod go-w' on it")
+        })?;
+        is_strict &= home.as_deref() != Some(path);
+    }
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! The settings of sshd for one account, from `sshd -T`.
+
+use std::collections::HashMap;
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bstr::{BString, ByteSlice};
+
+use super::database::{self, Account};
+use super::sshd_config::{self, Config, Identity, Line};
+use dsau_base::sys::Paths;
+use dsau_base::sys::process::{self, Argv, Command};
+
+const PROGRAMS: [&str; 3] = ["/usr/sbin/sshd", "/usr/bin/sshd", "/usr/local/sbin/sshd"];
+pub(super) const CONFIG: &str = "/etc/ssh/sshd_config";
+/// Debian creates it only when the service starts, and `sshd -T` fails without it.
+const PRIVSEP_DIR: &str = "/run/sshd";
+/// The rest of the connection that `-C` requires. No connection is made.
+const CONNECTION: &str = "host=host.invalid,addr=192.0.2.1,laddr=192.0.2.1,lport=22";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const USUAL_FILE: &str = ".ssh/authorized_keys";
+
+#[derive(Default)]
+pub(super) struct Settings {
+    values: HashMap<BString, Vec<BString>>,
+    /// The arguments of lines that apply only to some connections.
+    by_connection: Vec<(BString, Vec<BString>)>,
+    /// The values are those of sshd. Otherwise only the key files are known, from the configuration and the defaults.
+    pub is_observed: bool,
+    /// Why an installed sshd did not answer.
+    pub failure: Option<String>,
+}
+
+impl Settings {
+    pub fn words(&self, keyword: &str) -> &[BString] {
+        self.values.get(keyword.as_bytes().as_bstr()).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn is(&self, keyword: &str, value: &str) -> bool {
+        self.words(keyword).first().is_some_and(|word| word == value)
+    }
+
+    /// The arguments of a keyword, if they are the same for all connections.
+    pub fn fixed(&self, keyword: &str) -> &[BString] {
+        let varies = self.by_connection.iter().any(|(name, _)| name == keyword);
+        if varies { &[] } else { self.words(keyword) }
+    }
+
+    /// The arguments of a keyword for each kind of connection, without `none`.
+    pub fn variants(&self, keyword: &str) -> Vec<&[BString]> {
+        let others = self.by_connection.iter().filter(|(name, _)| name == keyword);
+        let all = std::iter::once(self.words(keyword)).chain(others.map(|(_, words)| words.as_slice()));
+        all.filter(|words| words.first().is_some_and(|word| !word.eq_ignore_ascii_case(b"none")))
+            .collect()
+    }
+}
+
+pub(super) struct Sshd {
+    program: Option<&'static str>,
+    options: Vec<BString>,
+    config: Config,
+    /// Accounts to which the same lines apply share one answer.
+    answers: HashMap<Vec<bool>, Rc<Settings>>,
+    is_dry: bool,
+}
+
+impl Sshd {
+    pub fn new(paths: &Paths, is_dry: bool) -> Sshd {
+        let is_usable = database::prefix(paths).is_none() && nix::unistd::geteuid().is_root();
+        let program = PROGRAMS.into_iter().find(|path| is_usable && Path::new(path).is_file());
+        let options = program.and_then(|_| running_options()).unwrap_or_default();
+        let file = options.iter().rev().find_map(|option| option.strip_prefix(b"-f"));
+        Sshd {
+            config: Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into()),
+            program,
+            options,
+            answers: HashMap::new(),
+            is_dry,
+        }
+    }
+
+    pub fn settings(&mut self, identity: &Identity) -> Rc<Settings> {
+        let applies = |line: &Line| line.block.admits(identity);
+        let key: Vec<bool> = self.config.lines.iter().map(applies).collect();
+        if let Some(known) = self.answers.get(&key).filter(|_| !self.config.is_partial) {
+            return Rc::clone(known);
+        }
+        let mut settings = Settings::default();
+        match self.ask(&identity.user) {
+            Ok(Some(lines)) => {
+                settings.is_observed = true;
+                for (keyword, words) in lines.iter().filter_map(|line| sshd_config::split(line)) {
+                    settings.values.entry(keyword).or_default().extend(words);
+                }
+            }
+            Ok(None) => {}
+            Err(why) => settings.failure = Some(why),
+        }
+        let lines = self.config.lines.iter().filter(|line| applies(line));
+        let (conditional, plain): (Vec<_>, Vec<_>) = lines.partition(|line| line.block.by_connection);
+        let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
+        settings.by_connection = conditional.into_iter().map(pair).collect();
+        if !settings.is_observed {
+            let configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
+            let mut files: Vec<BString> = configured.rev().flat_map(|line| line.words.clone()).collect();
+            if files.is_empty() {
+                files = vec![USUAL_FILE.into(), ".ssh/authorized_keys2".into()];
+            }
+            settings.values.insert("authorizedkeysfile".into(), files);
+        }
+        let settings = Rc::new(settings);
+        self.answers.insert(key, Rc::clone(&settings));
+        settings
+    }
+
+    /// `None`: there is no sshd, or it has never been started.
+    fn ask(&self, user: &BString) -> Result<Option<Vec<BString>>, String> {
+        let Some(program) = self.program else { return Ok(None) };
+        let mut words = vec![
+            program.into(),
+            "-T".into(),
+            format!("-Cuser={user},{CONNECTION}").into(),
+        ];
+        words.extend_from_slice(&self.options);
+        let mut command = Command::new(Argv::Direct(words));
+        command.timeout = Some(TIMEOUT);
+        let mut answer = output(&command);
+        if answer.as_ref().is_err_and(|why| why.contains(PRIVSEP_DIR)) {
+            if self.is_dry {
+                return Ok(None);
+            }
+            if fs::DirBuilder::new().mode(0o755).create(PRIVSEP_DIR).is_ok() {
+                answer = output(&command);
+            }
+        }
+        match answer {
+            Err(why) if why.contains("no hostkeys available") => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+}
+
+/// The lines of a command that succeeds, or its last words.
+pub(super) fn output(command: &Command) -> Result<Vec<BString>, String> {
+    const MAX_LINES: usize = 10_000;
+    let mut lines: Vec<BString> = Vec::new();
+    let outcome = process::run(command, &mut |line| {
+        if lines.len() < MAX_LINES {
+            lines.push(line.trim().into());
+        }
+    });
+    match outcome.map_err(|error| error.to_string())? {
+        _ if lines.len() == MAX_LINES => Err("too much output".into()),
+        outcome if outcome.success() => Ok(lines),
+        outcome => {
+            let last = bstr::join("; ", &lines[lines.len().saturating_sub(2)..]);
+            Err(format!("status {}: {}", outcome.status, last.as_bstr()))
+        }
+    }
+}
+
+/// The options `-f` and `-o` of the running daemon.
+fn running_options() -> Option<Vec<BString>> {
+    let pid: u32 = fs::read_to_string("/run/sshd.pid").ok()?.trim().parse().ok()?;
+    let is_sshd = fs::read(format!("/proc/{pid}/comm")).ok()? == b"sshd\n";
+    let title = fs::read(format!("/proc/{pid}/cmdline")).ok().filter(|_| is_sshd)?;
+    Some(options_of(&title))
+}
+
+/// sshd replaces its arguments with a title, in which only blanks separate them.
+fn options_of(title: &[u8]) -> Vec<BString> {
+    let title = title.replace("\0", " ");
+    let arguments = title.split_str(" [listener]").next().unwrap_or_default();
+    let options = arguments.split_str(" -").skip(1).filter_map(|option| {
+        let (letter, value) = option.split_first().filter(|(letter, _)| b"fo".contains(letter))?;
+        Some(BString::from([&[b'-', *letter], value.trim()].concat()))
+    });
+    options.collect()
+}
+
+/// Replaces the TOKENS of sshd_config(5). `None` for one that depends on the key or the connection.
+pub(super) fn expand(text: &[u8], account: &Account) -> Option<BString> {
+    let mut expanded = BString::default();
+    let mut bytes = text.iter();
+    while let Some(byte) = bytes.next() {
+        if *byte != b'%' {
+            expanded.push(*byte);
+            continue;
+        }
+        match bytes.next()? {
+            b'%' => expanded.push(b'%'),
+            b'h' => expanded.extend_from_slice(&account.home),
+            b'u' => expanded.extend_from_slice(&account.name),
+            b'U' => expanded.extend_from_slice(account.uid.to_string().as_bytes()),
+            _ => return None,
+        }
+    }
+    Some(expanded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_read_from_the_title() {
+        let title = b"sshd: /usr/sbin/sshd -D -f /etc/x -o AuthorizedKeysFile a b -oUsePAM=no [listener] 0 of 10-100\0";
+        assert_eq!(
+            options_of(title),
+            ["-f/etc/x", "-oAuthorizedKeysFile a b", "-oUsePAM=no"]
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! Rules of `users:` that want different things of one account and may be active together.
+
+use std::collections::BTreeMap;
+
+use bstr::{BString, ByteSlice};
+
+use super::{Lint, Severity};
+use crate::{AccountRule, Section, satisfy};
+
+/// Limit of rules compared for one account.
+const MAX_RULES: usize = 50;
+
+pub(super) fn check(lint: &mut Lint<'_>) {
+    let context = &lint.program.context;
+    let mut accounts: BTreeMap<BString, Vec<AccountRule<'_>>> = BTreeMap::new();
+    for rule in lint.program.rules.iter().filter(|rule| rule.section == Section::Users) {
+        let account = AccountRule { rule, context };
+        if !account.is("action", "warn") {
+            for name in context.iterate(rule.promiser.as_bstr()) {
+                accounts.entry(name).or_default().push(account);
+            }
+        }
+    }
+    for (name, rules) in &accounts {
+        for (at, second) in rules.iter().enumerate().take(MAX_RULES) {
+            for first in &rules[..at] {
+                compare(lint, name, first, second);
+            }
+        }
+    }
+}
+
+fn compare(lint: &mut Lint<'_>, name: &BString, first: &AccountRule<'_>, second: &AccountRule<'_>) {
+    let why = first.conflict(second).or_else(|| {
+        let purges = purges_keys_of(first, second) || purges_keys_of(second, first);
+        purges.then(|| "purgekeys= of one removes the keys of the other".into())
+    });
+    let (a, b) = (&first.rule.class, &second.rule.class);
+    let Some(why) = why.filter(|_| satisfy::together(a, b)) else {
+        return;
+    };
+    // Otherwise the two predicates may never be true together.
+    let severity = if satisfy::implies(a, b) || satisfy::implies(b, a) {
+        Severity::Warning
+    } else {
+        Severity::Note
+    };
+    let message = format!("user {name} conflicts with the rule at {}: {why}", first.rule.pos);
+    let hint = "merge the rules, or give them classes that exclude each other";
+    lint.say("contradiction", severity, &second.rule.pos, message, Some(hint.into()));
+}
+
+fn purges_keys_of(one: &AccountRule<'_>, other: &AccountRule<'_>) -> bool {
+    let lacks = |name: &&str| other.values(name).iter().any(|key| !one.values(name).contains(key));
+    one.is_on("purgekeys") && ["sshkey", "sshkeyfile"].iter().any(lacks)
+}

@@ -1,0 +1,204 @@
+//! `users:`, judged by logins through sshd. Each case has an account of its own, to which the key `old` logs in at first.
+
+use support::lab::{Lab, Ran};
+
+const EXCHANGE: &str = "sshkeyfile=/root/new.pub purgekeys=true";
+const HASH: &str = "$6$dsaulab$QosRomSxR3XYNdwUfc45KnLxDjSGo2uJtWRp/DzdZi59cTDgNr8hkT/FpLUerzNHW8M/2l7dwnHrf.yjr.QqW0";
+
+const SSHD: &str = "DenyUsers denied
+DenyGroups banned
+Match User elsewhere
+  AuthorizedKeysFile /etc/ssh/keys/%u
+Match Group tokens
+  AuthorizedKeysFile %h/keys/%U /etc/ssh/keys/%u
+Match User single
+  AuthorizedKeysFile /etc/ssh/keys/one
+Match User shared,bin
+  AuthorizedKeysFile .ssh/authorized_keys /etc/ssh/keys/all
+Match User nearby Address 127.0.0.1
+  AuthorizedKeysFile .ssh/authorized_keys .ssh/near
+Match User nofile
+  AuthorizedKeysFile none
+Match User nokeys
+  PubkeyAuthentication no
+Match User command,idle
+  AuthorizedKeysCommand /usr/bin/grep -hs -e ssh- /etc/ssh/command/%u
+  AuthorizedKeysCommandUser nobody
+";
+
+/// Account, what is done to it, further attributes, the keys that log in after the run, and the error of the run.
+type Case = (&'static str, &'static str, &'static str, &'static str, &'static str);
+
+#[rustfmt::skip]
+const WITHOUT_PAM: &[Case] = &[
+    ("second", "cp $K ${K}2", "", "new", ""),
+    ("linked", "ln -s authorized_keys ${K}2", "", "new", ""),
+    ("elsewhere", "put /etc/ssh/keys/$U", "", "new", ""),
+    ("tokens", "put /etc/ssh/keys/$U", "", "new", ""),
+    ("single", "put /etc/ssh/keys/one", "", "new", ""),
+    ("nearby", "put $H/.ssh/near", "", "new", ""),
+    ("shared", "put /etc/ssh/keys/all", "", "old new", "shared file /etc/ssh/keys/all"),
+    ("command", "put /etc/ssh/command/$U", "", "old new", "AuthorizedKeysCommand"),
+    ("idle", "install -D -m 644 /root/new.pub /etc/ssh/command/$U", "", "new", ""),
+    ("nofile", "", "", "", "AuthorizedKeysFile"),
+    ("nokeys", "", "", "", "PubkeyAuthentication"),
+    ("denied", "", "", "", "DenyUsers"),
+    ("member", "", "groups=banned", "", "DenyGroups"),
+    ("open", "cp /root/new.pub $K; chmod 666 $K; chmod 777 $H/.ssh", "", "new", ""),
+    ("roots", "cp /root/new.pub $K; chown root: $K; chmod 600 $K", "", "new", ""),
+    ("openhome", "chmod 777 $H", "", "", "StrictModes"),
+    ("grouphome", "chmod 775 $H", "", "new", ""),
+    ("closed", "chown root: $H; chmod 700 $H", "", "", "cannot read /home/closed"),
+    ("homeless", "rm -r $H", "", "", "/home/homeless: No such file"),
+    ("moved", "cp -a $H /srv/moved", "home=/srv/moved", "new", ""),
+    ("zero", "chage -E 0 $U", "state=present", "new", ""),
+    ("expired", "chage -E 100 $U", "state=present", "", "has expired"),
+    ("bang", "usermod -p '!' $U", "", "new", ""),
+    ("barred", "usermod -p '!$6$a$b' $U", "", "", "password is locked"),
+    ("nologin", "usermod -s /usr/sbin/nologin $U", "", "", "runs no commands"),
+    ("noshell", "usermod -s /bin/gone $U", "", "", "/bin/gone"),
+    ("busy", "busy", "uid=4000", "new", "usermod failed"),
+    ("typo", "", "shell=/bin/typo", "new", "/bin/typo"),
+    ("leaver", "busy", "state=absent", "", "userdel failed"),
+    ("fresh", "userdel -r $U; groupadd $U", "groups=made", "new", ""),
+];
+
+#[rustfmt::skip]
+const WITH_PAM: &[Case] = &[
+    ("aged", "chage -M 60 -d 100 $U", "", "new", ""),
+    ("forced", "chage -d 0 $U", "", "new", ""),
+    ("stale", "usermod -p '$6$a$b' $U; chage -M 60 -d 100 $U", "", "", "password has expired"),
+];
+
+fn host(sshd: &str) -> Option<Lab> {
+    let lab = Lab::of(&["host"])?;
+    lab.ok(
+        "host",
+        "for k in old new; do ssh-keygen -q -t ed25519 -N '' -f /root/$k; done",
+    );
+    lab.write("host", "/etc/ssh/accounts.conf", sshd);
+    lab.ok("host", "echo 'Include accounts.conf' >>/etc/ssh/sshd_config");
+    lab.reload_sshd("host");
+    Some(lab)
+}
+
+fn agent(lab: &Lab, options: &str, rules: &str) -> Ran {
+    lab.write(
+        "host",
+        "/root/p.cf",
+        format!("control: actionsequence = ( users )\nusers:\n{rules}\n"),
+    );
+    lab.sh("host", &format!("cfagent -KI --exit-status -f /root/p.cf {options}"))
+}
+
+/// The keys that log in.
+fn logins(lab: &Lab, user: &str) -> String {
+    let ssh = "ssh -n -o IdentitiesOnly=yes -o BatchMode=yes -o StrictHostKeyChecking=no";
+    let line = format!("for k in old new; do {ssh} -i /root/$k {user}@127.0.0.1 true >&2 && echo $k; done");
+    lab.sh("host", &line).out.trim().replace('\n', " ")
+}
+
+fn prepare(lab: &Lab, user: &str, commands: &str) {
+    let script = format!(
+        "set -e; U={user} H=/home/{user} K=/home/{user}/.ssh/authorized_keys
+        put() {{ install -D -m 644 /root/old.pub $1; }}
+        busy() {{
+            setsid -f setpriv --reuid $U sleep 600 >/dev/null 2>&1
+            until pgrep -u $U; do sleep 0.1; done
+        }}
+        useradd -m -p '*' $U; put $K; chown -R $U: $H
+        {commands}"
+    );
+    lab.ok("host", &script);
+}
+
+fn check(lab: &Lab, cases: &[Case]) {
+    let mut rules = Vec::new();
+    for (user, commands, attributes, ..) in cases {
+        prepare(lab, user, commands);
+        rules.push(format!("{user} {EXCHANGE} {attributes}"));
+    }
+    let state = || {
+        lab.ok(
+            "host",
+            "tar -c /home /etc/ssh /etc/passwd /etc/shadow /etc/group | cksum",
+        )
+    };
+    let before = state();
+    agent(lab, "-n", &rules.join("\n"));
+    assert_eq!(state(), before);
+    let said = agent(lab, "", &rules.join("\n")).all();
+    for (user, _, _, keys, error) in cases {
+        let place = format!(": user {user}: ");
+        let errors: Vec<_> = said.lines().filter(|line| line.contains(&place)).collect();
+        assert_eq!(logins(lab, user), *keys, "{user}: {said}");
+        let is_expected = errors.is_empty() == error.is_empty() && errors.concat().contains(error);
+        assert!(is_expected, "{user}: {said}");
+    }
+    let again = agent(lab, "", &rules.join("\n")).all();
+    assert!(!again.contains("Changed") && !again.contains("Created"), "{again}");
+}
+
+#[test]
+fn exactly_the_named_keys_log_in_or_the_rule_fails() {
+    let Some(lab) = host(SSHD) else { return };
+    check(&lab, WITHOUT_PAM);
+    lab.ok("host", "sed -i 's/^UsePAM no/UsePAM yes/' /etc/ssh/sshd_config");
+    lab.reload_sshd("host");
+    check(&lab, WITH_PAM);
+}
+
+#[test]
+fn keys_are_revoked_while_other_steps_fail() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    prepare(&lab, "bert", "");
+    // The running sshd keeps its settings; usermod cannot replace a mount point.
+    lab.ok(
+        "host",
+        "echo Nonsense yes >/etc/ssh/accounts.conf; mount -o bind,ro /etc/shadow /etc/shadow",
+    );
+    let ran = agent(&lab, "", &format!("anna {EXCHANGE}\nbert state=locked"));
+    lab.ok("host", "umount /etc/shadow");
+    assert!(ran.code != 0 && ran.all().contains("cannot ask sshd"), "{}", ran.all());
+    assert_eq!([logins(&lab, "anna"), logins(&lab, "bert")], ["new", ""]);
+}
+
+#[test]
+fn password_hash_logs_in_and_is_not_shown() {
+    let Some(lab) = host("") else { return };
+    lab.write("host", "/root/anna.hash", format!("{HASH}\n"));
+    let rules = format!("anna passwordfile=/root/%u.hash\nbert password=\"{HASH}\"");
+    for options in ["-n -v --diff", "-v --diff"] {
+        let ran = agent(&lab, options, &rules);
+        assert!(ran.code == 0 && !ran.all().contains("dsaulab$"), "{}", ran.all());
+    }
+    lab.write("host", "/root/askpass", "#!/bin/sh\necho lab\n");
+    let ssh = "SSH_ASKPASS=/root/askpass SSH_ASKPASS_REQUIRE=force ssh -n -o StrictHostKeyChecking=no";
+    lab.ok(
+        "host",
+        &format!("chmod +x /root/askpass; {ssh} anna@127.0.0.1 true && {ssh} bert@127.0.0.1 true"),
+    );
+    assert_eq!(agent(&lab, "", &rules).all(), "");
+}
+
+#[test]
+fn directory_outage_creates_no_local_account() {
+    let Some(lab) = host("") else { return };
+    lab.ok(
+        "host",
+        r#"sed -i 's/^passwd:.*/passwd: files systemd/' /etc/nsswitch.conf; mkdir /run/userdb
+        echo '{"userName":"dora","uid":50001,"gid":100,"homeDirectory":"/srv/dora","shell":"/bin/sh"}' >/run/userdb/dora.user
+        install -d -o 50001 /srv/dora /home/emil; id dora"#,
+    );
+    let rules = format!("dora {EXCHANGE}");
+    let ran = agent(&lab, "", &rules);
+    assert_eq!((ran.code, logins(&lab, "dora").as_str()), (0, "new"), "{}", ran.all());
+    lab.ok("host", "mv /run/userdb /run/away");
+    // This host has never seen emil.
+    for rules in [&rules, "dora state=absent", &format!("emil {EXCHANGE}")] {
+        let ran = agent(&lab, "", rules);
+        assert!(ran.code != 0 && ran.all().contains("cannot look up"), "{}", ran.all());
+    }
+    lab.ok("host", "! grep -e dora -e emil /etc/passwd");
+}
