@@ -21,7 +21,9 @@ Match User nofile
   AuthorizedKeysFile none
 Match User nokeys
   PubkeyAuthentication no
-Match User command,idle
+Match User blank
+  AuthorizedKeysFile \".ssh/my keys\"
+Match User command,idle,silent
   AuthorizedKeysCommand /usr/bin/grep -hs -e ssh- /etc/ssh/command/%u
   AuthorizedKeysCommandUser nobody
 ";
@@ -40,6 +42,9 @@ const WITHOUT_PAM: &[Case] = &[
     ("shared", "put /etc/ssh/keys/all", "", "old new", "shared file /etc/ssh/keys/all"),
     ("command", "put /etc/ssh/command/$U", "", "old new", "AuthorizedKeysCommand"),
     ("idle", "install -D -m 644 /root/new.pub /etc/ssh/command/$U", "", "new", ""),
+    ("silent", "", "", "new", ""),
+    ("blank", "mv $K \"$H/.ssh/my keys\"", "", "new", ""),
+    ("reverse", "mv $K ${K}2; ln -s authorized_keys2 $K", "", "", "is a symbolic link"),
     ("nofile", "", "", "", "AuthorizedKeysFile"),
     ("nokeys", "", "", "", "PubkeyAuthentication"),
     ("denied", "", "", "", "DenyUsers"),

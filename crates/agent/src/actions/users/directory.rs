@@ -145,7 +145,7 @@ impl Directory {
             return doubt(name, why);
         }
         let owner = fs::metadata(home).ok().map(|meta| meta.uid());
-        match owner.filter(|owner| uid.is_none() && !database.has_uid(*owner) && *owner != database.next_uid()) {
+        match owner.filter(|owner| !database.has_uid(*owner) && *owner != uid.unwrap_or_else(|| database.next_uid())) {
             Some(owner) if !self.sources("passwd").is_empty() => {
                 let home = home.display();
                 let hint = format!("check the directory service, or set uid={owner} for a local account");

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::authorized_keys::Keys;
 use super::database::{Account, Database, below};
-use super::key::Key;
+use super::key::{Key, is_comment};
 use super::key_file::{self, KeyFile};
 use super::sshd::{self, Settings, Sshd, USUAL_FILE};
 use super::{CHANGE, User, UserError};
@@ -79,17 +79,20 @@ impl User<'_, '_> {
             self.fail(UserError::Sshd(why.clone()));
         }
         let files = self.key_files(database, account);
-        let first = files.own.first().and_then(|path| fs::canonicalize(path).ok());
+        let mut done = Vec::new();
         let mut counts = (0, 0);
         for (index, path) in files.own.iter().enumerate() {
-            // A link to the first file needs no change of its own.
-            if index > 0 && first.is_some() && fs::canonicalize(path).ok() == first {
+            // A link to an earlier file needs no change of its own.
+            if fs::canonicalize(path).is_ok_and(|target| done.contains(&target)) {
                 continue;
             }
             let file = KeyFile::new(self.run.query.paths, account, path.clone());
             let grants = grants && index == 0 && !keys.named.is_empty();
             match self.converge_file(&file, keys, grants, !settings.is("strictmodes", "no")) {
-                Ok((added, removed)) => counts = (counts.0 + added, counts.1 + removed),
+                Ok((added, removed)) => {
+                    counts = (counts.0 + added, counts.1 + removed);
+                    done.extend(fs::canonicalize(path));
+                }
                 Err(error) if index == 0 || keys.purge => self.fail(error),
                 Err(_) => {}
             }
@@ -153,7 +156,9 @@ impl User<'_, '_> {
     ) -> Result<(), UserError> {
         let settings = self.settings(database, account);
         let files = self.key_files(database, account);
-        let is_other = |line: &[u8]| Key::parse(line).is_ok_and(|key| !keys.named.iter().any(|own| own.is_same(&key)));
+        let is_named = |line: &[u8]| Key::parse(line).is_ok_and(|key| keys.named.iter().any(|own| own.is_same(&key)));
+        // sshd may accept a line that `Key` refuses. The data of every key begins with these letters.
+        let is_other = |line: &[u8]| !is_comment(line) && line.contains_str("AAAA") && !is_named(line);
         let refuse = |why: String| Err(UserError::OtherKeys(why));
         if let Some(pattern) = files.unknown.first() {
             return refuse(format!(
@@ -214,5 +219,6 @@ fn command_keys(
     let runner = runner.ok_or("AuthorizedKeysCommandUser does not exist")?;
     let mut command = Command::new(Argv::Direct(words));
     (command.uid, command.gid, command.timeout) = (Some(runner.uid), Some(runner.gid), Some(sshd::TIMEOUT));
-    sshd::output(&command)
+    // Such commands commonly fail for a user without keys.
+    sshd::output(&command).map(|(_, lines)| lines)
 }

@@ -92,6 +92,9 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         refuse("PubkeyAcceptedAlgorithms", lacks("pubkeyacceptedalgorithms", &accepts))?;
         refuse("PubkeyAcceptedKeyTypes", lacks("pubkeyacceptedkeytypes", &accepts))?;
     }
+    refuse_if(account.uid != 0 && Path::new("/etc/nologin").exists(), || {
+        "/etc/nologin exists; remove it".into()
+    })?;
     // Only a list in text form is read. sshd refuses all keys if it cannot read the file.
     let revoked = settings.fixed("revokedkeys").first().filter(|file| *file != "none");
     let lists = |line: &[u8]| Key::parse(line).is_ok_and(|listed| keys.iter().any(|key| key.is_same(&listed)));

@@ -147,10 +147,10 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let User { differs, errors, .. } = user;
     let object = format!("user {}", job.object);
     let Some(first) = errors.first() else {
-        return match differs {
-            false => run.record(job, Outcome::Kept),
-            true if warns => run.effects.left(job),
-            true => run.record(job, Outcome::Repaired),
+        return match (differs, warns) {
+            (false, _) => run.record(job, Outcome::Kept),
+            (true, true) => run.effects.left(job),
+            (true, false) => run.record(job, Outcome::Repaired),
         };
     };
     if errors.iter().all(UserError::is_missing_object)
@@ -367,7 +367,13 @@ impl User<'_, '_> {
     }
 
     fn fail(&mut self, error: UserError) {
-        if !self.errors.iter().any(|known| known.to_string() == error.to_string()) {
+        if self.warns && matches!(error, UserError::Blocked(_) | UserError::OtherKeys(_)) {
+            self.differs = true;
+            self.run
+                .effects
+                .report
+                .say(Level::Silent, format_args!("user {}: {error}", self.job.object));
+        } else if !self.errors.iter().any(|known| known.to_string() == error.to_string()) {
             self.errors.push(error);
         }
     }

@@ -103,8 +103,13 @@ impl Sshd {
         let (conditional, plain): (Vec<_>, Vec<_>) = lines.partition(|line| line.block.by_connection);
         let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
         settings.by_connection = conditional.into_iter().map(pair).collect();
-        if !settings.is_observed {
-            let configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
+        let mut configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
+        if let Some(files) = settings.values.get_mut(b"authorizedkeysfile".as_bstr()) {
+            // `sshd -T` prints no quotes around a name with blanks.
+            if let Some(line) = configured.find(|line| bstr::join(" ", &line.words) == bstr::join(" ", files.iter())) {
+                files.clone_from(&line.words);
+            }
+        } else {
             let mut files: Vec<BString> = configured.rev().flat_map(|line| line.words.clone()).collect();
             if files.is_empty() {
                 files = vec![USUAL_FILE.into(), ".ssh/authorized_keys2".into()];
@@ -127,13 +132,13 @@ impl Sshd {
         words.extend_from_slice(&self.options);
         let mut command = Command::new(Argv::Direct(words));
         command.timeout = Some(TIMEOUT);
-        let mut answer = output(&command);
+        let mut answer = answer_of(&command);
         if answer.as_ref().is_err_and(|why| why.contains(PRIVSEP_DIR)) {
             if self.is_dry {
                 return Ok(None);
             }
             if fs::DirBuilder::new().mode(0o755).create(PRIVSEP_DIR).is_ok() {
-                answer = output(&command);
+                answer = answer_of(&command);
             }
         }
         match answer {
@@ -143,8 +148,8 @@ impl Sshd {
     }
 }
 
-/// The lines of a command that succeeds, or its last words.
-pub(super) fn output(command: &Command) -> Result<Vec<BString>, String> {
+/// The status of a command and its lines.
+pub(super) fn output(command: &Command) -> Result<(i32, Vec<BString>), String> {
     const MAX_LINES: usize = 10_000;
     let mut lines: Vec<BString> = Vec::new();
     let outcome = process::run(command, &mut |line| {
@@ -154,10 +159,18 @@ pub(super) fn output(command: &Command) -> Result<Vec<BString>, String> {
     });
     match outcome.map_err(|error| error.to_string())? {
         _ if lines.len() == MAX_LINES => Err("too much output".into()),
-        outcome if outcome.success() => Ok(lines),
-        outcome => {
+        outcome if outcome.timed_out => Err("timed out".into()),
+        outcome => Ok((outcome.status, lines)),
+    }
+}
+
+/// The lines of a command that succeeds.
+fn answer_of(command: &Command) -> Result<Vec<BString>, String> {
+    match output(command)? {
+        (0, lines) => Ok(lines),
+        (status, lines) => {
             let last = bstr::join("; ", &lines[lines.len().saturating_sub(2)..]);
-            Err(format!("status {}: {}", outcome.status, last.as_bstr()))
+            Err(format!("status {status}: {}", last.as_bstr()))
         }
     }
 }
