@@ -1,28 +1,23 @@
 //! Brings a service to its state and has it load its configuration: validate, start or reload, health check.
 
 use std::fmt;
-use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::manager::{Manager, Status, Step};
+use super::history::SHORT_LIFETIME;
+use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::script::Script;
 use super::spec::Spec;
-use super::systemd::Systemd;
-use crate::check::{self, Failed};
+use super::systemd::{self, Systemd};
+use super::verify;
+use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
-
-/// The default waits before the checks. A reload is usually only a signal, and the old processes answer for a moment longer.
-const SETTLE_BEFORE_HEALTH: Duration = Duration::from_secs(1);
-const SETTLE: Duration = Duration::from_millis(200);
-/// The wait between two health checks.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What has changed since the service loaded its configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Change {
     Files,
-    /// A unit file, which needs a daemon-reload and a restart.
+    /// A file that systemd reads, which needs a daemon-reload and a restart.
     Unit,
 }
 
@@ -36,6 +31,11 @@ pub enum Failure {
     /// It is not running after this step; with its log.
     Died(Step, Vec<String>),
     Health(Failed),
+    /// It has ended while it was checked; with its log.
+    Down(Vec<String>),
+    /// It keeps ending, and its manager has restarted it this often; with its log.
+    Restarts(u64, Vec<String>),
+    Blocked(Step, Obstacle),
 }
 
 impl Failure {
@@ -43,7 +43,7 @@ impl Failure {
     pub fn blames_files(&self) -> bool {
         !matches!(
             self,
-            Failure::NotInstalled | Failure::Step(Step::Enable | Step::Disable | Step::Stop, _)
+            Failure::NotInstalled | Failure::Blocked(..) | Failure::Step(Step::Enable | Step::Disable | Step::Stop, _)
         )
     }
 
@@ -56,13 +56,28 @@ impl Failure {
             Failure::Step(step, failed) => format!("{} failed ({})", step.verb(), failed.exit),
             Failure::Died(step, _) => format!("not running after the {}", step.verb()),
             Failure::Health(failed) => format!("health check failed ({})", failed.exit),
+            Failure::Down(_) => "it has ended while it was checked".into(),
+            Failure::Restarts(count, _) => format!("it does not stay running ({})", restarted(*count)),
+            Failure::Blocked(step, obstacle) => {
+                let why = match obstacle {
+                    Obstacle::Masked => "the unit is masked; run 'systemctl unmask', or set state=stopped",
+                    Obstacle::RefusesStart => "the unit has RefuseManualStart=yes; name the unit that starts it",
+                    Obstacle::RefusesStop if *step == Step::Restart => {
+                        "the unit has RefuseManualStop=yes; the changed files stay, and take effect when it is \
+                         restarted by its own means or the host is rebooted"
+                    }
+                    Obstacle::RefusesStop => "the unit has RefuseManualStop=yes; stop it by its own means",
+                    Obstacle::Condition => "a condition of the unit is not met; see 'systemctl status'",
+                };
+                format!("cannot {} it: {why}", step.verb())
+            }
         }
     }
 
     pub fn output(&self) -> &[String] {
         match self {
-            Failure::NotInstalled => &[],
-            Failure::Died(_, log) => log,
+            Failure::NotInstalled | Failure::Blocked(..) => &[],
+            Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) => log,
             Failure::Status(failed)
             | Failure::Validate(failed)
             | Failure::Step(_, failed)
@@ -77,10 +92,19 @@ impl fmt::Display for Failure {
     }
 }
 
-/// systemd where it runs, by the test of sd_booted(3); otherwise the start script.
+/// What an activation has found, besides its steps.
+#[derive(Debug, Default)]
+pub struct Activated {
+    /// The health checks have run.
+    pub is_healthy: bool,
+    /// The service is running now, but has ended by itself since the last run.
+    pub warning: Option<String>,
+}
+
+/// systemd where it runs; otherwise the start script.
 pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
-    if paths.at("/run/systemd/system").is_dir() {
-        Box::new(Systemd::new(spec))
+    if systemd::is_booted(paths) {
+        Box::new(Systemd::new(spec, paths))
     } else {
         Box::new(Script::new(spec, paths))
     }
@@ -88,25 +112,41 @@ pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
 
 /// The steps from a status to the spec. A service is enabled last, so that one that fails does not start at boot.
 pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
+    let load = match change {
+        Some(Change::Files) if status.running && status.can_reload && !spec.restart && !status.is_outdated => {
+            Some(Step::Reload)
+        }
+        None if !status.is_outdated => None,
+        _ => Some(Step::Restart),
+    };
     // The cluster decides where the unit of a package runs.
-    let (running, enabled) = if status.is_clustered {
-        (status.running, status.enabled == Some(true))
-    } else {
-        (spec.running, spec.enabled)
+    if status.is_clustered {
+        return load.filter(|_| status.running && !status.stopped).into_iter().collect();
+    }
+    let now = match (spec.running, status.running, status.stopped) {
+        (false, _, true) => None,
+        (false, _, false) => Some(Step::Stop),
+        (true, true, false) => load,
+        // A oneshot that has succeeded.
+        (true, true, true) => load.and(Some(Step::Start)),
+        (true, false, true) => Some(Step::Start),
+        (true, false, false) => load.or(Some(Step::Start)),
     };
-    let now = match (status.running, running, change) {
-        (false, true, _) => Some(Step::Start),
-        (true, false, _) => Some(Step::Stop),
-        (true, true, Some(Change::Files)) if status.can_reload && !spec.restart => Some(Step::Reload),
-        (true, true, Some(_)) => Some(Step::Restart),
-        (true, true, None) | (false, false, _) => None,
-    };
-    let at_boot = match (status.enabled, enabled) {
+    let at_boot = match (status.enabled, spec.enabled) {
         (Some(false), true) => Some(Step::Enable),
         (Some(true), false) => Some(Step::Disable),
         _ => None,
     };
     now.into_iter().chain(at_boot).collect()
+}
+
+/// The failure that the status alone foretells for these steps.
+pub fn predict(spec: &Spec, manager: &dyn Manager, status: Status, steps: &[Step]) -> Option<Failure> {
+    let blocked = |step: &Step| Some(Failure::Blocked(*step, manager.obstacle(*step)?));
+    let is_left_running = spec.running && !steps.iter().any(|step| step.loads());
+    let restarts = status.restarts.filter(|restarts| is_left_running && restarts.is_loop());
+    let looping = restarts.map(|restarts| Failure::Restarts(restarts.count, Vec::new()));
+    steps.iter().find_map(blocked).or(looping)
 }
 
 /// `begin` is called with the status before the first step; `done` gets the steps that succeeded.
@@ -116,7 +156,7 @@ pub fn activate(
     (change, has_new_files): (Option<Change>, bool),
     begin: &mut dyn FnMut(Status),
     done: &mut Vec<Step>,
-) -> Result<(), Failure> {
+) -> Result<Activated, Failure> {
     let mut manager = manager_of(spec, paths);
     let mut status = manager.status().map_err(Failure::Status)?;
     if change == Some(Change::Unit) || status.is_stale && !plan(spec, status, change).is_empty() {
@@ -125,7 +165,7 @@ pub fn activate(
     }
     if !status.installed {
         // Its unit file was removed, or reverted.
-        if status.running && (change == Some(Change::Unit) || !spec.running) {
+        if !status.stopped && (change == Some(Change::Unit) || !spec.running) {
             begin(status);
             manager
                 .perform(Step::Stop)
@@ -135,7 +175,7 @@ pub fn activate(
         return if spec.running {
             Err(Failure::NotInstalled)
         } else {
-            Ok(())
+            Ok(Activated::default())
         };
     }
     let steps = plan(spec, status, change);
@@ -151,88 +191,140 @@ pub fn activate(
     if !steps.is_empty() {
         begin(status);
     }
-    for step in steps {
-        if let Err(mut failed) = manager.perform(step) {
-            // systemctl itself only refers to the journal.
-            let log = manager.log();
-            if !log.is_empty() {
-                failed.output = log;
-            }
-            return Err(Failure::Step(step, failed));
+    let has_new_unit = has_new_files && change == Some(Change::Unit);
+    for &step in &steps {
+        match manager.obstacle(step) {
+            // An empty unit file masks its unit: that is a bad change, and the step shows it.
+            Some(Obstacle::Masked) if has_new_unit && !status.stopped => {}
+            Some(obstacle) => return Err(blocked(manager.as_mut(), step, obstacle, status)),
+            None => {}
         }
+        let result = perform(spec, manager.as_mut(), step, status);
         if step.loads() {
-            verify(spec, manager.as_mut(), step)?;
+            remember(
+                manager.as_mut(),
+                result.as_ref().map_or(Finding::Failed, |()| Finding::Loaded),
+            );
         }
+        result?;
         done.push(step);
     }
-    Ok(())
+    let has_loaded = steps.iter().any(|step| step.loads());
+    let is_left_running = !has_loaded && spec.running && status.running;
+    if is_left_running {
+        verify::running(spec, manager.as_mut(), status)?;
+        remember(manager.as_mut(), Finding::Running);
+    } else if !has_loaded {
+        remember(manager.as_mut(), Finding::Stopped);
+    }
+    let is_healthy = has_loaded || is_left_running;
+    Ok(Activated {
+        is_healthy,
+        warning: warning(status).filter(|_| is_healthy && change.is_none()),
+    })
 }
 
-/// Waits until the service is running and healthy. It has its whole health timeout, unless its manager has given it up.
-fn verify(spec: &Spec, manager: &mut dyn Manager, step: Step) -> Result<(), Failure> {
-    let default = if spec.health.is_empty() {
-        SETTLE
-    } else {
-        SETTLE_BEFORE_HEALTH
-    };
-    std::thread::sleep(spec.settle.unwrap_or(default));
-    let deadline = Instant::now() + spec.health_timeout;
-    let mut was_down = false;
-    loop {
-        // The last probe begins at the deadline, also after one that hung until then.
-        let left = deadline.saturating_duration_since(Instant::now());
-        match probe(spec, manager) {
-            // A service that keeps crashing and being restarted is up for moments.
-            Ok(()) if std::mem::take(&mut was_down) => std::thread::sleep(HEALTH_INTERVAL),
-            Ok(()) => return Ok(()),
-            Err(failure) if left.is_zero() || manager.has_failed() => return Err(failure.after(step, manager)),
-            Err(failure) => {
-                was_down = matches!(failure, Unhealthy::Down);
-                std::thread::sleep(HEALTH_INTERVAL.min(left));
-            }
+/// Without the record the next run observes the service for longer, or runs a oneshot again. An agent that is not root cannot
+/// write it.
+fn remember(manager: &mut dyn Manager, finding: Finding) {
+    let _ = manager.remember(finding);
+}
+
+/// A service that keeps running with old files is remembered until something else restarts it.
+fn blocked(manager: &mut dyn Manager, step: Step, obstacle: Obstacle, status: Status) -> Failure {
+    if step.loads()
+        && step != Step::Start
+        && !status.stopped
+        && let Err(error) = manager.remember(Finding::Outdated)
+    {
+        let (exit, output) = (
+            Exit::NotStarted(format!("cannot record the pending restart: {error}")),
+            Vec::new(),
+        );
+        return Failure::Step(step, Failed { exit, output });
+    }
+    Failure::Blocked(step, obstacle)
+}
+
+fn perform(spec: &Spec, manager: &mut dyn Manager, step: Step, before: Status) -> Result<(), Failure> {
+    if let Err(mut failed) = manager.perform(step) {
+        // systemctl itself only refers to the journal.
+        let log = manager.log();
+        if !log.is_empty() {
+            failed.output = log;
+        }
+        return Err(Failure::Step(step, failed));
+    }
+    if !step.loads() {
+        return Ok(());
+    }
+    match verify::after_step(spec, manager, step, before) {
+        Err(Failure::Died(..)) if before.stopped && manager.is_skipped() => {
+            Err(Failure::Blocked(step, Obstacle::Condition))
+        }
+        result => result,
+    }
+}
+
+fn warning(before: Status) -> Option<String> {
+    let restarts = before.restarts.filter(|restarts| restarts.interval.is_some());
+    let lifetime = before.last_lifetime;
+    match (
+        restarts,
+        lifetime.filter(|lifetime| before.has_crashed && *lifetime <= SHORT_LIFETIME),
+    ) {
+        (_, Some(lifetime)) => Some(format!("it had ended {} s after its last start", lifetime.as_secs())),
+        (Some(restarts), None) => Some(format!(
+            "it has ended since an earlier run ({})",
+            restarted(restarts.count)
+        )),
+        (None, None) => None,
+    }
+}
+
+fn restarted(count: u64) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} automatic restart{plural}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_leads_from_every_state_to_the_wanted_one() {
+        use Step::{Reload, Restart, Start, Stop};
+        let spec: Spec = serde_json::from_str(
+            r#"{"name":"a","running":true,"enabled":true,"watch":[],"validate":[],"health":[],"restart":false,
+                "timeout":{"secs":1,"nanos":0},"health_timeout":{"secs":1,"nanos":0},"settle":null,"optional":false}"#,
+        )
+        .unwrap();
+        let to_stop = Spec {
+            running: false,
+            ..spec.clone()
+        };
+        // The steps to run it, to run it with changed files, and to stop it.
+        for (running, stopped, is_clustered, expected) in [
+            (true, false, false, [None, Some(Reload), Some(Stop)]),
+            (false, true, false, [Some(Start), Some(Start), None]),
+            (false, false, false, [Some(Start), Some(Restart), Some(Stop)]),
+            (true, true, false, [None, Some(Start), None]),
+            (true, false, true, [None, Some(Reload), None]),
+            (false, true, true, [None; 3]),
+            (false, false, true, [None; 3]),
+        ] {
+            let enabled = is_clustered.then_some(false);
+            let status = Status {
+                running,
+                stopped,
+                is_clustered,
+                enabled,
+                can_reload: true,
+                ..Status::default()
+            };
+            let cases = [(&spec, None), (&spec, Some(Change::Files)), (&to_stop, None)];
+            let steps = cases.map(|(spec, change)| plan(spec, status, change));
+            assert_eq!(steps, expected.map(Vec::from_iter), "{status:?}");
         }
     }
-}
-
-/// Checks that a service that has loaded its files is still running and healthy. Changes nothing. A service that is down fails
-/// at once; a failing health check is repeated within the health timeout.
-pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
-    let mut manager = manager_of(spec, paths);
-    let deadline = Instant::now() + spec.health_timeout;
-    loop {
-        match probe(spec, manager.as_mut()) {
-            Err(Unhealthy::Check(_)) if Instant::now() + HEALTH_INTERVAL < deadline => {
-                std::thread::sleep(HEALTH_INTERVAL);
-            }
-            result => return result.map_err(|failure| failure.after(Step::Reload, manager.as_ref())),
-        }
-    }
-}
-
-/// The result of one probe. Unlike a [`Failure`] it has no log, which is slow to get.
-enum Unhealthy {
-    Down,
-    Status(Failed),
-    Check(Failed),
-}
-
-impl Unhealthy {
-    fn after(self, step: Step, manager: &dyn Manager) -> Failure {
-        match self {
-            Unhealthy::Down => Failure::Died(step, manager.log()),
-            Unhealthy::Status(failed) => Failure::Status(failed),
-            Unhealthy::Check(failed) => Failure::Health(failed),
-        }
-    }
-}
-
-/// The status is asked last, because the service may die during a health check.
-fn probe(spec: &Spec, manager: &mut dyn Manager) -> Result<(), Unhealthy> {
-    let timeout = spec.health_timeout.max(Duration::from_secs(1));
-    let mut commands = spec.health.iter();
-    let health = commands.try_for_each(|command| check::shell(command.as_str(), timeout).map(drop));
-    if !manager.status().map_err(Unhealthy::Status)?.running {
-        return Err(Unhealthy::Down);
-    }
-    health.map_err(Unhealthy::Check)
 }

@@ -1,21 +1,59 @@
 //! The interface of systemd and of start scripts.
 
+use std::io;
+use std::time::Duration;
+
+use super::history::Restarts;
 use crate::check::Failed;
 use crate::event::ChangeKind;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub installed: bool,
+    /// All that belongs to it is running. A oneshot counts as running once it has succeeded.
     pub running: bool,
+    /// Nothing of it is running or about to. A service that is starting, crashing or partly dead is neither this nor running.
+    pub stopped: bool,
     /// `None`: the service can be neither enabled nor disabled, as a static unit.
     pub enabled: Option<bool>,
     pub can_reload: bool,
     /// A unit file differs from what systemd has loaded.
     pub is_stale: bool,
+    /// It runs with old files, because an earlier run could not restart it.
+    pub is_outdated: bool,
     /// The status is that of a socket, which starts the service on demand.
     pub is_on_demand: bool,
     /// It belongs to a cluster package, which alone starts and stops it.
     pub is_clustered: bool,
+    /// Rises with each automatic restart.
+    pub restart_counter: u64,
+    /// The automatic restarts since a run last started it or found it stable.
+    pub restarts: Option<Restarts>,
+    /// How long a daemon that is not running now had run.
+    pub last_lifetime: Option<Duration>,
+    /// A daemon has ended with a failure, or waits for its automatic restart.
+    pub has_crashed: bool,
+}
+
+/// Why a step cannot succeed, whatever the watched files contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Obstacle {
+    Masked,
+    RefusesStart,
+    RefusesStop,
+    Condition,
+}
+
+/// How a run has left a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// It has just loaded its files.
+    Loaded,
+    Running,
+    Stopped,
+    /// It needs a restart, which is not possible.
+    Outdated,
+    Failed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -69,6 +107,21 @@ pub trait Manager {
     /// Whether the last [`Manager::status`] found that the service has ended and is not started again.
     fn has_failed(&self) -> bool {
         false
+    }
+
+    /// Whether the last [`Manager::status`] found that a condition of the unit has prevented its start.
+    fn is_skipped(&self) -> bool {
+        false
+    }
+
+    /// By the last [`Manager::status`].
+    fn obstacle(&self, _step: Step) -> Option<Obstacle> {
+        None
+    }
+
+    /// Records the last [`Manager::status`] for later runs.
+    fn remember(&mut self, _finding: Finding) -> io::Result<()> {
+        Ok(())
     }
 
     /// Reads changed unit files.

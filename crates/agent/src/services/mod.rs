@@ -5,23 +5,33 @@
 //! |---|---|
 //! | `spec` | what the rules ask of one service: [`Spec`] |
 //! | `manager`, `systemd`, `script` | the state of a service, and the steps that change it |
-//! | `activate` | validate, start or reload, health check: [`activate()`] |
+//! | `unit`, `family` | the kinds and states of systemd's units; the units behind one name |
+//! | `sources` | the files that systemd reads for a service |
+//! | `history` | what earlier runs since the boot have seen: restart counters, a refused restart |
+//! | `activate` | validate, then start, stop or reload: [`activate()`] |
+//! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
 //! | `rejection` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
 mod activate;
 mod checks;
+mod family;
+mod history;
 mod manager;
 mod rejection;
 mod script;
+mod sources;
 mod spec;
 mod systemd;
+mod unit;
+mod verify;
 mod watch;
 
-pub use activate::{Change, Failure, activate, check_health, manager_of, plan};
+pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predict};
 pub use checks::{AcceptedChecks, Passed};
 pub use manager::{Status, Step};
 pub use rejection::{Intent, PromiseId};
-pub use spec::{Spec, key_of_name};
+pub use spec::{PathRules, Spec, key_of_name};
+pub use verify::check_health;
 pub use watch::{Attempt, Watch, Watches, dismiss_rejections};

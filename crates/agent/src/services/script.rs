@@ -66,7 +66,10 @@ impl Script {
 impl Manager for Script {
     fn status(&mut self) -> Result<Status, Failed> {
         let Some((name, script)) = &self.script else {
-            return Ok(Status::default());
+            return Ok(Status {
+                stopped: true,
+                ..Status::default()
+            });
         };
         let running = match self.call(script, &["status"]) {
             Ok(()) => true,
@@ -79,6 +82,7 @@ impl Manager for Script {
         Ok(Status {
             installed: true,
             running,
+            stopped: !running,
             enabled: self.is_enabled(name),
             can_reload: true,
             ..Status::default()
@@ -108,6 +112,19 @@ impl Manager for Script {
 
 /// `reload` is optional. Many scripts print their usage and exit with 1 or 2 instead of 3.
 fn is_unimplemented(failed: &Failed) -> bool {
-    let is_usage = |line: &String| line.to_ascii_lowercase().contains("usage:");
-    failed.exit == Exit::Status(3) || failed.output.iter().any(is_usage)
+    failed.exit == Exit::Status(3) || prints_usage(failed)
+}
+
+fn prints_usage(failed: &Failed) -> bool {
+    let mut lines = failed.output.iter();
+    lines.any(|line| line.to_ascii_lowercase().contains("usage:"))
+}
+
+/// Whether the script of a generated unit has the action `status`, and says that its daemon is not running.
+pub fn reports_dead(script: &Path, timeout: Duration) -> bool {
+    // Otherwise the function libraries of the distributions pass the action on to systemctl.
+    let direct: [&[u8]; 3] = [b"env", b"SYSTEMCTL_SKIP_REDIRECT=1", b"_SYSTEMCTL_SKIP_REDIRECT=1"];
+    let words = [&direct[..], &[script.as_os_str().as_bytes(), b"status"]].concat();
+    check::program(&words, timeout)
+        .is_err_and(|failed| matches!(failed.exit, Exit::Status(1..=3)) && !prints_usage(&failed))
 }

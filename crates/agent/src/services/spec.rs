@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::sources::Sources;
 use crate::undo::Scope;
 use dsau_base::sys::Paths;
 
@@ -30,8 +31,11 @@ pub struct Spec {
     pub watch: Vec<PathBuf>,
     pub validate: Vec<String>,
     pub health: Vec<String>,
-    /// `onchange=restart`
+    /// One of its rules has `onchange=restart`.
     pub restart: bool,
+    /// Not stored: a withdrawal restarts the service if any rule does.
+    #[serde(skip)]
+    pub onchange: PathRules,
     /// The limit of the validator and of each call of the service manager.
     pub timeout: Duration,
     pub health_timeout: Duration,
@@ -39,6 +43,18 @@ pub struct Spec {
     pub settle: Option<Duration>,
     /// A service that is not installed is skipped.
     pub optional: bool,
+}
+
+/// The watched paths of the rules that have an `onchange`, by its value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PathRules {
+    pub reload: Vec<PathBuf>,
+    pub restart: Vec<PathBuf>,
+}
+
+fn has_any(tops: impl IntoIterator<Item = PathBuf>, changed: &BTreeSet<PathBuf>) -> bool {
+    let scope = Scope::below(tops);
+    changed.iter().any(|path| scope.contains(path))
 }
 
 /// The name under which the state of a service is kept; the same for all its names. `None` for an invalid name.
@@ -89,32 +105,31 @@ impl Spec {
         self.names().into_iter().map(socket).collect()
     }
 
-    /// Its unit files and their drop-in directories, which are always watched.
-    fn unit_files(&self, paths: &Paths) -> Vec<PathBuf> {
-        let mut units = self.units();
-        let template = |unit: &String| Some(format!("{}@.{}", unit.split_once('@')?.0, unit.rsplit_once('.')?.1));
-        units.extend(self.units().iter().filter_map(template));
-        let mut files = Vec::new();
-        for dir in ["/etc", "/usr/local/lib", "/usr/lib", "/lib"] {
-            let dir = paths.at(&format!("{dir}/systemd/system"));
-            files.extend(
-                units
-                    .iter()
-                    .flat_map(|unit| [dir.join(unit), dir.join(format!("{unit}.d"))]),
-            );
-        }
-        files
-    }
-
+    /// Whether a changed file is one that systemd reads for it: a unit file, a drop-in or an environment file.
     pub fn has_unit_file(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
         !changed.is_empty() && {
-            let units = Scope::below(self.unit_files(paths));
-            changed.iter().any(|path| units.contains(path))
+            let Sources { units, environment } = Sources::of(self, paths);
+            has_any(units.into_iter().chain(environment), changed)
         }
+    }
+
+    /// Whether a changed file is one that a daemon-reload reads.
+    pub fn needs_daemon_reload(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
+        has_any(Sources::of(self, paths).units, changed)
+    }
+
+    /// Whether `onchange=restart` applies to one of the changed files.
+    pub fn restarts_for(&self, changed: &BTreeSet<PathBuf>) -> bool {
+        let [reload, restart] = [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(tops.clone()));
+        self.restart
+            && changed
+                .iter()
+                .any(|path| !reload.contains(path) || restart.contains(path))
     }
 
     pub fn scope(&self, paths: &Paths) -> Scope {
-        Scope::below(self.watch.iter().cloned().chain(self.unit_files(paths)))
+        let Sources { units, environment } = Sources::of(self, paths);
+        Scope::below(self.watch.iter().cloned().chain(units).chain(environment))
     }
 
     /// Adds a later rule for the same service. Its state wins; paths and checks add up.
@@ -126,6 +141,8 @@ impl Spec {
             own.extend(more);
         }
         self.restart |= later.restart;
+        self.onchange.reload.extend(later.onchange.reload);
+        self.onchange.restart.extend(later.onchange.restart);
         self.optional &= later.optional;
         self.timeout = self.timeout.max(later.timeout);
         self.health_timeout = self.health_timeout.max(later.health_timeout);

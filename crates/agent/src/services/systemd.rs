@@ -1,213 +1,358 @@
 //! A service under systemd, through systemctl(1).
 
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use super::manager::{Manager, Status, Step};
+use super::family::{self, Family};
+use super::history::{Counter, History, Restarts, monotonic_now};
+use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::spec::Spec;
-use crate::check::{self, Failed};
+use super::unit::{Kind, State, Unit};
+use crate::check::{self, Exit, Failed};
+use dsau_base::sys::Paths;
 
-const PROPERTIES: &str =
-    "--property=Id,LoadState,ActiveState,UnitFileState,CanReload,NeedDaemonReload,RuntimeDirectory,DropInPaths";
+/// The wait between two looks at the jobs of a group.
+const JOB_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Systemd {
     candidates: Vec<String>,
-    is_sshd: bool,
+    key: String,
     timeout: Duration,
     /// Seconds since the epoch, with a fraction.
     since: String,
-    service: Unit,
-    socket: Option<Unit>,
-    has_new_units: bool,
+    family: Family,
+    history: History,
+    history_dir: PathBuf,
+    /// The socket as it was before the unit files were read again; `None` if they were not.
+    before_reload: Option<Unit>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Unit {
-    id: String,
-    load_state: String,
-    active_state: String,
-    file_state: String,
-    can_reload: bool,
-    is_stale: bool,
-    is_clustered: bool,
-    /// Below /run, separated by spaces.
-    runtime_dirs: String,
+/// The test of sd_booted(3).
+pub fn is_booted(paths: &Paths) -> bool {
+    paths.at("/run/systemd/system").is_dir()
 }
 
-impl Unit {
-    fn exists(&self) -> bool {
-        !matches!(self.load_state.as_str(), "" | "not-found")
-    }
-
-    fn is_active(&self) -> bool {
-        matches!(self.active_state.as_str(), "active" | "reloading" | "refreshing")
-    }
-
-    fn is_enabled(&self) -> bool {
-        self.file_state == "enabled"
-    }
-}
-
-/// The output of `systemctl show`. Each unit has the same properties, so one that is repeated begins the next unit.
-fn parse(lines: &[String]) -> Vec<Unit> {
-    let (mut units, mut seen) = (vec![Unit::default()], Vec::new());
-    for (name, value) in lines.iter().filter_map(|line| line.split_once('=')) {
-        if seen.contains(&name) {
-            seen.clear();
-            units.push(Unit::default());
-        }
-        seen.push(name);
-        let Some(unit) = units.last_mut() else { break };
-        match name {
-            "Id" => unit.id = value.into(),
-            "LoadState" => unit.load_state = value.into(),
-            "ActiveState" => unit.active_state = value.into(),
-            "UnitFileState" => unit.file_state = value.into(),
-            "CanReload" => unit.can_reload = value == "yes",
-            "NeedDaemonReload" => unit.is_stale = value == "yes",
-            "DropInPaths" => unit.is_clustered = value.contains(dsau_base::sys::PACKAGE_DROP_IN),
-            "RuntimeDirectory" => unit.runtime_dirs = value.into(),
-            _ => {}
-        }
-    }
-    units
+fn ids<'u>(units: impl IntoIterator<Item = &'u Unit>) -> Vec<&'u str> {
+    units.into_iter().map(Unit::id).filter(|id| !id.is_empty()).collect()
 }
 
 impl Systemd {
-    pub fn new(spec: &Spec) -> Systemd {
-        let now = jiff::Timestamp::now();
+    pub fn new(spec: &Spec, paths: &Paths) -> Systemd {
+        let (now, history_dir) = (jiff::Timestamp::now(), History::dir(paths));
         Systemd {
             candidates: spec.units(),
-            is_sshd: spec.key() == "sshd",
+            key: spec.key().into(),
             timeout: spec.timeout,
             since: format!("@{}.{:06}", now.as_second(), now.subsec_microsecond()),
-            service: Unit::default(),
-            socket: None,
-            has_new_units: false,
+            family: Family::default(),
+            history: History::read(&history_dir, spec.key()),
+            history_dir,
+            before_reload: None,
         }
     }
 
-    fn systemctl(&self, verb: &str, arguments: &[&str]) -> Result<Vec<String>, Failed> {
-        let words = [&["systemctl", "--no-ask-password", "--no-pager", verb], arguments].concat();
-        check::program(&words, self.timeout)
+    fn is_sshd(&self) -> bool {
+        self.key == "sshd"
     }
 
-    /// The socket, if it starts the service on demand. A service that is enabled itself is expected to run.
-    fn activating_socket(&self) -> Option<&Unit> {
-        let is_used = |socket: &&Unit| socket.is_enabled() || socket.active_state != "inactive";
-        self.socket
-            .as_ref()
-            .filter(is_used)
-            .filter(|_| !self.service.is_enabled())
+    /// Does nothing without units.
+    fn systemctl<'u>(&self, verb: &str, units: impl IntoIterator<Item = &'u Unit>) -> Result<(), Failed> {
+        match ids(units).as_slice() {
+            [] => Ok(()),
+            units => family::systemctl(verb, units, self.timeout).map(drop),
+        }
+    }
+
+    fn daemon_reload(&self) -> Result<(), Failed> {
+        family::systemctl("daemon-reload", &[], self.timeout).map(drop)
     }
 
     /// Starts or restarts a unit, also one that has reached its start limit.
     fn start(&self, verb: &str, unit: &Unit) -> Result<(), Failed> {
         // Fails for a unit that is not loaded, which has no limit to reset.
-        let _ = self.systemctl("reset-failed", &[&unit.id]);
-        self.systemctl(verb, &[&unit.id]).map(drop)
+        let _ = self.systemctl("reset-failed", [unit]);
+        // A start does nothing for a defunct unit, and may sit out the delay of an automatic restart.
+        let needs_restart = matches!(unit.state(), State::Defunct | State::Restarting);
+        self.systemctl(if needs_restart { "restart" } else { verb }, [unit])
     }
 
-    fn restart_on_demand(&self, socket: &Unit) -> Result<(), Failed> {
-        if self.is_sshd {
-            // Ubuntu generates the addresses of the socket from sshd_config.
-            self.systemctl("daemon-reload", &[])?;
+    /// The parts of a group that have to run.
+    fn needed_parts(&self) -> impl Iterator<Item = &Unit> {
+        let parts = self.family.parts.iter();
+        parts.filter(|part| self.family.needs(part) || self.history.parts.contains(part.id()))
+    }
+
+    /// The units whose processes are the service.
+    fn workers(&self) -> impl Iterator<Item = &Unit> {
+        std::iter::once(&self.family.main).chain(self.needed_parts())
+    }
+
+    fn invocation(&self) -> &str {
+        self.family.main.text("InvocationID")
+    }
+
+    fn is_running(&self) -> bool {
+        let (main, leader) = (&self.family.main, self.family.leader());
+        if self.family.activating_socket().is_some() {
+            return leader.is_active() && !matches!(main.state(), State::Failed | State::Restarting | State::Defunct);
         }
-        if self.service.is_clustered && self.service.is_active() {
-            // The cluster would take a pause between stop and start for a failure.
-            let units = [socket.id.as_str(), &self.service.id];
-            return self
-                .systemctl("restart", &units[usize::from(!self.has_new_units)..])
-                .map(drop);
-        }
-        if self.is_sshd || self.has_new_units {
-            // systemd refuses to start a socket whose service is running.
-            if self.service.is_active() {
-                self.systemctl("stop", &[&self.service.id])?;
+        match (main.kind(), main.state()) {
+            (Kind::Oneshot, State::Starting) => true,
+            (Kind::Oneshot, State::Inactive) => {
+                !main.is_skipped() && self.history.has_run.unwrap_or_else(|| main.has_exited())
             }
+            _ => self.workers().all(Unit::is_active) && !self.has_lost_part(),
+        }
+    }
+
+    /// systemd unloads an instance that has ended without a failure, and then no longer lists it as a part.
+    fn has_lost_part(&self) -> bool {
+        self.lost_parts().next().is_some()
+    }
+
+    fn lost_parts(&self) -> impl Iterator<Item = &str> {
+        let is_lost = |id: &&str| self.family.parts.iter().all(|part| part.id() != *id);
+        self.history.parts.iter().map(String::as_str).filter(is_lost)
+    }
+
+    fn is_enabled(&self) -> Option<bool> {
+        let unit = self.family.leader();
+        match unit.text("UnitFileState") {
+            "enabled" => Some(true),
+            "disabled" | "enabled-runtime" | "linked" | "linked-runtime" | "masked" | "masked-runtime" => Some(false),
+            // A start script: systemctl asks the SysV tools.
+            "generated" => match family::systemctl("is-enabled", &[unit.id()], self.timeout) {
+                Ok(lines) => lines.iter().any(|line| line == "enabled").then_some(true),
+                Err(failed) => failed.output.iter().any(|line| line == "disabled").then_some(false),
+            },
+            _ => None,
+        }
+    }
+
+    fn load_on_demand(&self, step: Step, socket: &Unit) -> Result<(), Failed> {
+        let service = &self.family.main;
+        let has_new_units = self.before_reload.is_some();
+        if self.is_sshd() && step == Step::Restart {
+            // Ubuntu generates the addresses of the socket from sshd_config.
+            self.daemon_reload()?;
+        }
+        if service.is_clustered() && service.is_active() {
+            // The cluster would take a pause between stop and start for a failure.
+            return self.systemctl("restart", has_new_units.then_some(socket).into_iter().chain([service]));
+        }
+        if !socket.is_active() || step == Step::Restart && (self.is_sshd() || has_new_units) {
+            // systemd refuses to start a socket whose service is running.
+            self.systemctl("stop", Some(service).filter(|service| !service.is_stopped()))?;
             self.start("restart", socket)?;
         }
-        if self.service.is_active() {
-            self.start("restart", &self.service)
+        // Only a start shows whether a service that has failed works again.
+        if service.state() == State::Inactive || service.id().is_empty() {
+            return Ok(());
+        }
+        self.start("restart", service)
+    }
+
+    /// Restarts a socket, timer or path, and the daemon that it has started. A job in progress is left to finish.
+    fn restart_trigger(&self) -> Result<(), Failed> {
+        let (trigger, triggered) = (&self.family.main, self.family.triggered.iter());
+        let daemons: Vec<&Unit> = triggered
+            .filter(|unit| unit.is_daemon() && !unit.is_stopped())
+            .collect();
+        let _ = self.systemctl("reset-failed", [trigger]);
+        // In one transaction, systemd stops the daemon before its socket, and starts it afterwards.
+        self.systemctl("restart", std::iter::once(trigger).chain(daemons))
+    }
+
+    /// Starts or restarts a service, its socket if that has changed, and its parts.
+    fn load(&mut self, step: Step) -> Result<(), Failed> {
+        let main = &self.family.main;
+        let has_changed = |socket: &&Unit| {
+            let differs = |old: &Unit| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen");
+            socket.is_active() && self.before_reload.as_ref().is_some_and(differs)
+        };
+        if let Some(socket) = self.family.socket.as_ref().filter(has_changed) {
+            let _ = self.systemctl("reset-failed", [main]);
+            self.systemctl("restart", [socket, main])?;
         } else {
-            Ok(())
+            let _ = self.systemctl("reset-failed", self.needed_parts());
+            self.start(step.verb(), main)?;
+        }
+        if main.kind() == Kind::Oneshot {
+            self.history.has_run = Some(true);
+        }
+        if self.history.parts.is_empty() {
+            return Ok(());
+        }
+        // A group that is active already does not start its parts.
+        self.status()?;
+        for part in self.needed_parts().filter(|part| !part.is_active()) {
+            self.start("start", part)?;
+        }
+        for part in self.lost_parts() {
+            family::systemctl("start", &[part], self.timeout)?;
+        }
+        self.await_parts()
+    }
+
+    /// systemctl does not wait for the jobs that a group passes on to its parts.
+    fn await_parts(&mut self) -> Result<(), Failed> {
+        let deadline = Instant::now() + self.timeout;
+        while !self.family.parts.is_empty() {
+            self.status()?;
+            let Some(part) = self.family.parts.iter().find(|part| part.has_job()) else {
+                break;
+            };
+            if Instant::now() > deadline {
+                return Err(Failed {
+                    exit: Exit::Timeout(self.timeout.as_secs()),
+                    output: vec![format!("{} has not finished", part.id())],
+                });
+            }
+            std::thread::sleep(JOB_INTERVAL);
+        }
+        Ok(())
+    }
+
+    fn reload(&mut self) -> Result<(), Failed> {
+        self.systemctl("reload", [&self.family.main])?;
+        self.await_parts()?;
+        let has_failed = |part: &&Unit| part.is_active() && !matches!(part.text("ReloadResult"), "" | "success");
+        match self.needed_parts().find(has_failed) {
+            Some(part) => Err(Failed {
+                exit: Exit::Status(1),
+                output: vec![format!("the reload of {} failed", part.id())],
+            }),
+            None => Ok(()),
         }
     }
 }
 
 impl Manager for Systemd {
     fn status(&mut self) -> Result<Status, Failed> {
-        let mut arguments = vec!["--all", PROPERTIES];
-        arguments.extend(self.candidates.iter().map(String::as_str));
-        let units = parse(&self.systemctl("show", &arguments)?);
-        let is_alone = self.candidates.len() == 1;
-        let mut found = units.iter().filter(|unit| unit.exists() || unit.is_active());
-        let service = found.clone().find(|unit| is_alone || !unit.id.ends_with(".socket"));
-        self.service = service.cloned().unwrap_or_default();
-        self.socket = found.find(|unit| !is_alone && unit.id.ends_with(".socket")).cloned();
-        let unit = self.activating_socket().unwrap_or(&self.service);
-        let enabled = match unit.file_state.as_str() {
-            "enabled" => Some(true),
-            "disabled" | "enabled-runtime" | "linked" | "masked" => Some(false),
-            // A start script: systemctl asks the SysV tools.
-            "generated" => match self.systemctl("is-enabled", &[&unit.id]) {
-                Ok(lines) => lines.iter().any(|line| line == "enabled").then_some(true),
-                Err(failed) => failed.output.iter().any(|line| line == "disabled").then_some(false),
-            },
-            _ => None,
-        };
-        let has_socket = self.socket.as_ref().is_some_and(Unit::is_active);
+        self.family = Family::load(&self.candidates, self.timeout)?;
+        self.family.ask_scripts(self.timeout);
+        let (family, main, now) = (&self.family, &self.family.main, monotonic_now());
+        let has_socket = family.socket.as_ref().is_some_and(Unit::is_active);
+        let daemons = || self.workers().filter(|unit| unit.is_daemon());
+        let restarts = daemons().filter(|unit| unit.is_active());
+        let restarts = restarts.filter_map(|unit| self.history.restarts_of(unit, now));
         Ok(Status {
-            installed: unit.exists(),
-            running: unit.is_active(),
-            enabled,
+            installed: family.leader().exists(),
+            running: self.is_running(),
+            stopped: family.stoppable().all(Unit::is_stopped),
+            enabled: self.is_enabled(),
             // On SIGHUP, sshd loses a socket that it got from systemd, and exits.
-            can_reload: self.service.can_reload && self.service.is_active() && !(self.is_sshd && has_socket),
-            is_stale: self.service.is_stale || unit.is_stale,
-            is_on_demand: self.activating_socket().is_some(),
-            is_clustered: self.service.is_clustered || unit.is_clustered,
+            can_reload: family.can_reload() && !(self.is_sshd() && has_socket),
+            is_stale: family.all().any(|unit| unit.flag("NeedDaemonReload")),
+            is_outdated: !main.is_stopped() && self.history.outdated.as_deref() == Some(self.invocation()),
+            is_on_demand: family.activating_socket().is_some(),
+            is_clustered: main.is_clustered() || family.leader().is_clustered(),
+            restart_counter: daemons().map(Unit::restarts).sum(),
+            restarts: restarts.max_by_key(|restarts| (restarts.is_loop(), restarts.may_continue())),
+            last_lifetime: daemons().filter_map(Unit::last_lifetime).min(),
+            has_crashed: daemons().any(|unit| matches!(unit.state(), State::Failed | State::Restarting)),
         })
     }
 
+    fn obstacle(&self, step: Step) -> Option<Obstacle> {
+        let (main, leader) = (&self.family.main, self.family.leader());
+        // An idle service behind a socket is not touched.
+        let unit = if main.state() == State::Inactive { leader } else { main };
+        let (starts, stops) = match step {
+            Step::Start => (true, false),
+            Step::Restart => (true, true),
+            Step::Stop => (false, true),
+            Step::Reload | Step::Enable | Step::Disable => (false, false),
+        };
+        if (step.loads() || step == Step::Enable) && (main.is_masked() || leader.is_masked()) {
+            Some(Obstacle::Masked)
+        } else if stops && unit.flag("RefuseManualStop") {
+            Some(Obstacle::RefusesStop)
+        } else {
+            (starts && unit.flag("RefuseManualStart")).then_some(Obstacle::RefusesStart)
+        }
+    }
+
     fn perform(&mut self, step: Step) -> Result<(), Failed> {
-        let socket = self.activating_socket();
-        match (step, socket) {
-            (Step::Start, Some(socket)) => {
-                if self.service.is_active() {
-                    self.systemctl("stop", &[&self.service.id])?;
-                }
-                let _ = self.systemctl("reset-failed", &[&self.service.id]);
-                self.start("start", socket)
+        if step.loads() {
+            let parts: BTreeSet<String> = self.needed_parts().map(|part| part.id().into()).collect();
+            // New unit files may have removed a part.
+            if self.before_reload.is_some() {
+                self.history.parts.clear();
             }
-            (Step::Restart, Some(socket)) => self.restart_on_demand(socket),
-            (Step::Start | Step::Restart, None) => self.start(step.verb(), &self.service),
-            (Step::Reload, _) => self.systemctl("reload", &[&self.service.id]).map(drop),
-            (Step::Enable, _) => self
-                .systemctl("enable", &[&socket.unwrap_or(&self.service).id])
-                .map(drop),
+            self.history.parts.extend(parts);
+            self.history.has_run = Some(false);
+        }
+        let family = &self.family;
+        match (step, family.activating_socket()) {
+            (Step::Start | Step::Restart, Some(socket)) => self.load_on_demand(step, socket),
+            (Step::Start | Step::Restart, None) if family.main.kind() == Kind::Trigger => self.restart_trigger(),
+            (Step::Start | Step::Restart, None) => self.load(step),
+            (Step::Reload, _) => self.reload(),
+            (Step::Enable, _) => self.systemctl("enable", [family.leader()]),
+            (Step::Stop, _) => self.systemctl(
+                "stop",
+                family
+                    .stoppable()
+                    .filter(|unit| !unit.is_masked() || !unit.is_stopped()),
+            ),
             // The socket would start the service again.
-            (Step::Stop | Step::Disable, _) => {
-                let units = self.socket.iter().chain([&self.service]).map(|unit| unit.id.as_str());
-                let units: Vec<&str> = units.filter(|id| !id.is_empty()).collect();
-                self.systemctl(step.verb(), &units).map(drop)
-            }
+            (Step::Disable, _) => self.systemctl("disable", family.socket.iter().chain([&family.main])),
         }
     }
 
     fn has_failed(&self) -> bool {
-        self.activating_socket().unwrap_or(&self.service).active_state == "failed"
+        let mut units = self.workers().chain([self.family.leader()]);
+        units.any(|unit| unit.state() == State::Failed) || self.is_skipped()
+    }
+
+    fn is_skipped(&self) -> bool {
+        self.family.leader().is_skipped()
+    }
+
+    fn remember(&mut self, finding: Finding) -> io::Result<()> {
+        let (mut history, now) = (self.history.clone(), monotonic_now());
+        match finding {
+            Finding::Loaded | Finding::Running => {
+                let counter = |unit: &Unit| {
+                    let is_open = |restarts: Restarts| restarts.may_continue();
+                    let keeps_old =
+                        finding == Finding::Running && self.history.restarts_of(unit, now).is_some_and(is_open);
+                    let old = self.history.counters.get(unit.id()).filter(|_| keeps_old);
+                    (
+                        unit.id().to_string(),
+                        old.cloned().unwrap_or_else(|| Counter::of(unit, now)),
+                    )
+                };
+                history.counters = self.workers().map(counter).collect();
+                history.parts.clear();
+                history.outdated = None;
+            }
+            Finding::Stopped => {
+                history = History {
+                    has_run: Some(false),
+                    ..History::default()
+                };
+            }
+            Finding::Outdated => history.outdated = Some(self.invocation().into()),
+            Finding::Failed => {}
+        }
+        self.history = history;
+        self.history.write(&self.history_dir, &self.key)
     }
 
     fn reload_units(&mut self) -> Result<(), Failed> {
-        self.has_new_units = true;
-        self.systemctl("daemon-reload", &[]).map(drop)
+        self.before_reload = Some(self.family.socket.clone().unwrap_or_default());
+        self.daemon_reload()
     }
 
     /// `sshd -t` fails without /run/sshd, which exists only while the service runs. At the start systemd sets owner and mode.
     fn prepare_validation(&self) {
-        for name in self.service.runtime_dirs.split_whitespace() {
+        for name in self.family.main.text("RuntimeDirectory").split_whitespace() {
             // If this fails and matters, the validator says so.
             let _ = DirBuilder::new()
                 .recursive(true)
@@ -222,8 +367,17 @@ impl Manager for Systemd {
             check::program(&words, self.timeout).unwrap_or_default()
         };
         journalctl(&["--sync"]);
+        let units = ids(self.workers().chain(&self.family.triggered).chain(&self.family.socket));
+        let about = |field: &str| {
+            let matches: Vec<String> = units.iter().map(|id| format!("{field}={id}")).collect();
+            let mut arguments = vec!["--since", &self.since];
+            arguments.extend(matches.iter().map(String::as_str));
+            journalctl(&arguments)
+        };
+        if units.is_empty() {
+            return Vec::new();
+        }
         // The lines of the service itself, or else those of systemd about it.
-        let about = |field: &str| journalctl(&["--since", &self.since, &format!("{field}={}", self.service.id)]);
         Some(about("_SYSTEMD_UNIT"))
             .filter(|lines| !lines.is_empty())
             .unwrap_or_else(|| about("UNIT"))

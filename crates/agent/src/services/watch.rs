@@ -183,6 +183,15 @@ impl Watch {
         })
     }
 
+    /// Lets the next run try the rejected changes again.
+    pub fn dismiss(&mut self) -> io::Result<()> {
+        self.update(|record| {
+            if let Some(rejection) = &mut record.rejection {
+                rejection.baseline.clear();
+            }
+        })
+    }
+
     pub fn note_baseline(&mut self, spec: &Spec, rules: &str) -> io::Result<()> {
         self.update(|record| {
             if let Some(rejection) = &mut record.rejection {
@@ -299,12 +308,8 @@ pub fn dismiss_rejections(state: &Path) -> io::Result<Vec<String>> {
     for key in keys(state)? {
         let mut watch = Watch::open(state, &key, Scope::Below(Vec::new()));
         watch.lock()?;
-        watch.update(|record| {
-            if let Some(rejection) = &mut record.rejection {
-                rejection.baseline.clear();
-                dismissed.push(key);
-            }
-        })?;
+        watch.dismiss()?;
+        dismissed.extend(watch.record.rejection.is_some().then_some(key));
     }
     Ok(dismissed)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use crate::services::{Spec, key_of_name};
+use crate::services::{PathRules, Spec, key_of_name};
 use crate::{BadAttr, BytesPath, Job, Query};
 use dsau_policy::{Body, Rule, Section};
 
@@ -61,6 +61,13 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         }
     }
     let running = !choice("state", ["running", "stopped"])?;
+    let restart = choice("onchange", ["reload", "restart"])?;
+    let mut onchange = PathRules::default();
+    if restart {
+        onchange.restart.clone_from(&watch);
+    } else if query.value(job, "onchange").is_some() {
+        onchange.reload.clone_from(&watch);
+    }
     Ok(Spec {
         name: name.to_string(),
         running,
@@ -68,7 +75,8 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         watch,
         validate: commands("validate")?,
         health: commands("health")?,
-        restart: choice("onchange", ["reload", "restart"])?,
+        restart,
+        onchange,
         timeout: seconds("timeout")?.unwrap_or(TIMEOUT),
         health_timeout: seconds("healthtimeout")?.unwrap_or(HEALTH_TIMEOUT),
         settle: seconds("settle")?,

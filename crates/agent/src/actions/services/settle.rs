@@ -9,7 +9,9 @@ use std::path::PathBuf;
 
 use super::rules;
 use crate::event::ChangeKind;
-use crate::services::{self, AcceptedChecks, Attempt, Change, Failure, Passed, PromiseId, Spec, Step, Watch};
+use crate::services::{
+    self, AcceptedChecks, Activated, Attempt, Change, Failure, Passed, PromiseId, Spec, Step, Watch,
+};
 use crate::{Level, Outcome, Run, owed_commands};
 
 /// Changed paths that a message names.
@@ -20,6 +22,7 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch)
     let mut promise = Promise {
         run,
         spec,
+        restart: spec.restart,
         watched,
         watch,
     };
@@ -48,6 +51,16 @@ pub fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
     for step in &steps {
         let text = format_args!("Need to {} service {}", step.verb(), spec.name);
         run.effects.report.say(Level::Silent, text);
+    }
+    if steps.is_empty()
+        && spec.running
+        && status.running
+        && !run.effects.dry
+        && let Err(failure) = services::check_health(spec, run.query.paths)
+    {
+        let text = format_args!("Service {}: {failure}", spec.name);
+        run.effects.report.say(Level::Silent, text);
+        return None;
     }
     steps.is_empty().then_some(Outcome::Kept)
 }
@@ -88,6 +101,8 @@ fn list(paths: &BTreeSet<PathBuf>) -> String {
 struct Promise<'p, 'r> {
     run: &'p mut Run<'r>,
     spec: &'p Spec,
+    /// Whether `onchange=restart` applies to the changes of this run.
+    restart: bool,
     watched: &'p Spec,
     watch: &'p mut Watch,
 }
@@ -104,6 +119,22 @@ impl Promise<'_, '_> {
         Ok(self.watch.record.owed.max(self.change_of(&earlier)))
     }
 
+    /// Narrows `onchange=restart` to the paths of its rule, unless a reload for unknown files is owed.
+    fn choose_step(&mut self, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
+        if self.restart && self.watch.record.owed.is_none() && !self.watch.has_held() {
+            let earlier = self.watch.journal.earlier_paths()?;
+            self.restart = self.spec.restarts_for(changed) || self.spec.restarts_for(&earlier);
+        }
+        Ok(())
+    }
+
+    fn new_spec(&self) -> Spec {
+        Spec {
+            restart: self.restart,
+            ..self.spec.clone()
+        }
+    }
+
     fn preview(&mut self) -> io::Result<Option<Outcome>> {
         let changed = self.watch.journal.take_touched();
         let has_held = self.watch.has_held();
@@ -113,7 +144,9 @@ impl Promise<'_, '_> {
         // A real run would release the held changes.
         let released = has_held.then_some(Change::Files);
         let change = self.change_of(&changed).max(self.owed()?).max(released);
-        let mut status = match services::manager_of(self.spec, self.run.query.paths).status() {
+        self.choose_step(&changed)?;
+        let mut manager = services::manager_of(self.spec, self.run.query.paths);
+        let mut status = match manager.status() {
             Ok(status) => status,
             Err(failed) => return Ok(fail(self.run, self.spec, &Failure::Status(failed))),
         };
@@ -131,7 +164,14 @@ impl Promise<'_, '_> {
                 return Ok(fail(self.run, self.spec, &Failure::NotInstalled));
             }
         }
-        Ok(Some(self.report_steps(&services::plan(self.spec, status, change))))
+        let steps = services::plan(&self.new_spec(), status, change);
+        // A dry run cannot see what new unit files would allow.
+        if change != Some(Change::Unit)
+            && let Some(failure) = services::predict(self.spec, manager.as_ref(), status, &steps)
+        {
+            return Ok(fail(self.run, self.spec, &failure));
+        }
+        Ok(Some(self.report_steps(&steps)))
     }
 
     fn carry_out(&mut self) -> io::Result<Option<Outcome>> {
@@ -140,22 +180,24 @@ impl Promise<'_, '_> {
         }
         let changed = self.watch.journal.changed()?;
         let owed = self.owed()?;
+        self.choose_step(&changed)?;
         if self.watch.attempt(&changed, &self.run.effects.state.services.unchecked) == Attempt::Same {
             let outcome = self.still_rejected();
             if !changed.is_empty() {
                 self.note_intents();
             }
+            let was_failing = self.watch.record.owed.is_some();
             self.recover(owed)?;
+            // The old files had failed too, and work again: the cause lay elsewhere, so the change gets another try.
+            if was_failing && self.watch.record.owed.is_none() {
+                self.watch.dismiss()?;
+            }
             return Ok(outcome);
         }
         let change = self.change_of(&changed).max(owed);
         // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
         let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
-        let spec = if is_withdrawn {
-            self.old_spec()
-        } else {
-            self.spec.clone()
-        };
+        let spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
         let failure = match self.activate(&spec, change, !changed.is_empty()) {
             Err(failure) if failure.blames_files() => failure,
             // The files wait for the service.
@@ -167,8 +209,16 @@ impl Promise<'_, '_> {
                 self.watch.journal.clear()?;
                 self.watch.update(|record| *record = Default::default())?;
                 return Ok(match result {
-                    Ok(steps) => {
-                        self.note_checks(&spec, &steps, !changed.is_empty());
+                    Ok((steps, activated)) => {
+                        let passed = Passed {
+                            validate: !changed.is_empty(),
+                            health: activated.is_healthy,
+                        };
+                        self.note_checks(&spec, passed);
+                        if let Some(warning) = activated.warning {
+                            let text = format_args!("Service {}: {warning}", spec.name);
+                            self.run.effects.report.say(Level::Silent, text);
+                        }
                         Some(outcome_of(&steps))
                     }
                     Err(failure) => fail(self.run, self.spec, &failure),
@@ -184,7 +234,9 @@ impl Promise<'_, '_> {
             return Ok(outcome);
         }
         // After a failed validation the service still runs with its old files.
-        let is_untouched = matches!(failure, Failure::Validate(_)) && change != Some(Change::Unit);
+        let is_untouched = matches!(failure, Failure::Validate(_))
+            && owed != Some(Change::Unit)
+            && !self.spec.needs_daemon_reload(self.run.query.paths, &changed);
         // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
         let _ = self.watch.reject(failure, &changed);
         self.note_intents();
@@ -195,14 +247,10 @@ impl Promise<'_, '_> {
     /// The spec for the files that the service had before. Without known checks it only has to run.
     fn old_spec(&self) -> Spec {
         let checks = AcceptedChecks::read(self.watch.journal.dir());
-        checks.unwrap_or_default().apply_to(self.spec)
+        checks.unwrap_or_default().apply_to(&self.new_spec())
     }
 
-    fn note_checks(&mut self, spec: &Spec, steps: &[Step], has_new_files: bool) {
-        let passed = Passed {
-            validate: has_new_files,
-            health: steps.iter().any(|step| step.loads()),
-        };
+    fn note_checks(&mut self, spec: &Spec, passed: Passed) {
         if let Err(error) = AcceptedChecks::record(self.watch.journal.dir(), spec, passed) {
             let text = format_args!("Service {}: cannot record its checks: {error}", spec.name);
             self.run.effects.report.error(text);
@@ -279,7 +327,12 @@ impl Promise<'_, '_> {
     }
 
     /// Returns the steps that were made.
-    fn activate(&mut self, spec: &Spec, change: Option<Change>, has_new_files: bool) -> Result<Vec<Step>, Failure> {
+    fn activate(
+        &mut self,
+        spec: &Spec,
+        change: Option<Change>,
+        has_new_files: bool,
+    ) -> Result<(Vec<Step>, Activated), Failure> {
         let effects = &mut self.run.effects;
         let mut begin = |status| {
             if let Err(error) = effects.state.trial.note_status(spec, status) {
@@ -295,7 +348,7 @@ impl Promise<'_, '_> {
             &mut done,
         );
         self.report_steps(&done);
-        result.map(|()| done)
+        result.map(|activated| (done, activated))
     }
 
     fn report_steps(&mut self, steps: &[Step]) -> Outcome {

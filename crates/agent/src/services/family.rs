@@ -1,0 +1,175 @@
+//! The units behind the name of a service, and their joint state.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bstr::ByteSlice;
+
+use super::script;
+use super::unit::{self, Kind, PROPERTIES, State, Unit};
+use crate::check::{self, Exit, Failed};
+use dsau_base::diag::plain;
+use dsau_base::sys::process::{self, Argv, Command};
+
+/// The lines of one `systemctl show` that are read: enough for a thousand units.
+const MAX_LINES: usize = 50_000;
+
+#[derive(Clone, Debug, Default)]
+pub struct Family {
+    /// The unit of the rule. It has no properties if there is none.
+    pub main: Unit,
+    /// The socket with the name of the service.
+    pub socket: Option<Unit>,
+    /// Other sockets that start the service.
+    pub other_sockets: Vec<Unit>,
+    /// The daemons of a group.
+    pub parts: Vec<Unit>,
+    /// What a socket, timer or path starts.
+    pub triggered: Vec<Unit>,
+}
+
+pub fn systemctl(verb: &str, units: &[&str], timeout: Duration) -> Result<Vec<String>, Failed> {
+    let words = [&["systemctl", "--no-ask-password", "--no-pager", verb, "--"], units].concat();
+    check::program(&words, timeout)
+}
+
+/// [`check::program`] keeps too little of the output for this.
+fn show(names: &[String], timeout: Duration) -> Result<Vec<Unit>, Failed> {
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut words = vec!["systemctl", "--no-pager", "show", "--all", PROPERTIES, "--"];
+    words.extend(names.iter().map(String::as_str));
+    let mut lines = Vec::new();
+    let command = Command {
+        timeout: Some(timeout),
+        search_path: true,
+        ..Command::new(Argv::Direct(words.iter().map(|word| (*word).into()).collect()))
+    };
+    let outcome = process::run(&command, &mut |line| {
+        if lines.len() < MAX_LINES {
+            lines.push(line.trim().to_str_lossy().into_owned());
+        }
+    });
+    let exit = match outcome {
+        Ok(outcome) if outcome.success() => return Ok(existing(&lines)),
+        Ok(outcome) if outcome.timed_out => Exit::Timeout(timeout.as_secs()),
+        Ok(outcome) => Exit::Status(outcome.status),
+        Err(error) => Exit::NotStarted(plain(&error.to_string())),
+    };
+    let output = lines.pop().into_iter().collect();
+    Err(Failed { exit, output })
+}
+
+fn existing(lines: &[String]) -> Vec<Unit> {
+    let mut units = unit::parse(lines);
+    units.retain(|unit| unit.exists() || !unit.is_stopped());
+    units
+}
+
+impl Family {
+    /// `candidates`: the units that the name may mean, the preferred one first.
+    pub fn load(candidates: &[String], timeout: Duration) -> Result<Family, Failed> {
+        let units = show(candidates, timeout)?;
+        let is_socket = |unit: &&Unit| candidates.len() > 1 && unit.is_socket();
+        let main = units.iter().find(|unit| !is_socket(unit)).cloned().unwrap_or_default();
+        let socket = units.iter().find(is_socket).cloned();
+        let related = |properties: &[&str], suffix: &str| {
+            let names: BTreeSet<String> = main.names(properties).into_iter().collect();
+            let is_new = |name: &String| socket.as_ref().is_none_or(|socket| socket.id() != name);
+            let names = names.into_iter().filter(|name| name.ends_with(suffix) && is_new(name));
+            show(&names.collect::<Vec<_>>(), timeout)
+        };
+        let mut family = Family {
+            other_sockets: related(&["TriggeredBy"], ".socket")?,
+            ..Family::default()
+        };
+        match main.kind() {
+            Kind::Group => family.parts = related(&["ConsistsOf", "PropagatesReloadTo"], ".service")?,
+            // The connections of a socket with `Accept=` are left alone.
+            Kind::Trigger if !main.flag("Accept") => family.triggered = related(&["Triggers"], "")?,
+            _ => {}
+        }
+        family.parts.retain(Unit::is_daemon);
+        Ok(Family { main, socket, ..family })
+    }
+
+    /// Asks the start scripts of generated units for which systemd knows no process.
+    pub fn ask_scripts(&mut self, timeout: Duration) {
+        for unit in self.parts.iter_mut().chain([&mut self.main]) {
+            let script = unit.script().filter(|_| unit.is_active() && !unit.has_main_process());
+            unit.is_dead_by_script = script.is_some_and(|path| script::reports_dead(path, timeout));
+        }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Unit> {
+        self.stoppable().chain(&self.triggered)
+    }
+
+    /// The units that must be stopped for the service to stay stopped, the sockets first.
+    pub fn stoppable(&self) -> impl Iterator<Item = &Unit> {
+        let sockets = self.socket.iter().chain(&self.other_sockets);
+        let units = sockets.chain([&self.main]).chain(&self.parts);
+        units.filter(|unit| !unit.id().is_empty())
+    }
+
+    /// The socket, if it starts the service on demand. A service that is enabled itself is expected to run. A socket that is
+    /// not enabled proves nothing by being active if the service starts it.
+    pub fn activating_socket(&self) -> Option<&Unit> {
+        let service = &self.main;
+        let is_used = |socket: &&Unit| {
+            let is_dependency = service.pulls_in(socket) && service.text("UnitFileState") == "disabled";
+            socket.is_enabled() || !service.exists() || socket.state() != State::Inactive && !is_dependency
+        };
+        self.socket.as_ref().filter(is_used).filter(|_| !service.is_enabled())
+    }
+
+    /// The unit that is started and enabled.
+    pub fn leader(&self) -> &Unit {
+        self.activating_socket().unwrap_or(&self.main)
+    }
+
+    /// Whether a part has to run while its group does. One that was stopped and is not started at boot does not.
+    pub fn needs(&self, part: &Unit) -> bool {
+        let is_wanted = self.main.pulls_in(part) || part.is_enabled() || part.state() != State::Inactive;
+        is_wanted && !part.is_masked() && !part.is_skipped() && !part.is_clustered()
+    }
+
+    /// Whether a reload reaches every running process.
+    pub fn can_reload(&self) -> bool {
+        let reached = self.main.names(&["PropagatesReloadTo"]);
+        let is_reached = |part: &Unit| part.flag("CanReload") && reached.iter().any(|name| name == part.id());
+        self.main.flag("CanReload")
+            && self.main.is_active()
+            && self.parts.iter().all(|part| part.is_stopped() || is_reached(part))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::unit::example;
+
+    #[test]
+    fn socket_that_its_service_starts_is_not_on_demand() {
+        for (service, socket, is_on_demand) in [
+            ("UnitFileState=disabled,Requires=a.socket", "ActiveState=active", false),
+            (
+                "UnitFileState=disabled,Requires=a.socket",
+                "UnitFileState=enabled",
+                true,
+            ),
+            ("UnitFileState=static,Requires=a.socket", "ActiveState=active", true),
+            ("UnitFileState=disabled", "ActiveState=active", true),
+            ("UnitFileState=disabled", "ActiveState=inactive", false),
+            ("UnitFileState=enabled", "UnitFileState=enabled", false),
+        ] {
+            let family = Family {
+                main: example(&format!("Id=a.service,LoadState=loaded,{service}")),
+                socket: Some(example(&format!("Id=a.socket,{socket}"))),
+                ..Family::default()
+            };
+            assert_eq!(family.activating_socket().is_some(), is_on_demand, "{service} {socket}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! What earlier runs have seen of the units of a service. It is kept below /run, because a boot makes all of it void.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+
+use super::unit::Unit;
+use dsau_base::sys::Paths;
+use dsau_transfer::state::Store;
+
+const DIR: &str = "/run/dsau-services";
+/// A process that lives longer may end by design, as a worker with a time limit does.
+pub const SHORT_LIFETIME: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct History {
+    /// By unit.
+    pub counters: BTreeMap<String, Counter>,
+    /// Whether a oneshot has run with the current files; `None` if only systemd knows.
+    pub has_run: Option<bool>,
+    /// The invocation that runs with old files, because it could not be restarted.
+    pub outdated: Option<String>,
+    /// The parts of a group that ran before a step which has not succeeded.
+    pub parts: BTreeSet<String>,
+}
+
+/// The restart counter of a unit when it was last started or found stable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Counter {
+    restarts: u64,
+    invocation: String,
+    /// On the monotonic clock.
+    at: Duration,
+}
+
+/// The automatic restarts of a running unit since its [`Counter`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Restarts {
+    pub count: u64,
+    /// The age of its present process.
+    pub uptime: Duration,
+    /// An upper bound of the mean time between them; `None` without a counter.
+    pub interval: Option<Duration>,
+}
+
+/// The clock of systemd's timestamps.
+pub fn monotonic_now() -> Duration {
+    clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from)
+}
+
+impl Counter {
+    pub fn of(unit: &Unit, now: Duration) -> Counter {
+        Counter {
+            restarts: unit.restarts(),
+            invocation: unit.text("InvocationID").into(),
+            at: now,
+        }
+    }
+}
+
+impl Restarts {
+    /// Whether the present process is younger than the short-lived ones before it became.
+    pub fn may_continue(&self) -> bool {
+        self.interval
+            .is_some_and(|interval| self.uptime < interval && interval <= SHORT_LIFETIME)
+    }
+
+    pub fn is_loop(&self) -> bool {
+        self.count > 1 && self.may_continue()
+    }
+}
+
+impl History {
+    pub fn dir(paths: &Paths) -> PathBuf {
+        paths.at(DIR)
+    }
+
+    /// A missing or damaged file is an empty history.
+    pub fn read(dir: &Path, key: &str) -> History {
+        Store::peek(&dir.join(key)).ok().flatten().unwrap_or_default()
+    }
+
+    pub fn write(&self, dir: &Path, key: &str) -> io::Result<()> {
+        let updated = Store::open(dir)?.update(key, |history: &mut History| history.clone_from(self));
+        updated.map(drop)
+    }
+
+    pub fn restarts_of(&self, unit: &Unit, now: Duration) -> Option<Restarts> {
+        let (counter, since) = (self.counters.get(unit.id()), unit.active_since()?);
+        let count = match counter {
+            Some(old) if old.invocation == unit.text("InvocationID") => 0,
+            Some(old) if old.restarts < unit.restarts() => unit.restarts() - old.restarts,
+            // A start by a command has reset the counter.
+            _ => unit.restarts(),
+        };
+        let divisor = u32::try_from(count).unwrap_or(u32::MAX);
+        (count > 0).then(|| Restarts {
+            count,
+            uptime: now.saturating_sub(since),
+            interval: counter.map(|old| since.saturating_sub(old.at) / divisor),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::unit::example;
+
+    #[test]
+    fn only_recent_repeated_restarts_are_a_loop() {
+        let unit = |restarts: u64, since: u64| {
+            example(&format!(
+                "Id=a.service,NRestarts={restarts},InvocationID={since},ActiveEnterTimestampMonotonic={since}000000"
+            ))
+        };
+        let counter = Counter::of(&unit(5, 50), Duration::from_secs(100));
+        let history = History {
+            counters: [("a.service".into(), counter)].into(),
+            ..History::default()
+        };
+        for (restarts, since, now, expected) in [
+            (5, 50, 200, None),
+            (0, 150, 200, None),
+            (6, 190, 200, Some((1, false))),
+            (9, 190, 200, Some((4, true))),
+            (3, 190, 200, Some((3, true))),
+            (9, 120, 200, Some((4, false))),
+            (7, 3600, 3700, Some((2, false))),
+        ] {
+            let found = history.restarts_of(&unit(restarts, since), Duration::from_secs(now));
+            assert_eq!(
+                found.map(|found| (found.count, found.is_loop())),
+                expected,
+                "{restarts} {since}"
+            );
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The files that systemd reads for a service. They are always watched, and a reload does not apply them.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::family::Family;
+use super::spec::Spec;
+use super::systemd;
+use super::unit::Unit;
+use dsau_base::sys::Paths;
+
+const UNIT_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
+
+pub struct Sources {
+    /// Unit files and drop-in directories, whether they exist or not.
+    pub units: Vec<PathBuf>,
+    pub environment: Vec<PathBuf>,
+}
+
+impl Sources {
+    pub fn of(spec: &Spec, paths: &Paths) -> Sources {
+        // The promise reports it if systemd cannot be asked.
+        let family = systemd::is_booted(paths).then(|| Family::load(&spec.units(), spec.timeout).ok());
+        let family = family.flatten().unwrap_or_default();
+        let mut names: BTreeSet<String> = spec.units().into_iter().collect();
+        for unit in family.all() {
+            names.insert(unit.id().into());
+            if unit.flag("Accept") {
+                names.extend(unit.id().strip_suffix(".socket").map(|stem| format!("{stem}@.service")));
+            } else {
+                names.extend(unit.names(&["Triggers"]));
+            }
+        }
+        let entries: BTreeSet<String> = names.iter().flat_map(|name| entries_of(name)).collect();
+        let dirs = UNIT_DIRS.map(|dir| paths.at(&format!("{dir}/systemd/system")));
+        let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
+        // A linked unit has its file elsewhere.
+        let linked = family.all().filter(|unit| unit.exists() && !unit.is_masked());
+        let linked = linked.map(|unit| PathBuf::from(unit.text("FragmentPath")));
+        Sources {
+            units: in_dirs.chain(linked.filter(|path| path.is_absolute())).collect(),
+            environment: family.all().flat_map(Unit::environment_files).collect(),
+        }
+    }
+}
+
+/// The names in a directory of units that define this unit, by systemd.unit(5).
+fn entries_of(unit: &str) -> Vec<String> {
+    let Some((stem, suffix)) = unit.rsplit_once('.') else {
+        return Vec::new();
+    };
+    let mut entries = vec![unit.to_string(), format!("{unit}.d"), format!("{suffix}.d")];
+    let template = stem.split_once('@').map(|(prefix, _)| prefix);
+    if let Some(prefix) = template {
+        entries.extend([format!("{prefix}@.{suffix}"), format!("{prefix}@.{suffix}.d")]);
+    }
+    let prefix = template.unwrap_or(stem);
+    entries.extend(
+        prefix
+            .match_indices('-')
+            .map(|(at, _)| format!("{}.{suffix}.d", &prefix[..=at])),
+    );
+    entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn template_type_and_prefix_define_a_unit() {
+        assert_eq!(
+            entries_of("a-b@x-y.service").join(" "),
+            "a-b@x-y.service a-b@x-y.service.d service.d a-b@.service a-b@.service.d a-.service.d"
+        );
+    }
+}

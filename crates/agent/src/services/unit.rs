@@ -1,0 +1,283 @@
+//! The kinds and states of systemd's units, from the output of `systemctl show`. The properties are described in
+//! org.freedesktop.systemd1(5).
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,InvocationID,\
+    CanReload,ReloadResult,NeedDaemonReload,RefuseManualStart,RefuseManualStop,\
+    FragmentPath,SourcePath,DropInPaths,EnvironmentFiles,RuntimeDirectory,\
+    Type,RemainAfterExit,PIDFile,MainPID,NRestarts,Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
+    ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
+    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It is active as long as its process runs.
+    Daemon,
+    /// Generated from a start script. Without a PID file it stays active after its daemon has ended.
+    Script,
+    /// It does its work and is inactive again.
+    Oneshot,
+    /// A target, or a service that stays active without a process. Other units may be its parts.
+    Group,
+    /// A socket, timer or path, which starts another unit.
+    Trigger,
+    /// A mount, automount or swap.
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    Inactive,
+    Starting,
+    Active,
+    /// Active, although its daemon has ended.
+    Defunct,
+    /// It has ended, and systemd is about to start it again.
+    Restarting,
+    Stopping,
+    Failed,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unit {
+    /// A property that is printed several times has several values.
+    properties: BTreeMap<String, Vec<String>>,
+    /// Its start script says that the daemon is not running.
+    pub is_dead_by_script: bool,
+}
+
+/// An empty line separates two units.
+pub fn parse(lines: &[String]) -> Vec<Unit> {
+    let unit_of = |lines: &[String]| {
+        let mut unit = Unit::default();
+        for (name, value) in lines.iter().filter_map(|line| line.split_once('=')) {
+            unit.properties.entry(name.into()).or_default().push(value.into());
+        }
+        unit
+    };
+    let units = lines.split(String::is_empty).map(unit_of);
+    units.filter(|unit| !unit.id().is_empty()).collect()
+}
+
+impl Unit {
+    pub fn values(&self, property: &str) -> &[String] {
+        self.properties.get(property).map_or(&[], Vec::as_slice)
+    }
+
+    /// Empty if the unit lacks the property.
+    pub fn text(&self, property: &str) -> &str {
+        self.values(property).first().map_or("", String::as_str)
+    }
+
+    pub fn flag(&self, property: &str) -> bool {
+        self.text(property) == "yes"
+    }
+
+    fn number(&self, property: &str) -> u64 {
+        self.text(property).parse().unwrap_or(0)
+    }
+
+    /// On the monotonic clock; `None` if the event has not happened.
+    fn time(&self, event: &str) -> Option<Duration> {
+        let micros = self.number(&format!("{event}TimestampMonotonic"));
+        (micros > 0).then(|| Duration::from_micros(micros))
+    }
+
+    /// The unit names in these properties. systemctl quotes a name that has a backslash.
+    pub fn names(&self, properties: &[&str]) -> Vec<String> {
+        let words = properties.iter().flat_map(|name| self.text(name).split_whitespace());
+        words.map(|word| word.trim_matches('"').replace(r"\\", r"\")).collect()
+    }
+
+    pub fn id(&self) -> &str {
+        self.text("Id")
+    }
+
+    fn suffix(&self) -> &str {
+        self.id().rsplit_once('.').map_or("", |(_, suffix)| suffix)
+    }
+
+    pub fn is_socket(&self) -> bool {
+        self.suffix() == "socket"
+    }
+
+    pub fn kind(&self) -> Kind {
+        match self.suffix() {
+            "socket" | "timer" | "path" => Kind::Trigger,
+            "target" => Kind::Group,
+            "service" if self.script().is_some() => Kind::Script,
+            "service" if self.flag("RemainAfterExit") && self.text("PIDFile").is_empty() => Kind::Group,
+            "service" if self.text("Type") == "oneshot" => Kind::Oneshot,
+            "service" => Kind::Daemon,
+            _ => Kind::Other,
+        }
+    }
+
+    pub fn state(&self) -> State {
+        match (self.text("ActiveState"), self.text("SubState")) {
+            ("active", "exited") if self.kind() == Kind::Daemon => State::Defunct,
+            ("active", _) if self.is_dead_by_script => State::Defunct,
+            ("active" | "reloading" | "refreshing", _) => State::Active,
+            (_, phase) if phase.contains("auto-restart") => State::Restarting,
+            ("activating", _) => State::Starting,
+            ("deactivating" | "maintenance", _) => State::Stopping,
+            // Its start waits for another unit.
+            _ if self.has_job() => State::Starting,
+            ("failed", _) => State::Failed,
+            _ => State::Inactive,
+        }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.state() == State::Active
+    }
+
+    /// Whether it has no process, and systemd is not about to start one.
+    pub fn is_stopped(&self) -> bool {
+        matches!(self.state(), State::Inactive | State::Failed)
+    }
+
+    pub fn has_job(&self) -> bool {
+        self.number("Job") > 0
+    }
+
+    /// Whether it is meant to have a process for as long as it is active.
+    pub fn is_daemon(&self) -> bool {
+        matches!(self.kind(), Kind::Daemon | Kind::Script)
+    }
+
+    pub fn exists(&self) -> bool {
+        !matches!(self.text("LoadState"), "" | "not-found")
+    }
+
+    pub fn is_masked(&self) -> bool {
+        self.text("LoadState") == "masked"
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.text("UnitFileState") == "enabled"
+    }
+
+    pub fn is_clustered(&self) -> bool {
+        self.text("DropInPaths").contains(dsau_base::sys::PACKAGE_DROP_IN)
+    }
+
+    /// Whether its last start did nothing, because a `Condition...=` was false.
+    pub fn is_skipped(&self) -> bool {
+        self.state() == State::Inactive && self.time("Condition").is_some() && !self.flag("ConditionResult")
+    }
+
+    /// Whether its start also starts the other unit.
+    pub fn pulls_in(&self, other: &Unit) -> bool {
+        let names = self.names(&["Wants", "Requires", "BindsTo"]);
+        names.iter().any(|name| name == other.id())
+    }
+
+    /// The start script from which it is generated.
+    pub fn script(&self) -> Option<&Path> {
+        let path = Path::new(self.text("SourcePath"));
+        path.parent().is_some_and(|dir| dir.ends_with("init.d")).then_some(path)
+    }
+
+    pub fn has_main_process(&self) -> bool {
+        self.number("MainPID") > 0
+    }
+
+    /// Whether its program has ended since the boot. systemd forgets this for a unit that no other one refers to.
+    pub fn has_exited(&self) -> bool {
+        self.time("ExecMainExit").is_some()
+    }
+
+    /// Automatic restarts since it was last started by a command.
+    pub fn restarts(&self) -> u64 {
+        self.number("NRestarts")
+    }
+
+    /// On the monotonic clock.
+    pub fn active_since(&self) -> Option<Duration> {
+        self.time("ActiveEnter")
+    }
+
+    /// How long it was active before it ended; `None` while it is active.
+    pub fn last_lifetime(&self) -> Option<Duration> {
+        self.time("ActiveExit")?.checked_sub(self.active_since()?)
+    }
+
+    /// They may have wildcards.
+    pub fn environment_files(&self) -> impl Iterator<Item = PathBuf> {
+        let values = self.values("EnvironmentFiles").iter();
+        values.filter_map(|value| Some(value.rsplit_once(" (ignore_errors=")?.0.into()))
+    }
+}
+
+#[cfg(test)]
+pub fn example(properties: &str) -> Unit {
+    let lines: Vec<String> = properties.split(',').map(String::from).collect();
+    parse(&lines).remove(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_are_told_apart() {
+        for (properties, kind) in [
+            ("Id=a.service,Type=notify", Kind::Daemon),
+            ("Id=a.service,RemainAfterExit=yes,PIDFile=/run/a.pid", Kind::Daemon),
+            (
+                "Id=a.service,RemainAfterExit=yes,SourcePath=/etc/rc.d/init.d/a",
+                Kind::Script,
+            ),
+            ("Id=a.service,Type=oneshot,RemainAfterExit=no", Kind::Oneshot),
+            ("Id=a.service,Type=oneshot,RemainAfterExit=yes", Kind::Group),
+            ("Id=a.b.timer", Kind::Trigger),
+            ("Id=srv.mount,SourcePath=/etc/fstab", Kind::Other),
+        ] {
+            assert_eq!(example(properties).kind(), kind, "{properties}");
+        }
+    }
+
+    #[test]
+    fn states_are_told_apart() {
+        for (properties, state) in [
+            ("ActiveState=reloading,Job=7", State::Active),
+            ("ActiveState=active,SubState=exited,RemainAfterExit=yes", State::Active),
+            (
+                "ActiveState=active,SubState=exited,RemainAfterExit=yes,PIDFile=/p",
+                State::Defunct,
+            ),
+            ("ActiveState=activating,SubState=start", State::Starting),
+            ("ActiveState=inactive,Job=7", State::Starting),
+            ("ActiveState=activating,SubState=auto-restart", State::Restarting),
+            (
+                "ActiveState=failed,SubState=failed-before-auto-restart",
+                State::Restarting,
+            ),
+            ("ActiveState=deactivating", State::Stopping),
+            ("ActiveState=failed,Job=", State::Failed),
+            ("ActiveState=inactive,Job=0", State::Inactive),
+        ] {
+            assert_eq!(
+                example(&format!("Id=a.service,{properties}")).state(),
+                state,
+                "{properties}"
+            );
+        }
+    }
+
+    #[test]
+    fn lists_are_decoded() {
+        let unit = example(
+            r#"Id=a.service,Wants=b.service "c@x\\x2dy.service",EnvironmentFiles=/a b (ignore_errors=no),EnvironmentFiles=/c (ignore_errors=yes)"#,
+        );
+        assert_eq!(unit.names(&["Wants"]), ["b.service", r"c@x\x2dy.service"]);
+        assert_eq!(
+            unit.environment_files().collect::<Vec<_>>(),
+            ["/a b", "/c"].map(PathBuf::from)
+        );
+    }
+}

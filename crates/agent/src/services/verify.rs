@@ -1,0 +1,145 @@
+//! Observes a service: after it has loaded its files, and in a run that has nothing to do for it.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::activate::{Failure, manager_of};
+use super::history::Restarts;
+use super::manager::{Manager, Status, Step};
+use super::spec::Spec;
+use crate::check::{self, Failed};
+use dsau_base::sys::Paths;
+
+/// The default waits before the checks. A reload is usually only a signal, and the old processes answer for a moment longer.
+const SETTLE_BEFORE_HEALTH: Duration = Duration::from_secs(1);
+const SETTLE: Duration = Duration::from_millis(200);
+/// The wait between two probes.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long a process must run to count as stable, if an earlier one has ended after this time.
+fn outliving(lifetime: Duration) -> Duration {
+    lifetime * 3 / 2 + Duration::from_secs(1)
+}
+
+/// Waits until the service is running and healthy after a step. It has its whole health timeout, unless its manager has given it
+/// up. A service that has ended, before the step or meanwhile, must outlive its earlier process.
+pub fn after_step(spec: &Spec, manager: &mut dyn Manager, step: Step, before: Status) -> Result<(), Failure> {
+    let default = if spec.health.is_empty() {
+        SETTLE
+    } else {
+        SETTLE_BEFORE_HEALTH
+    };
+    let mut up_since = Instant::now();
+    let mut counter = match step {
+        Step::Reload => before.restart_counter,
+        // A start resets the counter. If the status is not available yet, the probes say so.
+        _ => manager.status().map_or(0, |status| status.restart_counter),
+    };
+    let lifetime = before
+        .last_lifetime
+        .or(before.restarts.and_then(|restarts| restarts.interval));
+    let lifetime = lifetime.filter(|lifetime| *lifetime < spec.health_timeout);
+    let mut stable_at = up_since + lifetime.map_or(Duration::ZERO, outliving);
+    sleep(spec.settle.unwrap_or(default));
+    let deadline = Instant::now() + spec.health_timeout;
+    loop {
+        // The last probe begins at the deadline, also after one that hung until then.
+        let left = deadline.saturating_duration_since(Instant::now());
+        let fault = match probe(spec, manager, &mut counter) {
+            Ok(()) if Instant::now() >= stable_at => return Ok(()),
+            Ok(()) => {
+                sleep(INTERVAL);
+                continue;
+            }
+            Err(fault) => fault,
+        };
+        if left.is_zero() || manager.has_failed() {
+            return Err(fault.into_failure(Some(step), manager));
+        }
+        let now = Instant::now();
+        match fault {
+            Fault::Restarted(_) => {
+                stable_at = stable_at.max(now + outliving(now - up_since));
+                up_since = now;
+            }
+            // A service that keeps crashing and being restarted is up for moments.
+            Fault::Down => stable_at = stable_at.max(now + INTERVAL * 2),
+            Fault::Status(_) | Fault::Check(_) => {}
+        }
+        sleep(INTERVAL.min(left));
+    }
+}
+
+/// Checks a service that was found running. It waits only for a failing health check, or after an automatic restart, and at
+/// most for the health timeout.
+pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result<(), Failure> {
+    let (start, mut counter) = (Instant::now(), status.restart_counter);
+    let unproven = status.restarts.map_or(Duration::ZERO, |restarts| {
+        let needed = restarts.interval.map_or(spec.health_timeout, outliving);
+        needed.min(spec.health_timeout).saturating_sub(restarts.uptime)
+    });
+    while !spec.health.is_empty() || start.elapsed() < unproven {
+        match probe(spec, manager, &mut counter) {
+            Ok(()) if start.elapsed() >= unproven => break,
+            Ok(()) => {}
+            Err(Fault::Check(_)) if start.elapsed() + INTERVAL < spec.health_timeout => {}
+            Err(fault) => return Err(fault.into_failure(None, manager)),
+        }
+        sleep(INTERVAL);
+    }
+    if status.restarts.is_none() {
+        return Ok(());
+    }
+    let status = manager.status().map_err(Failure::Status)?;
+    match status.restarts.filter(Restarts::is_loop) {
+        Some(restarts) => Err(Failure::Restarts(restarts.count, manager.log())),
+        None if status.running => Ok(()),
+        None => Err(Failure::Down(manager.log())),
+    }
+}
+
+/// Checks that a service is still running and healthy. Changes nothing.
+pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
+    let mut manager = manager_of(spec, paths);
+    let status = manager.status().map_err(Failure::Status)?;
+    if !status.running {
+        return Err(Failure::Died(Step::Reload, manager.log()));
+    }
+    running(spec, manager.as_mut(), status)
+}
+
+/// The result of one probe. Unlike a [`Failure`] it has no log, which is slow to get.
+enum Fault {
+    Down,
+    /// Its manager has restarted it since the last probe; with the restart counter.
+    Restarted(u64),
+    Status(Failed),
+    Check(Failed),
+}
+
+impl Fault {
+    fn into_failure(self, step: Option<Step>, manager: &dyn Manager) -> Failure {
+        match (self, step) {
+            (Fault::Down, Some(step)) => Failure::Died(step, manager.log()),
+            (Fault::Down, None) => Failure::Down(manager.log()),
+            (Fault::Restarted(count), _) => Failure::Restarts(count, manager.log()),
+            (Fault::Status(failed), _) => Failure::Status(failed),
+            (Fault::Check(failed), _) => Failure::Health(failed),
+        }
+    }
+}
+
+/// The status is asked last, because the service may die during a health check. Updates the restart counter.
+fn probe(spec: &Spec, manager: &mut dyn Manager, counter: &mut u64) -> Result<(), Fault> {
+    let timeout = spec.health_timeout.max(Duration::from_secs(1));
+    let mut commands = spec.health.iter();
+    let health = commands.try_for_each(|command| check::shell(command.as_str(), timeout).map(drop));
+    let status = manager.status().map_err(Fault::Status)?;
+    if std::mem::replace(counter, status.restart_counter) < status.restart_counter {
+        return Err(Fault::Restarted(status.restart_counter));
+    }
+    if !status.running {
+        return Err(Fault::Down);
+    }
+    health.map_err(Fault::Check)
+}
