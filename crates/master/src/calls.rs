@@ -1,22 +1,26 @@
 //! Calls hosts in parallel.
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bstr::BString;
 
 use crate::fleet::RunReport;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
-use dsau_transfer::fsx::{Revision, SourceError};
+use dsau_transfer::fsx::{Revision, Source as _, SourceError};
 use dsau_transfer::sync::{self, Compress, Options, Remote};
-use dsau_transfer::wire::RunCounts;
+use dsau_transfer::wire::{RESUME, RUN_ID, RunCounts};
 
 /// Time without data after which a host is given up. cfservd sends a keep-alive every two seconds while the agent runs.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a cfservd that has closed the connection during a run may take to answer again, and the wait between two attempts.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
+const RESTART_INTERVAL: Duration = Duration::from_millis(500);
 /// Output kept per host, in bytes.
 const MAX_OUTPUT: usize = 16 << 20;
 /// Time limit for connecting to each address of a host.
@@ -214,7 +218,7 @@ impl Run<'_> {
                 let generations: Vec<String> = revision.withdrawn.iter().map(u64::to_string).collect();
                 args.push(format!("--withdraw={}", generations.join(",")).into());
             }
-            self.exec(host, &mut remote, args, &mut result).map(Some)
+            self.exec(number, &mut remote, args, &mut result).map(Some)
         });
         result.failure = match done {
             Ok(Some(0)) => None,
@@ -281,11 +285,12 @@ impl Run<'_> {
     /// Runs the agent of a host; gives its exit status.
     fn exec(
         &self,
-        host: &CfrunHost,
+        number: usize,
         remote: &mut Remote,
         mut args: Vec<BString>,
         result: &mut CallResult,
     ) -> Result<i32, SourceError> {
+        let host = self.hosts[number];
         // Options of the hosts file follow those of the command line.
         args.extend(dsau_base::sys::process::split(&host.options));
         if self.list.output_level == OutputLevel::Error {
@@ -297,23 +302,61 @@ impl Run<'_> {
             args.push(bstr::join(",", &self.classes).into());
         }
         let classes = if by_agent { &[][..] } else { &self.classes };
-        let (mut size, mut dropped) = (0, 0u64);
-        let lines = &mut result.lines;
-        let status = remote.exec(&args, classes, &mut |line| {
-            size += line.len() + 32;
-            if size <= MAX_OUTPUT {
-                lines.push(line.to_owned())
-            } else {
-                dropped += 1
-            }
-        });
-        if dropped > 0 {
-            lines.push(format!("... {dropped} more lines omitted").into());
+        if !remote.keeps_transcripts() {
+            return collect(remote, &args, classes, result);
         }
-        result.ran = remote.take_ran();
-        result.report = remote.take_report().and_then(|report| RunReport::decode(&report));
+        let random = || RandomState::new().hash_one(number);
+        let id = format!("{:016x}{:016x}", random(), random());
+        args.insert(0, format!("{RUN_ID}{id}").into());
+        let mut status = collect(remote, &args, classes, result);
+        // The agent may have restarted cfservd, and restarts it again if it reverts the change.
+        args[0] = format!("{RESUME}{id}").into();
+        let mut deadline = Instant::now() + RESTART_TIMEOUT;
+        let mut is_interrupted = status.is_err() && remote.was_disconnected();
+        while is_interrupted && Instant::now() < deadline {
+            thread::sleep(RESTART_INTERVAL);
+            let mut remote = match self.connect(number) {
+                Ok(remote) if remote.keeps_transcripts() => remote,
+                Err(SourceError::Unreachable(_) | SourceError::Busy(..)) => continue,
+                _ => break,
+            };
+            let (mut resumed, began) = (CallResult::default(), Instant::now());
+            match collect(&mut remote, &args, classes, &mut resumed) {
+                Ok(code) => {
+                    (result.lines, result.ran, result.report) = (resumed.lines, resumed.ran, resumed.report);
+                    (status, is_interrupted) = (Ok(code), false);
+                }
+                Err(_) => is_interrupted = remote.was_disconnected(),
+            }
+            deadline += began.elapsed();
+        }
         status
     }
+}
+
+/// Sends the request for a run, and adds its output to the result.
+fn collect(
+    remote: &mut Remote,
+    args: &[BString],
+    classes: &[BString],
+    result: &mut CallResult,
+) -> Result<i32, SourceError> {
+    let (mut size, mut dropped) = (0, 0u64);
+    let lines = &mut result.lines;
+    let status = remote.exec(args, classes, &mut |line| {
+        size += line.len() + 32;
+        if size <= MAX_OUTPUT {
+            lines.push(line.to_owned())
+        } else {
+            dropped += 1
+        }
+    });
+    if dropped > 0 {
+        lines.push(format!("... {dropped} more lines omitted").into());
+    }
+    result.ran = remote.take_ran();
+    result.report = remote.take_report().and_then(|report| RunReport::decode(&report));
+    status
 }
 
 /// The wording of cfengine 2 with the cause.

@@ -257,7 +257,7 @@ impl Connection<'_> {
             SessionAction::Ranges { root, file, ranges } => {
                 self.send_ranges(config, id, root.as_ref(), &file, &ranges)?;
             }
-            SessionAction::Exec { argv, announce } => self.run_agent(config, id, argv, announce)?,
+            SessionAction::Exec { argv, announce, run } => self.run_agent(config, id, argv, announce, run)?,
             SessionAction::Irrelevant => {
                 let name = self.peer.names.first().cloned();
                 let name = name.unwrap_or_else(|| self.peer.address.to_string());

@@ -10,8 +10,8 @@ use bstr::BString;
 
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
-use dsau_transfer::state::{CurrentPolicy, Runs, Store};
-use dsau_transfer::wire::{MAX_TEXT, RunCounts};
+use dsau_transfer::state::{CurrentPolicy, Runs, Store, Transcript};
+use dsau_transfer::wire::{MAX_TEXT, RESUME, RUN_ID, RunCounts};
 
 /// The client's text, whatever the reason is. The log has the reason.
 pub const REFUSED: &str = "this host and user are not allowed to start the agent here";
@@ -127,12 +127,35 @@ pub fn report_mark() -> String {
     format!("report-{:016x}{:016x}", random(), random())
 }
 
+/// Which run a client asks for; with its mark.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunName {
+    Unnamed,
+    New(String),
+    /// It was started on an earlier connection.
+    Earlier(String),
+}
+
+impl RunName {
+    /// Splits the name off the arguments of a request.
+    pub fn take(args: &[BString]) -> (RunName, &[BString]) {
+        let named = args.split_first().and_then(|(first, rest)| {
+            let mark = |prefix: &str| Transcript::mark_of(first.strip_prefix(prefix.as_bytes())?);
+            let name = mark(RUN_ID).map(RunName::New).or(mark(RESUME).map(RunName::Earlier));
+            Some((name?, rest))
+        });
+        named.unwrap_or((RunName::Unnamed, args))
+    }
+}
+
 #[derive(Debug)]
 pub enum AgentEvent {
     /// A line of output that is not blank.
     Line(Vec<u8>),
     /// The exit status.
     Exit(i32),
+    /// Its transcript ends without a status.
+    Killed,
     /// It could not be started.
     Failed(std::io::Error),
 }
@@ -159,6 +182,23 @@ pub fn start(argv: Vec<BString>, env: &[(OsString, OsString)]) -> std::io::Resul
                 Ok(outcome) => AgentEvent::Exit(outcome.status),
                 Err(error) => AgentEvent::Failed(error),
             });
+        })?;
+    Ok(receiver)
+}
+
+/// The events of an agent that was started earlier. They come when it has ended.
+pub fn resume(transcript: Transcript) -> std::io::Result<Receiver<AgentEvent>> {
+    let (sender, receiver) = sync_channel(64);
+    std::thread::Builder::new()
+        .name("resume".to_string())
+        .stack_size(super::threads::STACK_SIZE)
+        .spawn(move || {
+            let status = transcript.replay(&mut |line| {
+                if !line.trim_ascii().is_empty() {
+                    let _ = sender.send(AgentEvent::Line(line[..line.len().min(MAX_TEXT)].to_vec()));
+                }
+            });
+            let _ = sender.send(status.ok().flatten().map_or(AgentEvent::Killed, AgentEvent::Exit));
         })?;
     Ok(receiver)
 }

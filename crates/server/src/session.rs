@@ -76,6 +76,7 @@ pub enum SessionAction {
         argv: Vec<BString>,
         /// The first line of output; `None` when the client sent no options.
         announce: Option<BString>,
+        run: exec::RunName,
     },
     /// Record which policy the client runs. There is no reply.
     Policy(RunningPolicy),
@@ -281,6 +282,7 @@ impl Session {
         if !classes.is_empty() && !classes.iter().any(|class| config.classes.contains(class)) {
             return SessionAction::Irrelevant;
         }
+        let (run, args) = exec::RunName::take(args);
         let (withdrawals, args): (Vec<_>, Vec<_>) = exec::strip_forbidden(args)
             .into_iter()
             .partition(|arg| arg.starts_with(b"--withdraw"));
@@ -295,7 +297,7 @@ impl Session {
         if is_agent_user(&self.user) {
             argv.extend(withdrawals);
         }
-        SessionAction::Exec { argv, announce }
+        SessionAction::Exec { argv, announce, run }
     }
 }
 

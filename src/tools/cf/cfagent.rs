@@ -3,6 +3,7 @@
 mod pending;
 mod recorder;
 mod terminal;
+mod transcript;
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
@@ -195,6 +196,12 @@ struct Options {
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
+    let result = execute(args);
+    transcript::end(&result);
+    result
+}
+
+fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     dsau_base::sys::environment::complete();
     let given: Options = match crate::tools::options(&TOOL, &interpreter_args(args)) {
         Ok(given) => given,
@@ -237,6 +244,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         options.define.push("opt_debug".into());
     }
     let paths = Paths::from_env();
+    if !options.dry_run && !options.parse_only {
+        transcript::begin(&paths);
+    }
     if options.parse_only && options.file.is_none() {
         can_read_policy(&paths)?;
     }

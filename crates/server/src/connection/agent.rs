@@ -8,11 +8,13 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{ALIVE_INTERVAL, Connection};
 use crate::config::Config;
-use crate::exec::{self, AgentEvent};
+use crate::exec::{self, AgentEvent, RunName};
 use crate::files::AccessView;
 use crate::session::Refusal;
+use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::fleet::MAX_REPORT;
+use dsau_transfer::state::Transcript;
 use dsau_transfer::wire::{self, Code, Reply};
 
 impl Connection<'_> {
@@ -23,6 +25,7 @@ impl Connection<'_> {
         id: u32,
         argv: Vec<BString>,
         announce: Option<BString>,
+        run: RunName,
     ) -> io::Result<()> {
         let program = argv.first().cloned().unwrap_or_default();
         let admitted = {
@@ -33,14 +36,26 @@ impl Connection<'_> {
             let log = format!("cfrunCommand {}", refusal.log);
             return self.refuse(id, Refusal::request(Code::Refused, exec::REFUSED, log));
         }
-        ::log::info!("{}: runs {}", self.client, bstr::join(" ", &argv).as_bstr());
-        let mut env = config.env.clone();
+        let (state, mut started) = (Paths::from_env().state(), SystemTime::now());
+        let is_earlier = matches!(run, RunName::Earlier(_));
         // The agent marks the lines of its report with this word, which no command that it runs can know.
-        let mark = exec::report_mark();
-        env.push((PUSHED.into(), mark.clone().into()));
-        let argv = exec::with_launcher(&config.launcher, &env, argv);
-        let started = SystemTime::now();
-        let events = match exec::start(argv, &env) {
+        let mark = match run {
+            RunName::Unnamed => exec::report_mark(),
+            RunName::New(mark) | RunName::Earlier(mark) => mark,
+        };
+        let events = if is_earlier {
+            let Ok(transcript) = Transcript::open(&state, &mark) else {
+                return self.refuse_resume(id, "the run has left no transcript");
+            };
+            started = transcript.began().unwrap_or(started);
+            exec::resume(transcript)
+        } else {
+            ::log::info!("{}: runs {}", self.client, bstr::join(" ", &argv).as_bstr());
+            let mut env = config.env.clone();
+            env.push((PUSHED.into(), mark.clone().into()));
+            exec::start(exec::with_launcher(&config.launcher, &env, argv), &env)
+        };
+        let events = match events {
             Ok(events) => events,
             Err(error) => return self.refuse_start(id, program.as_ref(), &error),
         };
@@ -69,8 +84,12 @@ impl Connection<'_> {
                     if self.session.reports() && !report.is_empty() {
                         self.reply(id, &Reply::Report(report.into()))?;
                     }
-                    return self.reply(id, &Reply::Exit { status });
+                    self.reply(id, &Reply::Exit { status })?;
+                    self.channel.flush()?;
+                    Transcript::remove(&state, &mark);
+                    return Ok(());
                 }
+                Ok(AgentEvent::Killed) => return self.refuse_resume(id, "the agent ended without a result"),
                 Ok(AgentEvent::Failed(error)) => return self.refuse_start(id, program.as_ref(), &error),
                 Err(RecvTimeoutError::Timeout) => {
                     self.reply(id, &Reply::Alive)?;
@@ -90,6 +109,13 @@ impl Connection<'_> {
             format!("cfrunCommand {program}: {error}"),
         );
         self.refuse(id, refusal)
+    }
+
+    fn refuse_resume(&mut self, id: u32, why: &'static str) -> io::Result<()> {
+        self.refuse(
+            id,
+            Refusal::request(Code::Failed, why, format!("cannot resume a run: {why}")),
+        )
     }
 
     fn send_line(&mut self, id: u32, line: &[u8]) -> io::Result<()> {

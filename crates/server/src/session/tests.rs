@@ -127,7 +127,7 @@ fn agent_is_started_for_allowed_users_only() {
         2,
         exec(&["-K", "-f", "/tmp/evil", "-D", "x"], &[]),
     );
-    let SessionAction::Exec { argv, announce } = action else {
+    let SessionAction::Exec { argv, announce, .. } = action else {
         panic!()
     };
     assert_eq!(

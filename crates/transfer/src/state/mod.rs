@@ -11,6 +11,7 @@
 //! | `audit` | the audit log: [`Audit`] |
 //! | `running_average` | averages with their deviation: [`RunningAverage`] |
 //! | `agent_lock` | the lock against two agents at once: [`AgentLock`] |
+//! | `transcript` | the output of a pushed run, in case cfservd ends before it: [`Transcript`] |
 
 mod agent_lock;
 mod audit;
@@ -20,6 +21,7 @@ mod hosts;
 mod records;
 mod running_average;
 mod store;
+mod transcript;
 
 pub use agent_lock::{AgentLock, LockHolder, lock_holder};
 pub use audit::{Audit, AuditEntry};
@@ -28,3 +30,4 @@ pub use hosts::{Contact, Direction, Hosts, Sighting};
 pub use records::{Classes, CurrentPolicy, Digests, Promises, RunSummary, Runs, key_of};
 pub use running_average::RunningAverage;
 pub use store::{DamagedFile, Store};
+pub use transcript::Transcript;

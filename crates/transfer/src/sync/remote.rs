@@ -215,6 +215,11 @@ impl Remote {
         self.features & wire::GENERATIONS != 0
     }
 
+    /// Whether the server can send the result of a run again, also after its own restart.
+    pub fn keeps_transcripts(&self) -> bool {
+        self.features & wire::TRANSCRIPTS != 0
+    }
+
     /// Whether the server knows revisions, and its agent can preview and confirm them.
     pub fn supports_revisions(&self) -> bool {
         self.features & wire::REVISIONS != 0

@@ -173,6 +173,7 @@ fn print_for_cfservd(encoded: &[u8]) {
         lines.extend_from_slice(piece);
         lines.push(b'\n');
     }
+    super::transcript::add(&lines);
     let mut out = std::io::stdout();
     let _ = out.write_all(&lines).and_then(|()| out.flush());
 }

@@ -75,6 +75,7 @@ impl Terminal {
             line.to_vec()
         };
         whole.push(b'\n');
+        super::transcript::add(&whole);
         let _ = out.write_all(&whole).and_then(|()| out.flush());
     }
 
