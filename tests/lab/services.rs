@@ -1,4 +1,4 @@
-//! `services:` under systemd, with the real sshd and nginx.
+//! `services:` under systemd, with the real sshd and nginx. `tests/lab/service-table` has every kind of unit in every state.
 
 use support::lab::Lab;
 
@@ -105,4 +105,49 @@ fn sshd_and_nginx_survive_bad_changes() {
     agent(&lab, "-Dunit", 0, &["Restarted service app"]);
     assert_eq!(command().trim(), "/bin/sleep 2000");
     agent(&lab, "-Dunit", 0, &[]);
+}
+
+#[test]
+fn kinds_of_units_run_with_their_current_files() {
+    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    lab.write("host", "/root/service-cases", include_str!("service-cases"));
+    let cases = [
+        "simple-restarting-stopped-none",
+        "script-dead-running-none",
+        "wrapper-dead-running-file",
+        "oneshot-inactive-running-file",
+        "timer-running-running-unit",
+        "refused_*",
+        "environment_*",
+        "service_that_requires_*",
+        "clustered_*",
+    ];
+    let ran = lab.sh("host", &format!("set -f; bash /root/service-cases {}", cases.join(" ")));
+    assert!(ran.code == 0 && ran.out.contains("9 cases"), "{}", ran.all());
+}
+
+#[test]
+fn push_reports_a_run_that_restarts_cfservd() {
+    let Some(lab) = Lab::of(&["master:machine"]) else {
+        return;
+    };
+    let master = "/var/opt/dsau/cfengine_master";
+    lab.ok(
+        "master",
+        &format!("csync_wizard --enable files && echo 'services: any:: cfservd' >>{master}/inputs/cf.main"),
+    );
+    let push = |line: &str| {
+        let file = format!("{master}/master_files/all/etc/systemd/system/cfservd.service.d/site.conf");
+        let write = format!("printf '[Service]\\n{line}\\n' | install -D -m 644 /dev/stdin {file}");
+        lab.sh("master", &format!("{write} && cfrun --exit-status -- -I"))
+    };
+    let has_limit = "grep 'open files *9000' /proc/$(systemctl show --value -p MainPID cfservd)/limits";
+    for (line, status, text) in [
+        ("LimitNOFILE=9000", 0, "Restarted service cfservd"),
+        ("ExecStartPre=/bin/false", 1, "Service cfservd: reverted"),
+    ] {
+        let ran = push(line);
+        assert!(ran.code == status && ran.all().contains(text), "{}", ran.all());
+        lab.ok("master", has_limit);
+    }
 }

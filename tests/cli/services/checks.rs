@@ -58,7 +58,8 @@ fn new_check_does_not_judge_old_files() {
         };
         for word in earlier {
             policy(&client, &rules(word));
-            assert_ran(&run(&client), 0, "");
+            // The new check fails at once, and is not accepted by that.
+            assert_ran(&run(&client), i32::from(*word == "new"), "");
         }
         policy(&client, &rules("new"));
         client.file("golden/a.conf", "wrong\n", 0o644);
@@ -90,4 +91,47 @@ fn accepted_check_judges_old_files() {
         1,
         "also fails with its previous files: health check failed",
     );
+}
+
+#[test]
+fn daemon_that_ends_after_the_run_fails_the_next() {
+    // It answers `status` twice after each start.
+    const BRIEF: &str = r#"#!/bin/sh
+cd "$DSAU_ROOT/W"
+[ "$1" = start ] && printf 'x\nx\n' >life && exit
+[ -s life ] || exit 3
+sed -i 1d life
+"#;
+    let client = client("services: any:: app settle=0 healthtimeout=3");
+    support::write_program(client.root().join("etc/init.d/app"), BRIEF);
+    assert_ran(&run(&client), 0, "Started service app");
+    assert_ran(&run(&client), 1, "not running after the start");
+}
+
+#[test]
+fn health_is_checked_in_every_run() {
+    let rules = expecting("up", "health", "backend");
+    let client = client(&rules);
+    client.file("backend", "up\n", 0o644);
+    assert_ran(&run(&client), 0, "");
+    client.file("backend", "down\n", 0o644);
+    assert_ran(&run(&client), 1, "Service app: health check failed");
+    assert_ran(&client.run(&["-K", "-n", "--exit-status"]), 0, "");
+    policy(&client, &format!("{rules} action=warn"));
+    assert_ran(&run(&client), 0, "Service app: health check failed");
+    assert_eq!(calls(&client), "");
+}
+
+#[test]
+fn change_is_retried_when_the_old_files_work_again() {
+    let client = client(&expecting("up", "health", "backend"));
+    client.file("backend", "up\n", 0o644);
+    assert_ran(&run(&client), 0, "");
+    client.file("backend", "down\n", 0o644);
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&run(&client), 1, "also fails with its previous files");
+    client.file("backend", "up\n", 0o644);
+    assert_ran(&run(&client), 1, "reverted by an earlier run");
+    assert_ran(&run(&client), 0, "Reloaded service app");
+    assert_eq!(client.read("loaded"), "new\n");
 }

@@ -129,8 +129,8 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
         (true, true, false) => load,
         // A oneshot that has succeeded.
         (true, true, true) => load.and(Some(Step::Start)),
-        (true, false, true) => Some(Step::Start),
-        (true, false, false) => load.or(Some(Step::Start)),
+        (true, false, true) if !status.has_triggered => Some(Step::Start),
+        (true, false, _) => load.or(Some(Step::Start)),
     };
     let at_boot = match (status.enabled, spec.enabled) {
         (Some(false), true) => Some(Step::Enable),

@@ -106,6 +106,12 @@ impl Family {
         self.stoppable().chain(&self.triggered)
     }
 
+    /// The daemons that a socket or path has started. What a timer starts is a job, whatever its type.
+    pub fn triggered_daemons(&self) -> impl Iterator<Item = &Unit> {
+        let is_started = |unit: &&Unit| unit.is_daemon() && unit.state() != State::Inactive && !self.main.is_timer();
+        self.triggered.iter().filter(is_started)
+    }
+
     /// The units that must be stopped for the service to stay stopped, the sockets first.
     pub fn stoppable(&self) -> impl Iterator<Item = &Unit> {
         let sockets = self.socket.iter().chain(&self.other_sockets);

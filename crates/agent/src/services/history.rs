@@ -20,6 +20,8 @@ pub const SHORT_LIFETIME: Duration = Duration::from_secs(300);
 pub struct History {
     /// By unit.
     pub counters: BTreeMap<String, Counter>,
+    /// No run has found it running since one started or reloaded it.
+    pub is_unproven: bool,
     /// Whether a oneshot has run with the current files; `None` if only systemd knows.
     pub has_run: Option<bool>,
     /// The invocation that runs with old files, because it could not be restarted.

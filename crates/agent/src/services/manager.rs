@@ -31,8 +31,12 @@ pub struct Status {
     pub restarts: Option<Restarts>,
     /// How long a daemon that is not running now had run.
     pub last_lifetime: Option<Duration>,
-    /// A daemon has ended with a failure, or waits for its automatic restart.
+    /// A daemon has ended, and nothing shows that it was asked to.
     pub has_crashed: bool,
+    /// A socket or path has started a daemon, which may run on without it.
+    pub has_triggered: bool,
+    /// No run has found it running since one started or reloaded it.
+    pub is_unproven: bool,
 }
 
 /// Why a step cannot succeed, whatever the watched files contain.

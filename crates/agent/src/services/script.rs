@@ -1,10 +1,12 @@
 //! A service without systemd: its start script, with the actions and exit statuses of the LSB.
 
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::manager::{Manager, Status, Step};
+use super::history::History;
+use super::manager::{Finding, Manager, Status, Step};
 use super::spec::Spec;
 use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
@@ -14,6 +16,8 @@ pub struct Script {
     script: Option<(String, PathBuf)>,
     /// As the rule has it.
     name: String,
+    key: String,
+    history: History,
     paths: Paths,
     timeout: Duration,
 }
@@ -25,6 +29,8 @@ impl Script {
         Script {
             script: scripts.find(|(_, path)| path.is_file()),
             name: spec.name.clone(),
+            key: spec.key().into(),
+            history: History::read(&History::dir(paths), spec.key()),
             paths: paths.clone(),
             timeout: spec.timeout,
         }
@@ -83,10 +89,21 @@ impl Manager for Script {
             installed: true,
             running,
             stopped: !running,
+            has_crashed: !running,
+            is_unproven: self.history.is_unproven,
             enabled: self.is_enabled(name),
             can_reload: true,
             ..Status::default()
         })
+    }
+
+    fn remember(&mut self, finding: Finding) -> io::Result<()> {
+        let is_unproven = finding == Finding::Loaded;
+        if finding == Finding::Failed || self.history.is_unproven == is_unproven {
+            return Ok(());
+        }
+        self.history.is_unproven = is_unproven;
+        self.history.write(&History::dir(&self.paths), &self.key)
     }
 
     fn forget_if_removed(&mut self) -> Result<(), Failed> {

@@ -29,6 +29,10 @@ pub struct Systemd {
     history_dir: PathBuf,
     /// The socket as it was before the unit files were read again; `None` if they were not.
     before_reload: Option<Unit>,
+    /// The daemons that were restarted with their trigger.
+    restarted: BTreeSet<String>,
+    /// The parts that were needed before the last step, without those that only the history names.
+    own_parts: BTreeSet<String>,
 }
 
 /// The test of sd_booted(3).
@@ -52,6 +56,8 @@ impl Systemd {
             history: History::read(&history_dir, spec.key()),
             history_dir,
             before_reload: None,
+            restarted: BTreeSet::new(),
+            own_parts: BTreeSet::new(),
         }
     }
 
@@ -88,7 +94,11 @@ impl Systemd {
 
     /// The units whose processes are the service.
     fn workers(&self) -> impl Iterator<Item = &Unit> {
-        std::iter::once(&self.family.main).chain(self.needed_parts())
+        let main = &self.family.main;
+        // What a path starts may be a job, whose result is not that of the rule.
+        let counts = |unit: &&Unit| main.is_socket() || self.restarted.contains(unit.id());
+        let triggered = self.family.triggered_daemons().filter(counts);
+        std::iter::once(main).chain(self.needed_parts()).chain(triggered)
     }
 
     fn invocation(&self) -> &str {
@@ -98,13 +108,14 @@ impl Systemd {
     fn is_running(&self) -> bool {
         let (main, leader) = (&self.family.main, self.family.leader());
         if self.family.activating_socket().is_some() {
-            return leader.is_active() && !matches!(main.state(), State::Failed | State::Restarting | State::Defunct);
+            return leader.is_active() && !main.has_crashed();
         }
         match (main.kind(), main.state()) {
             (Kind::Oneshot, State::Starting) => true,
             (Kind::Oneshot, State::Inactive) => {
                 !main.is_skipped() && self.history.has_run.unwrap_or_else(|| main.has_exited())
             }
+            (Kind::Trigger, state) => state == State::Active && !self.workers().any(Unit::has_crashed),
             _ => self.workers().all(Unit::is_active) && !self.has_lost_part(),
         }
     }
@@ -140,9 +151,10 @@ impl Systemd {
             // Ubuntu generates the addresses of the socket from sshd_config.
             self.daemon_reload()?;
         }
-        if service.is_clustered() && service.is_active() {
-            // The cluster would take a pause between stop and start for a failure.
-            return self.systemctl("restart", has_new_units.then_some(socket).into_iter().chain([service]));
+        if service.is_clustered() && service.is_active() && has_new_units {
+            return self.restart_with(socket, &[service]);
+        } else if service.is_clustered() && service.is_active() {
+            return self.systemctl("restart", [service]);
         }
         if !socket.is_active() || step == Step::Restart && (self.is_sshd() || has_new_units) {
             // systemd refuses to start a socket whose service is running.
@@ -156,15 +168,24 @@ impl Systemd {
         self.start("restart", service)
     }
 
-    /// Restarts a socket, timer or path, and the daemon that it has started. A job in progress is left to finish.
-    fn restart_trigger(&self) -> Result<(), Failed> {
-        let (trigger, triggered) = (&self.family.main, self.family.triggered.iter());
-        let daemons: Vec<&Unit> = triggered
-            .filter(|unit| unit.is_daemon() && !unit.is_stopped())
-            .collect();
-        let _ = self.systemctl("reset-failed", [trigger]);
-        // In one transaction, systemd stops the daemon before its socket, and starts it afterwards.
-        self.systemctl("restart", std::iter::once(trigger).chain(daemons))
+    /// Restarts a socket or path with the daemons that it has started. systemd refuses to start a socket whose service is running.
+    fn restart_with(&self, trigger: &Unit, daemons: &[&Unit]) -> Result<(), Failed> {
+        if daemons.iter().any(|daemon| daemon.is_clustered()) {
+            // The cluster would take a pause between stop and start for a failure.
+            return self.systemctl("restart", std::iter::once(trigger).chain(daemons.iter().copied()));
+        }
+        self.systemctl("stop", daemons.iter().copied())?;
+        self.start("restart", trigger)?;
+        daemons.iter().try_for_each(|daemon| self.start("start", daemon))
+    }
+
+    fn load_trigger(&mut self, step: Step) -> Result<(), Failed> {
+        let trigger = &self.family.main;
+        let is_affected = |_: &&Unit| step == Step::Restart || trigger.is_socket();
+        let daemons: Vec<&Unit> = self.family.triggered_daemons().filter(is_affected).collect();
+        let result = self.restart_with(trigger, &daemons);
+        self.restarted = daemons.iter().map(|daemon| daemon.id().into()).collect();
+        result
     }
 
     /// Starts or restarts a service, its socket if that has changed, and its parts.
@@ -175,8 +196,7 @@ impl Systemd {
             socket.is_active() && self.before_reload.as_ref().is_some_and(differs)
         };
         if let Some(socket) = self.family.socket.as_ref().filter(has_changed) {
-            let _ = self.systemctl("reset-failed", [main]);
-            self.systemctl("restart", [socket, main])?;
+            self.restart_with(socket, &[main])?;
         } else {
             let _ = self.systemctl("reset-failed", self.needed_parts());
             self.start(step.verb(), main)?;
@@ -254,7 +274,9 @@ impl Manager for Systemd {
             restart_counter: daemons().map(Unit::restarts).sum(),
             restarts: restarts.max_by_key(|restarts| (restarts.is_loop(), restarts.may_continue())),
             last_lifetime: daemons().filter_map(Unit::last_lifetime).min(),
-            has_crashed: daemons().any(|unit| matches!(unit.state(), State::Failed | State::Restarting)),
+            has_crashed: daemons().any(Unit::has_crashed),
+            has_triggered: family.triggered_daemons().next().is_some(),
+            is_unproven: self.history.is_unproven,
         })
     }
 
@@ -279,18 +301,19 @@ impl Manager for Systemd {
 
     fn perform(&mut self, step: Step) -> Result<(), Failed> {
         if step.loads() {
-            let parts: BTreeSet<String> = self.needed_parts().map(|part| part.id().into()).collect();
+            let needed = self.family.parts.iter().filter(|part| self.family.needs(part));
+            self.own_parts = needed.map(|part| part.id().into()).collect();
             // New unit files may have removed a part.
             if self.before_reload.is_some() {
                 self.history.parts.clear();
             }
-            self.history.parts.extend(parts);
+            self.history.parts.extend(self.own_parts.iter().cloned());
             self.history.has_run = Some(false);
         }
         let family = &self.family;
         match (step, family.activating_socket()) {
             (Step::Start | Step::Restart, Some(socket)) => self.load_on_demand(step, socket),
-            (Step::Start | Step::Restart, None) if family.main.kind() == Kind::Trigger => self.restart_trigger(),
+            (Step::Start | Step::Restart, None) if family.main.kind() == Kind::Trigger => self.load_trigger(step),
             (Step::Start | Step::Restart, None) => self.load(step),
             (Step::Reload, _) => self.reload(),
             (Step::Enable, _) => self.systemctl("enable", [family.leader()]),
@@ -329,6 +352,7 @@ impl Manager for Systemd {
                     )
                 };
                 history.counters = self.workers().map(counter).collect();
+                history.is_unproven = finding == Finding::Loaded;
                 history.parts.clear();
                 history.outdated = None;
             }
@@ -339,7 +363,8 @@ impl Manager for Systemd {
                 };
             }
             Finding::Outdated => history.outdated = Some(self.invocation().into()),
-            Finding::Failed => {}
+            // A part that the history names gets one attempt: it may have been removed since.
+            Finding::Failed => history.parts.clone_from(&self.own_parts),
         }
         self.history = history;
         self.history.write(&self.history_dir, &self.key)

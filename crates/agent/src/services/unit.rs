@@ -140,6 +140,14 @@ impl Unit {
         matches!(self.state(), State::Inactive | State::Failed)
     }
 
+    pub fn has_crashed(&self) -> bool {
+        matches!(self.state(), State::Failed | State::Restarting | State::Defunct)
+    }
+
+    pub fn is_timer(&self) -> bool {
+        self.suffix() == "timer"
+    }
+
     pub fn has_job(&self) -> bool {
         self.number("Job") > 0
     }

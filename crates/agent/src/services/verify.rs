@@ -38,15 +38,21 @@ pub fn after_step(spec: &Spec, manager: &mut dyn Manager, step: Step, before: St
     let lifetime = before
         .last_lifetime
         .or(before.restarts.and_then(|restarts| restarts.interval));
-    let lifetime = lifetime.filter(|lifetime| *lifetime < spec.health_timeout);
-    let mut stable_at = up_since + lifetime.map_or(Duration::ZERO, outliving);
+    let mut stable_at = up_since
+        + match lifetime {
+            Some(lifetime) if lifetime < spec.health_timeout => outliving(lifetime),
+            // Nothing records when the daemon of a start script has ended.
+            None if before.is_unproven && before.has_crashed => spec.health_timeout,
+            _ => Duration::ZERO,
+        };
     sleep(spec.settle.unwrap_or(default));
     let deadline = Instant::now() + spec.health_timeout;
     loop {
         // The last probe begins at the deadline, also after one that hung until then.
         let left = deadline.saturating_duration_since(Instant::now());
+        let is_late_enough = Instant::now() >= stable_at;
         let fault = match probe(spec, manager, &mut counter) {
-            Ok(()) if Instant::now() >= stable_at => return Ok(()),
+            Ok(()) if is_late_enough => return Ok(()),
             Ok(()) => {
                 sleep(INTERVAL);
                 continue;
