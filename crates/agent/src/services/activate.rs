@@ -113,7 +113,7 @@ pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
 /// The steps from a status to the spec. A service is enabled last, so that one that fails does not start at boot.
 pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
     let load = match change {
-        Some(Change::Files) if status.running && status.can_reload && !spec.restart && !status.is_outdated => {
+        Some(Change::Files) if status.is_up && status.can_reload && !spec.restart && !status.is_outdated => {
             Some(Step::Reload)
         }
         None if !status.is_outdated => None,
@@ -121,9 +121,9 @@ pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
     };
     // The cluster decides where the unit of a package runs.
     if status.is_clustered {
-        return load.filter(|_| status.running && !status.stopped).into_iter().collect();
+        return load.filter(|_| status.is_up && !status.stopped).into_iter().collect();
     }
-    let now = match (spec.running, status.running, status.stopped) {
+    let now = match (spec.running, status.is_up, status.stopped) {
         (false, _, true) => None,
         (false, _, false) => Some(Step::Stop),
         (true, true, false) => load,
@@ -180,7 +180,7 @@ pub fn activate(
     }
     let steps = plan(spec, status, change);
     // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
-    if has_new_files || (change.is_some() && status.running) {
+    if has_new_files || (change.is_some() && status.is_up) {
         if !spec.validate.is_empty() {
             manager.prepare_validation();
         }
@@ -210,7 +210,7 @@ pub fn activate(
         done.push(step);
     }
     let has_loaded = steps.iter().any(|step| step.loads());
-    let is_left_running = !has_loaded && spec.running && status.running;
+    let is_left_running = !has_loaded && spec.running && status.is_up;
     if is_left_running {
         verify::running(spec, manager.as_mut(), status)?;
         remember(manager.as_mut(), Finding::Running);
@@ -304,7 +304,7 @@ mod tests {
             ..spec.clone()
         };
         // The steps to run it, to run it with changed files, and to stop it.
-        for (running, stopped, is_clustered, expected) in [
+        for (is_up, stopped, is_clustered, expected) in [
             (true, false, false, [None, Some(Reload), Some(Stop)]),
             (false, true, false, [Some(Start), Some(Start), None]),
             (false, false, false, [Some(Start), Some(Restart), Some(Stop)]),
@@ -315,7 +315,7 @@ mod tests {
         ] {
             let enabled = is_clustered.then_some(false);
             let status = Status {
-                running,
+                is_up,
                 stopped,
                 is_clustered,
                 enabled,

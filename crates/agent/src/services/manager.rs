@@ -10,9 +10,11 @@ use crate::event::ChangeKind;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub installed: bool,
-    /// All that belongs to it is running. A oneshot counts as running once it has succeeded.
+    /// It is up, or is starting, crashing or partly dead. A withdrawal must not stop it.
     pub running: bool,
-    /// Nothing of it is running or about to. A service that is starting, crashing or partly dead is neither this nor running.
+    /// All that belongs to it is running. A oneshot is up once it has succeeded.
+    pub is_up: bool,
+    /// Nothing of it is running or about to.
     pub stopped: bool,
     /// `None`: the service can be neither enabled nor disabled, as a static unit.
     pub enabled: Option<bool>,

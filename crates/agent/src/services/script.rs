@@ -88,6 +88,7 @@ impl Manager for Script {
         Ok(Status {
             installed: true,
             running,
+            is_up: running,
             stopped: !running,
             has_crashed: !running,
             is_unproven: self.history.is_unproven,

@@ -105,7 +105,7 @@ impl Systemd {
         self.family.main.text("InvocationID")
     }
 
-    fn is_running(&self) -> bool {
+    fn is_up(&self) -> bool {
         let (main, leader) = (&self.family.main, self.family.leader());
         if self.family.activating_socket().is_some() {
             return leader.is_active() && !main.has_crashed();
@@ -260,10 +260,12 @@ impl Manager for Systemd {
         let daemons = || self.workers().filter(|unit| unit.is_daemon());
         let restarts = daemons().filter(|unit| unit.is_active());
         let restarts = restarts.filter_map(|unit| self.history.restarts_of(unit, now));
+        let (is_up, stopped) = (self.is_up(), family.stoppable().all(Unit::is_stopped));
         Ok(Status {
             installed: family.leader().exists(),
-            running: self.is_running(),
-            stopped: family.stoppable().all(Unit::is_stopped),
+            running: is_up || !stopped,
+            is_up,
+            stopped,
             enabled: self.is_enabled(),
             // On SIGHUP, sshd loses a socket that it got from systemd, and exits.
             can_reload: family.can_reload() && !(self.is_sshd() && has_socket),

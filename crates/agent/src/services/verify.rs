@@ -99,7 +99,7 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
     let status = manager.status().map_err(Failure::Status)?;
     match status.restarts.filter(Restarts::is_loop) {
         Some(restarts) => Err(Failure::Restarts(restarts.count, manager.log())),
-        None if status.running => Ok(()),
+        None if status.is_up => Ok(()),
         None => Err(Failure::Down(manager.log())),
     }
 }
@@ -108,7 +108,7 @@ pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result
 pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
     let mut manager = manager_of(spec, paths);
     let status = manager.status().map_err(Failure::Status)?;
-    if !status.running {
+    if !status.is_up {
         return Err(Failure::Died(Step::Reload, manager.log()));
     }
     running(spec, manager.as_mut(), status)
@@ -144,7 +144,7 @@ fn probe(spec: &Spec, manager: &mut dyn Manager, counter: &mut u64) -> Result<()
     if std::mem::replace(counter, status.restart_counter) < status.restart_counter {
         return Err(Fault::Restarted(status.restart_counter));
     }
-    if !status.running {
+    if !status.is_up {
         return Err(Fault::Down);
     }
     health.map_err(Fault::Check)

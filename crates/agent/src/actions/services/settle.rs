@@ -54,7 +54,7 @@ pub fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
     }
     if steps.is_empty()
         && spec.running
-        && status.running
+        && status.is_up
         && !run.effects.dry
         && let Err(failure) = services::check_health(spec, run.query.paths)
     {
