@@ -128,18 +128,29 @@ fn kinds_of_units_run_with_their_current_files() {
 
 #[test]
 fn push_reports_a_run_that_restarts_cfservd() {
-    let Some(lab) = Lab::of(&["master:machine"]) else {
+    let Some(lab) = Lab::of(&["master", "client1:machine"]) else {
         return;
     };
+    let key = lab.ok(
+        "master",
+        "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub",
+    );
+    lab.write("client1", "/root/.ssh/authorized_keys", key);
+    let host_key = lab.read("client1", "/etc/ssh/ssh_host_ed25519_key.pub");
+    lab.write(
+        "master",
+        "/root/.ssh/known_hosts",
+        format!("client1,client1.lab.example.com {host_key}"),
+    );
     let master = "/var/opt/dsau/cfengine_master";
     lab.ok(
         "master",
-        &format!("csync_wizard --enable files && echo 'services: any:: cfservd' >>{master}/inputs/cf.main"),
+        &format!("csync_wizard --enable files client1 && echo 'services: client1:: cfservd' >>{master}/inputs/cf.main"),
     );
     let push = |line: &str| {
         let file = format!("{master}/master_files/all/etc/systemd/system/cfservd.service.d/site.conf");
         let write = format!("printf '[Service]\\n{line}\\n' | install -D -m 644 /dev/stdin {file}");
-        lab.sh("master", &format!("{write} && cfrun --exit-status -- -I"))
+        lab.sh("master", &format!("{write} && cfrun --exit-status client1 -- -I"))
     };
     let has_limit = "grep 'open files *9000' /proc/$(systemctl show --value -p MainPID cfservd)/limits";
     for (line, status, text) in [
@@ -148,6 +159,6 @@ fn push_reports_a_run_that_restarts_cfservd() {
     ] {
         let ran = push(line);
         assert!(ran.code == status && ran.all().contains(text), "{}", ran.all());
-        lab.ok("master", has_limit);
+        lab.ok("client1", has_limit);
     }
 }

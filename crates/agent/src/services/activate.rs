@@ -1,6 +1,7 @@
 //! Brings a service to its state and has it load its configuration: validate, start or reload, health check.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -192,6 +193,12 @@ pub fn activate(
         begin(status);
     }
     let has_new_unit = has_new_files && change == Some(Change::Unit);
+    // After a revert, an early end was the fault of the reverted files.
+    let probation = if change.is_some() && !has_new_files {
+        Duration::ZERO
+    } else {
+        verify::probation(spec, status)
+    };
     for &step in &steps {
         match manager.obstacle(step) {
             // An empty unit file masks its unit: that is a bad change, and the step shows it.
@@ -199,7 +206,7 @@ pub fn activate(
             Some(obstacle) => return Err(blocked(manager.as_mut(), step, obstacle, status)),
             None => {}
         }
-        let result = perform(spec, manager.as_mut(), step, status);
+        let result = perform(spec, manager.as_mut(), step, status, probation);
         if step.loads() {
             remember(
                 manager.as_mut(),
@@ -246,7 +253,13 @@ fn blocked(manager: &mut dyn Manager, step: Step, obstacle: Obstacle, status: St
     Failure::Blocked(step, obstacle)
 }
 
-fn perform(spec: &Spec, manager: &mut dyn Manager, step: Step, before: Status) -> Result<(), Failure> {
+fn perform(
+    spec: &Spec,
+    manager: &mut dyn Manager,
+    step: Step,
+    before: Status,
+    probation: Duration,
+) -> Result<(), Failure> {
     if let Err(mut failed) = manager.perform(step) {
         // systemctl itself only refers to the journal.
         let log = manager.log();
@@ -258,7 +271,7 @@ fn perform(spec: &Spec, manager: &mut dyn Manager, step: Step, before: Status) -
     if !step.loads() {
         return Ok(());
     }
-    match verify::after_step(spec, manager, step, before) {
+    match verify::after_step(spec, manager, step, before, probation) {
         Err(Failure::Died(..)) if before.stopped && manager.is_skipped() => {
             Err(Failure::Blocked(step, Obstacle::Condition))
         }

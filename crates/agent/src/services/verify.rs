@@ -21,9 +21,28 @@ fn outliving(lifetime: Duration) -> Duration {
     lifetime * 3 / 2 + Duration::from_secs(1)
 }
 
+/// How long a service must stay up after its next start, because it has ended early before.
+pub fn probation(spec: &Spec, before: Status) -> Duration {
+    // A clean exit looks like a stop by a command.
+    let is_suspect = before.has_crashed || before.is_unproven && !before.is_up;
+    let lifetime = before.last_lifetime.filter(|_| is_suspect);
+    match lifetime.or(before.restarts.and_then(|restarts| restarts.interval)) {
+        Some(lifetime) if lifetime < spec.health_timeout => outliving(lifetime),
+        // Nothing records when the daemon of a start script has ended.
+        None if before.is_unproven && before.has_crashed => spec.health_timeout,
+        _ => Duration::ZERO,
+    }
+}
+
 /// Waits until the service is running and healthy after a step. It has its whole health timeout, unless its manager has given it
-/// up. A service that has ended, before the step or meanwhile, must outlive its earlier process.
-pub fn after_step(spec: &Spec, manager: &mut dyn Manager, step: Step, before: Status) -> Result<(), Failure> {
+/// up. A service that is restarted meanwhile must outlive its earlier process.
+pub fn after_step(
+    spec: &Spec,
+    manager: &mut dyn Manager,
+    step: Step,
+    before: Status,
+    probation: Duration,
+) -> Result<(), Failure> {
     let default = if spec.health.is_empty() {
         SETTLE
     } else {
@@ -35,16 +54,7 @@ pub fn after_step(spec: &Spec, manager: &mut dyn Manager, step: Step, before: St
         // A start resets the counter. If the status is not available yet, the probes say so.
         _ => manager.status().map_or(0, |status| status.restart_counter),
     };
-    let lifetime = before
-        .last_lifetime
-        .or(before.restarts.and_then(|restarts| restarts.interval));
-    let mut stable_at = up_since
-        + match lifetime {
-            Some(lifetime) if lifetime < spec.health_timeout => outliving(lifetime),
-            // Nothing records when the daemon of a start script has ended.
-            None if before.is_unproven && before.has_crashed => spec.health_timeout,
-            _ => Duration::ZERO,
-        };
+    let mut stable_at = up_since + probation;
     sleep(spec.settle.unwrap_or(default));
     let deadline = Instant::now() + spec.health_timeout;
     loop {
