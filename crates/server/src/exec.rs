@@ -335,6 +335,7 @@ mod tests {
                 AgentEvent::Line(line) => lines.push(String::from_utf8(line).unwrap()),
                 AgentEvent::Exit(status) => assert_eq!(status, 0),
                 AgentEvent::Failed(error) => panic!("{error}"),
+                AgentEvent::Killed => panic!("killed"),
             }
         }
         assert_eq!(lines, ["a", "$(id); b"]);
