@@ -198,6 +198,9 @@ impl Systemd {
         if let Some(socket) = self.family.socket.as_ref().filter(has_changed) {
             self.restart_with(socket, &[main])?;
         } else {
+            // The start of the group would sit out the delay of their automatic restart.
+            let waiting = self.needed_parts().filter(|part| part.state() == State::Restarting);
+            self.systemctl("stop", waiting)?;
             let _ = self.systemctl("reset-failed", self.needed_parts());
             self.start(step.verb(), main)?;
         }
