@@ -1,10 +1,12 @@
 //! A service without systemd: its start script, with the actions and exit statuses of the LSB.
 
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::manager::{Manager, Status, Step};
+use super::history::History;
+use super::manager::{Finding, Manager, Status, Step};
 use super::spec::Spec;
 use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
@@ -14,6 +16,8 @@ pub struct Script {
     script: Option<(String, PathBuf)>,
     /// As the rule has it.
     name: String,
+    key: String,
+    history: History,
     paths: Paths,
     timeout: Duration,
 }
@@ -25,6 +29,8 @@ impl Script {
         Script {
             script: scripts.find(|(_, path)| path.is_file()),
             name: spec.name.clone(),
+            key: spec.key().into(),
+            history: History::read(&History::dir(paths), spec.key()),
             paths: paths.clone(),
             timeout: spec.timeout,
         }
@@ -66,7 +72,10 @@ impl Script {
 impl Manager for Script {
     fn status(&mut self) -> Result<Status, Failed> {
         let Some((name, script)) = &self.script else {
-            return Ok(Status::default());
+            return Ok(Status {
+                stopped: true,
+                ..Status::default()
+            });
         };
         let running = match self.call(script, &["status"]) {
             Ok(()) => true,
@@ -79,10 +88,23 @@ impl Manager for Script {
         Ok(Status {
             installed: true,
             running,
+            is_up: running,
+            stopped: !running,
+            has_crashed: !running,
+            is_unproven: self.history.is_unproven,
             enabled: self.is_enabled(name),
             can_reload: true,
             ..Status::default()
         })
+    }
+
+    fn remember(&mut self, finding: Finding) -> io::Result<()> {
+        let is_unproven = finding == Finding::Loaded;
+        if finding == Finding::Failed || self.history.is_unproven == is_unproven {
+            return Ok(());
+        }
+        self.history.is_unproven = is_unproven;
+        self.history.write(&History::dir(&self.paths), &self.key)
     }
 
     fn forget_if_removed(&mut self) -> Result<(), Failed> {
@@ -108,6 +130,19 @@ impl Manager for Script {
 
 /// `reload` is optional. Many scripts print their usage and exit with 1 or 2 instead of 3.
 fn is_unimplemented(failed: &Failed) -> bool {
-    let is_usage = |line: &String| line.to_ascii_lowercase().contains("usage:");
-    failed.exit == Exit::Status(3) || failed.output.iter().any(is_usage)
+    failed.exit == Exit::Status(3) || prints_usage(failed)
+}
+
+fn prints_usage(failed: &Failed) -> bool {
+    let mut lines = failed.output.iter();
+    lines.any(|line| line.to_ascii_lowercase().contains("usage:"))
+}
+
+/// Whether the script of a generated unit has the action `status`, and says that its daemon is not running.
+pub fn reports_dead(script: &Path, timeout: Duration) -> bool {
+    // Otherwise the function libraries of the distributions pass the action on to systemctl.
+    let direct: [&[u8]; 3] = [b"env", b"SYSTEMCTL_SKIP_REDIRECT=1", b"_SYSTEMCTL_SKIP_REDIRECT=1"];
+    let words = [&direct[..], &[script.as_os_str().as_bytes(), b"status"]].concat();
+    check::program(&words, timeout)
+        .is_err_and(|failed| matches!(failed.exit, Exit::Status(1..=3)) && !prints_usage(&failed))
 }
