@@ -12,6 +12,7 @@ const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAA
 const SSH: &str = r#"#!/bin/sh
 while [ "$1" != -- ]; do shift; done
 journal=$DSAU_ROOT/journal/$2
+export CURSOR="$3"
 [ ! -e "$journal.command" ] || exec sh "$journal.command"
 printf 'CLOG_CLOCK=%s\n\n' "$(date +%s)"
 line=$(grep -anxF "__CURSOR=$3" "$journal" | cut -d : -f 1)
@@ -184,9 +185,10 @@ fn gaps_and_refused_logins_are_reported() {
         "echo 'clog@locked: Permission denied (publickey).' >&2; exit 255",
     );
     server.log("web", 1, "MESSAGE=first");
+    let _clogd = server.start();
+    server.await_message("first");
     let now = format!("__REALTIME_TIMESTAMP={}", jiff::Timestamp::now().as_microsecond());
     server.log("web", 12, &format!("MESSAGE=last|_TRANSPORT=driver|N_DROPPED=7|{now}"));
-    let _clogd = server.start();
     server.await_message("last");
     assert!(server.messages("").starts_with("first 10 entries from web are missing"));
     wait_for("the warning", || {
@@ -201,6 +203,78 @@ fn gaps_and_refused_logins_are_reported() {
     assert!(table.contains("10 entries missing; 7 messages dropped"), "{table}");
     let json: serde_json::Value = serde_json::from_str(&server.run("clog --check --json -x web").1).unwrap();
     assert_eq!((&json["host"], &json["ok"]), (&"locked".into(), &false.into()));
+}
+
+#[test]
+fn partly_vacuumed_journal_costs_one_login() {
+    let server = LogServer::new(&["web"]);
+    server.write(
+        "journal/web.command",
+        "echo >>$DSAU_ROOT/logins; printf 'CLOG_CLOCK=%s\\n\\n' $(date +%s)\nexec tail -f -n +1 $DSAU_ROOT/journal/web",
+    );
+    for number in 1..=50 {
+        server.log("web", 3 * number, &format!("MESSAGE=entry{number}"));
+    }
+    let _clogd = server.start();
+    server.await_message("entry50");
+    assert_eq!(fs::read_to_string(server.path("logins")).unwrap(), "\n");
+    let (status, table, _) = server.run("clog --check");
+    assert!(status == 0 && table.contains("too old to report"), "{table}");
+}
+
+/// The server is its own host, with the real source and an empty journal.
+#[test]
+fn text_logs_arrive_or_fail_the_check() {
+    let server = LogServer::new(&["web"]);
+    let source = format!(
+        "PATH=$DSAU_ROOT:$PATH exec '{}' --source=\"$CURSOR\"",
+        assert_cmd::cargo::cargo_bin("clog_tail").display()
+    );
+    server.write("journal/web.command", &source);
+    support::write_program(server.path("journalctl"), "#!/bin/sh\nexec sleep 600\n");
+    for file in [
+        "etc/machine-id",
+        "etc/rc.config.d/clog",
+        "var/log/journal/system.journal",
+    ] {
+        server.write(file, "");
+    }
+    let await_check = |status: i32, text: &str| {
+        wait_for(text, || {
+            let (found, table, _) = server.run("clog --check --json");
+            found == status && table.contains(text)
+        });
+    };
+    let clogd = server.start();
+    await_check(1, "clog_tail is not running");
+
+    let pattern = server.path("srv/*/a.log").display().to_string();
+    server.write("srv/old/a.log", "skipped\n");
+    assert_eq!(
+        server.run(&format!("clog_tail --add {pattern} --from-end")),
+        (0, String::new(), String::new())
+    );
+    let tail = Process(server.tool("clog_tail").spawn().unwrap());
+    await_check(0, "srv/old/a.log");
+    server.write("srv/new/a.log", "one\n");
+    server.await_message("one");
+    drop(clogd);
+    server.write("srv/next/a.log", "two\n");
+    let _clogd = server.start();
+    server.await_message("two");
+    assert_eq!(server.messages("-t a"), "one two");
+
+    assert!(server.run("clog_tail --add /nonexistent").1.contains("matches no file"));
+    await_check(1, "/nonexistent matches no file");
+    assert_eq!(server.run("clog_tail --check").0, 1);
+    assert_eq!(server.run("clog_tail --remove /nonexistent").0, 0);
+    assert_eq!(server.run("clog_tail --remove /nonexistent").0, 3);
+    await_check(0, "srv/new/a.log");
+
+    drop(tail);
+    fs::remove_file(server.path("srv/new/a.log")).unwrap();
+    let _tail = Process(server.tool("clog_tail").spawn().unwrap());
+    await_check(1, "srv/new/a.log may be missing");
 }
 
 #[test]
@@ -268,7 +342,14 @@ fn mistakes_are_explained() {
     check("clog -w wbe", 2, "no logs of wbe");
     check("clog -D /nonexistent", 3, "not a clog directory");
     check("clogd -D /nonexistent --prepare", 3, "not a clog directory");
-    check("clog_tail", 1, "cannot connect to journald");
+    check("clog_tail --add app.log", 2, "expected an absolute path");
+    check("clog_tail --source ;;$", 1, "invalid cursor");
+    check("clog_wizard --text-log /var/log/app --from-end", 2, "--add");
+    check(
+        "clog_wizard --add web --remove-text-log app",
+        2,
+        "expected an absolute path",
+    );
     check("clog_wizard --add web", 1, "not a log server");
     check("clog_wizard --add-members", 1, "not a log server");
     check("clog_wizard -w web -D /home/logs", 2, "invalid directory");

@@ -12,7 +12,7 @@ const MAX_VALUE: usize = 512;
 /// journald's limit for field names.
 const MAX_NAME: usize = 64;
 
-/// The fields that are kept; `clog_source` asks for them.
+/// The fields that are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
     Cursor,
@@ -33,35 +33,65 @@ pub enum Field {
     File,
     Package,
     Device,
-    /// The host's clock in seconds: the only field of the greeting of `clog_source`.
+    /// The host's clock in seconds, in the greeting.
     Clock,
+    /// The message is a [`crate::report::Report`].
+    Report,
+    /// The entry is from the spool of text logs.
+    Text,
+    /// The message says that lines of text logs were lost.
+    Loss,
+    /// The journal namespace that the entry is from.
+    Namespace,
 }
 
+/// In the order of [`Field`].
+const NAMES: [(&str, Field); Field::COUNT] = [
+    ("__CURSOR", Field::Cursor),
+    ("__REALTIME_TIMESTAMP", Field::Time),
+    ("MESSAGE", Field::Message),
+    ("PRIORITY", Field::Priority),
+    ("SYSLOG_FACILITY", Field::Facility),
+    ("SYSLOG_IDENTIFIER", Field::Identifier),
+    ("_COMM", Field::Command),
+    ("_PID", Field::Pid),
+    ("_UID", Field::Uid),
+    ("_SYSTEMD_UNIT", Field::Unit),
+    ("UNIT", Field::ObjectUnit),
+    ("_TRANSPORT", Field::Transport),
+    ("N_DROPPED", Field::Dropped),
+    ("CLOG_FILE", Field::File),
+    ("CLOG_PACKAGE", Field::Package),
+    ("CLOG_DEVICE", Field::Device),
+    ("CLOG_CLOCK", Field::Clock),
+    ("CLOG_REPORT", Field::Report),
+    ("CLOG_TEXT", Field::Text),
+    ("CLOG_LOSS", Field::Loss),
+    ("CLOG_NAMESPACE", Field::Namespace),
+];
+
 impl Field {
-    const COUNT: usize = Field::Clock as usize + 1;
+    const COUNT: usize = Field::Namespace as usize + 1;
 
     fn named(name: &[u8]) -> Option<Field> {
-        Some(match name {
-            b"__CURSOR" => Field::Cursor,
-            b"__REALTIME_TIMESTAMP" => Field::Time,
-            b"MESSAGE" => Field::Message,
-            b"PRIORITY" => Field::Priority,
-            b"SYSLOG_FACILITY" => Field::Facility,
-            b"SYSLOG_IDENTIFIER" => Field::Identifier,
-            b"_COMM" => Field::Command,
-            b"_PID" => Field::Pid,
-            b"_UID" => Field::Uid,
-            b"_SYSTEMD_UNIT" => Field::Unit,
-            b"UNIT" => Field::ObjectUnit,
-            b"_TRANSPORT" => Field::Transport,
-            b"N_DROPPED" => Field::Dropped,
-            b"CLOG_FILE" => Field::File,
-            b"CLOG_PACKAGE" => Field::Package,
-            b"CLOG_DEVICE" => Field::Device,
-            b"CLOG_CLOCK" => Field::Clock,
-            _ => return None,
-        })
+        Some(NAMES.iter().find(|(known, _)| known.as_bytes() == name)?.1)
     }
+}
+
+/// Appends a field, unless it is empty.
+pub(crate) fn put(field: Field, value: &[u8], out: &mut Vec<u8>) {
+    if value.is_empty() {
+        return;
+    }
+    out.extend_from_slice(NAMES[field as usize].0.as_bytes());
+    if value.contains(&b'\n') {
+        out.push(b'\n');
+        out.extend_from_slice(&(value.len() as u64).to_le_bytes());
+    } else {
+        out.push(b'=');
+    }
+    out.extend_from_slice(value);
+    out.push(b'\n');
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,6 +109,21 @@ impl Entry {
 
     pub fn number<T: std::str::FromStr>(&self, field: Field) -> Option<T> {
         self.get(field).to_str().ok()?.parse().ok()
+    }
+
+    /// The entry in the export format, without its cursor.
+    pub(crate) fn to_export(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(256 + self.get(Field::Message).len());
+        for (_, field) in NAMES {
+            match field {
+                Field::Cursor => {}
+                // The next parser must cut it too.
+                Field::Message if self.truncated => put(field, &[self.get(field), b"."].concat(), &mut out),
+                _ => put(field, self.get(field), &mut out),
+            }
+        }
+        out.push(b'\n');
+        out
     }
 
     fn append(&mut self, field: Option<Field>, bytes: &[u8]) {
@@ -211,11 +256,17 @@ mod tests {
     }
 
     #[test]
+    fn names_are_in_the_order_of_fields() {
+        assert!(NAMES.iter().enumerate().all(|(at, (_, field))| *field as usize == at));
+    }
+
+    #[test]
     fn long_message_is_truncated() {
         let input = format!("MESSAGE={}\n_PID=7\n\nMESSAGE=b\n\n", "x".repeat(3 * MAX_MESSAGE));
         let entries = parse(input.as_bytes(), 5000);
         assert_eq!(entries[0].get(Field::Message).len(), MAX_MESSAGE);
         assert_eq!(entries[0].number(Field::Pid), Some(7));
         assert!(entries[0].truncated && !entries[1].truncated);
+        assert_eq!(parse(&entries[0].to_export(), 5000), entries[..1]);
     }
 }

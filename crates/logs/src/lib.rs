@@ -8,7 +8,10 @@
 //! | `store` | the log directory: host list, day files, state, expiry |
 //! | `collect` | clogd(8): one ssh connection for each host |
 //! | `query` | clog(1): filters, the merge by time, output formats, the health check |
-//! | `tail` | clog_tail(8): text logs into the journal |
+//! | `tail` | clog_tail(8): text logs into the spool |
+//! | `spool` | a host's bounded buffer of text lines |
+//! | `source` | a host's end of the connection: journals, spool and report in one stream |
+//! | `report` | what a host says about its own logs |
 //! | `setup` | clog_wizard(1) |
 
 #![forbid(unsafe_code)]
@@ -18,8 +21,11 @@ mod error;
 pub mod export;
 pub mod query;
 pub mod record;
+pub mod report;
 pub mod settings;
 pub mod setup;
+pub mod source;
+mod spool;
 pub mod store;
 pub mod tail;
 

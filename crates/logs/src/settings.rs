@@ -12,18 +12,29 @@ use crate::Error;
 
 pub const RC_FILE: &str = "/etc/rc.config.d/clog";
 const LOG_DIRS: &str = "CLOG_ADDITIONAL_LOG_DIRS";
-const KEYS: [&str; 9] = [
+const LOG_START: &str = "CLOG_ADDITIONAL_LOG_START";
+const KEYS: [&str; 11] = [
     "CLOG_CONFIGURED",
     "CLOG_SERVER",
     "CLOG_DIR",
     "CLOG_KEEP_DAYS",
     "CLOG_MAX_USE",
     "CLOG_MAX_RATE",
+    "CLOG_SPOOL_SIZE",
     LOG_DIRS,
+    LOG_START,
     // HP's; accepted and ignored.
     "CLOG_TCP_PORT",
     "CLOG_LAYOUTS_DIR",
 ];
+
+/// A text log, a directory of them, or a pattern of either.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TextLogSetting {
+    pub path: PathBuf,
+    /// What the files contain when the setting is new is skipped.
+    pub from_end: bool,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -37,8 +48,9 @@ pub struct Settings {
     pub max_use: Option<u64>,
     /// Bytes per second and host.
     pub max_rate: Option<u64>,
-    /// Text logs, and directories of them.
-    pub text_logs: Vec<PathBuf>,
+    pub text_logs: Vec<TextLogSetting>,
+    /// Bytes of text lines that wait on a host.
+    pub spool_size: u64,
 }
 
 impl Default for Settings {
@@ -51,6 +63,7 @@ impl Default for Settings {
             max_use: None,
             max_rate: Some(5 << 20),
             text_logs: Vec::new(),
+            spool_size: 256 << 20,
         }
     }
 }
@@ -97,7 +110,17 @@ impl Settings {
                 "CLOG_KEEP_DAYS" => self.keep_days = limit(|text| text.parse().ok(), "a number of days")?,
                 "CLOG_MAX_USE" => self.max_use = limit(size, "a size such as 20G")?,
                 "CLOG_MAX_RATE" => self.max_rate = limit(size, "a size such as 5M")?,
-                LOG_DIRS if !value.is_empty() => self.text_logs.push(path()?),
+                "CLOG_SPOOL_SIZE" => {
+                    let size = size(&value).filter(|size| *size >= crate::spool::MIN_LIMIT);
+                    self.spool_size = size.ok_or_else(|| invalid("a size of at least 16M"))?;
+                }
+                LOG_DIRS if !value.is_empty() => self.text_logs.push(TextLogSetting {
+                    path: path()?,
+                    from_end: file
+                        .get(&key.replace(LOG_DIRS, LOG_START))
+                        .is_some_and(|start| start == "end"),
+                }),
+                LOG_START if !["", "beginning", "end"].contains(&&*value) => return Err(invalid("beginning or end")),
                 name if KEYS.contains(&name) => {}
                 // A misspelled limit would delete logs by the default.
                 name => {
@@ -115,6 +138,36 @@ impl Settings {
         let [days, size, rate] = [self.keep_days, self.max_use, self.max_rate].map(Option::unwrap_or_default);
         format!("CLOG_KEEP_DAYS={days}\nCLOG_MAX_USE={size}\nCLOG_MAX_RATE={rate}\n")
     }
+}
+
+/// Adds and removes text logs in the settings of this machine. Nothing changes if one to remove is not there.
+pub fn change_text_logs(paths: &Paths, add: &[TextLogSetting], remove: &[PathBuf]) -> Result<(), Error> {
+    let path = paths.at(RC_FILE);
+    let mut file = RcFile::load(&path, UnknownLines::Refuse)?;
+    let keys_of = |file: &RcFile, log: &Path| -> Vec<String> {
+        let settings = file.settings().filter(|setting| setting.key.starts_with(LOG_DIRS));
+        let same = settings.filter(|setting| setting.value.to_path_lossy() == log);
+        same.map(|setting| setting.key.to_string()).collect()
+    };
+    for log in remove {
+        let keys = keys_of(&file, log);
+        if keys.is_empty() {
+            return Err(Error::UnknownTextLog(log.clone()));
+        }
+        keys.iter().try_for_each(|key| file.set(key, ""))?;
+    }
+    for log in add {
+        let mut keys = (0..u32::MAX).map(|index| format!("{LOG_DIRS}[{index}]"));
+        let free = keys.find(|key| file.get(key).is_none_or(|value| value.is_empty()));
+        let key = keys_of(&file, &log.path).pop().or(free).unwrap_or_default();
+        file.set(&key, log.path.as_os_str().as_encoded_bytes())?;
+        let start = key.replace(LOG_DIRS, LOG_START);
+        if log.from_end || file.get(&start).is_some() {
+            file.set(&start, if log.from_end { "end" } else { "beginning" })?;
+        }
+    }
+    Settings::default().with(&file)?;
+    dsau_base::sys::replace(&path, &file.to_bytes(), 0o644).map_err(Error::io("write", &path))
 }
 
 /// Bytes, with K, M, G or T for powers of 1024.
@@ -143,7 +196,7 @@ mod tests {
         let text = "\u{feff}CLOG_MAX_USE=2G\r\nCLOG_KEEP_DAYS=0\r\nCLOG_ADDITIONAL_LOG_DIRS[0]=/srv/log\r\n";
         let settings = parse(text).unwrap();
         assert_eq!((settings.max_use, settings.keep_days), (Some(2 << 30), None));
-        assert_eq!(settings.text_logs, [Path::new("/srv/log")]);
+        assert_eq!(settings.text_logs[0].path, Path::new("/srv/log"));
     }
 
     #[test]
@@ -153,6 +206,8 @@ mod tests {
             ("CLOG_KEEP_DAYS=1y", "clog:1: invalid CLOG_KEEP_DAYS '1y'"),
             ("CLOG_MAX_USE=20 G", "clog:1: "),
             ("CLOG_MAX_USE=99999999999T", "clog:1: invalid CLOG_MAX_USE"),
+            ("CLOG_SPOOL_SIZE=1M", "at least 16M"),
+            ("CLOG_ADDITIONAL_LOG_START[0]=tail", "beginning or end"),
             ("CLOG_DIR=clog", "expected an absolute path"),
         ] {
             let error = parse(text).unwrap_err().to_string();

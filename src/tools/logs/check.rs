@@ -57,13 +57,14 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
                 "newest": host.newest.map(|time| time.to_string()),
                 "delay": host.delay,
                 "problems": problems(host),
+                "text_logs": host.text_logs,
             });
             object.to_string()
         } else {
-            let status = if host.problems.is_empty() {
-                "ok".to_string()
-            } else {
-                problems(host).join("; ")
+            let status = match (&host.problems[..], &host.text_logs) {
+                ([], Some(_)) => "ok".to_string(),
+                ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
+                _ => problems(host).join("; "),
             };
             format!(
                 "{:width$}  {:19}  {:>5} s  {status}",

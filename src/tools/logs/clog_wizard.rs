@@ -12,7 +12,7 @@ use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts::{self, Host, ListError};
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::known_hosts::PublicKey;
-use dsau_logs::setup::{Addition, Server, SetupError, Storage, Wizard};
+use dsau_logs::setup::{Addition, Server, SetupError, Storage, TextLogs, Wizard};
 use dsau_wizard::{SshRemote, TextDialog};
 
 pub static TOOL: Tool = Tool {
@@ -26,6 +26,7 @@ pub static TOOL: Tool = Tool {
 
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("server").args(["hosts", "device", "add_members"]).multiple(true))]
+#[command(group = clap::ArgGroup::new("listed").args(["hosts", "add"]).multiple(true))]
 struct Options {
     /// Make this system the log server of these hosts, without asking
     #[arg(short = 'w', long, value_name = "HOSTS", value_hint = ValueHint::Hostname)]
@@ -51,6 +52,15 @@ struct Options {
     /// With --add: the hosts may deliver messages of syslog devices
     #[arg(long, requires = "add")]
     relay: bool,
+    /// With -w or --add: collect this file, directory or wildcard pattern from the hosts
+    #[arg(long, value_name = "PATH", requires = "listed", conflicts_with = "host_key", value_parser = super::text_log)]
+    text_log: Vec<String>,
+    /// With --text-log: skip what the files contain now
+    #[arg(long, requires = "text_log")]
+    from_end: bool,
+    /// With -w or --add: stop collecting this text log from the hosts
+    #[arg(long, value_name = "PATH", requires = "listed", conflicts_with = "host_key", value_parser = super::text_log)]
+    remove_text_log: Vec<String>,
     /// Add the cluster members that are not collected yet; the package clog does this regularly
     #[arg(long, conflicts_with_all = ["hosts", "device"])]
     add_members: bool,
@@ -98,7 +108,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     } else {
         wizard.set_up(Server {
             dir: options.directory,
-            hosts,
+            hosts: hosts.clone(),
             own_logs: true,
             storage: options.device.map(|device| Storage {
                 device,
@@ -107,6 +117,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             }),
         })
     };
+    let text_logs = TextLogs {
+        add: options.text_log,
+        from_end: options.from_end,
+        remove: options.remove_text_log,
+    };
+    let result = result.and_then(|()| wizard.change_text_logs(&hosts, &text_logs));
     for failure in &wizard.failures {
         failed(failure).report(TOOL.name);
     }

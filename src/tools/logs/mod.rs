@@ -24,6 +24,12 @@ fn failed(error: dsau_logs::Error) -> Fail {
         .fold(Fail::new(error.exit(), &error), Fail::hint)
 }
 
+/// Parses the path or pattern of a text log.
+fn text_log(path: &str) -> Result<String, &'static str> {
+    let is_valid = path.starts_with('/') && !path.contains(char::is_control);
+    is_valid.then(|| path.to_string()).ok_or("expected an absolute path")
+}
+
 /// Tells systemd that a daemon has started. Returns the flag that SIGTERM and SIGINT set.
 fn ready() -> Result<Arc<AtomicBool>, Fail> {
     let stop = Arc::new(AtomicBool::new(false));

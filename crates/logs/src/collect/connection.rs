@@ -1,6 +1,6 @@
 //! The thread of one host: runs ssh, stores what arrives, and reconnects.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use super::ingest::Ingest;
 use super::{Shared, sequence, sleep};
 use crate::Error;
 use crate::export::Parser;
-use crate::store::{HostEntry, Writer};
+use crate::store::{HostEntry, State, Writer};
 
 /// The user on each host whose only command is `clog_source`.
 const LOGIN: &str = "clog";
@@ -139,7 +139,8 @@ impl<'a> Connection<'a> {
         if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
             writer.commit()?;
         }
-        let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).spawn()?);
+        let request = request(&writer.state)?;
+        let mut ssh = Ssh(self.command(writer.state.cursor.as_deref()).stdin(request).spawn()?);
         let (Some(mut stdout), mut stderr) = (ssh.0.stdout.take(), ssh.0.stderr.take()) else {
             return Err(Interruption::Silent);
         };
@@ -160,6 +161,7 @@ impl<'a> Connection<'a> {
                 return Err(Interruption::Silent);
             }
             if backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME {
+                ingest.summarize_gaps()?;
                 return Ok(ingest.writer.commit()?);
             }
             let until_commit = next_commit.saturating_duration_since(Instant::now());
@@ -177,6 +179,9 @@ impl<'a> Connection<'a> {
                 messages.drain(..messages.len().saturating_sub(MAX_MESSAGES));
             }
             if !has_output {
+                if !is_dirty {
+                    is_dirty = ingest.summarize_gaps()?;
+                }
                 if !is_dirty && ingest.writer.state.delay > 1 {
                     (ingest.writer.state.delay, is_dirty) = (0, true);
                 }
@@ -249,13 +254,19 @@ impl<'a> Connection<'a> {
             command.args(["-o", option]);
         }
         command.args(["--", &host.address, cursor.unwrap_or("start")]);
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
         dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);
         command
     }
+}
+
+/// The standard input of ssh: the cursors of the namespaces.
+fn request(state: &State) -> io::Result<io::PipeReader> {
+    let (reader, mut writer) = io::pipe()?;
+    // If the pipe is too small, the connection must fail and not wait.
+    nix::fcntl::fcntl(&writer, nix::fcntl::F_SETFL(nix::fcntl::OFlag::O_NONBLOCK))?;
+    writer.write_all(&serde_json::to_vec(&state.namespaces)?)?;
+    Ok(reader)
 }
 
 /// Whether each pipe can be read, after at most `timeout` milliseconds.

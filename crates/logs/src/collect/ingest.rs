@@ -1,6 +1,6 @@
 //! Turns the entries of one connection into lines and state.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
 
 use bstr::ByteSlice;
@@ -11,16 +11,25 @@ use super::sequence::{self, Sequence, Verdict};
 use crate::Error;
 use crate::export::{Entry, Field};
 use crate::record;
+use crate::report::{Report, printable};
+use crate::source::{MAX_NAMESPACES, is_valid_namespace};
 use crate::store::{Gap, HostEntry, OWN_LOG, Writer, day_of, is_valid_name};
 
 /// Devices that get a directory below one relay. Further ones stay in the relay's log.
 const MAX_DEVICES: usize = 1000;
+/// Losses of text lines that the state keeps.
+const MAX_TEXT_LOSSES: usize = 5;
 pub const DAY_SECONDS: i64 = 86_400;
 
 pub struct Ingest<'a> {
     host: &'a HostEntry,
     pub writer: Writer,
-    sequence: Sequence,
+    /// By namespace; the main journal has the empty name.
+    sequences: HashMap<String, Sequence>,
+    /// The host's clock in seconds at the login.
+    login: i64,
+    /// `Some`: this connection has warned of a gap. The entries missing in later gaps, which get one warning together.
+    unreported: Option<u64>,
     /// Entries up to this time are stored already, although the cursor is lost.
     stored_until: Option<i64>,
     line: Vec<u8>,
@@ -34,7 +43,9 @@ impl<'a> Ingest<'a> {
             host,
             stored_until: writer.state.newest.filter(|_| writer.state.cursor.is_none()),
             writer,
-            sequence: Sequence::default(),
+            sequences: HashMap::new(),
+            login: 0,
+            unreported: None,
             line: Vec::new(),
             written: 0,
         }
@@ -52,13 +63,28 @@ impl<'a> Ingest<'a> {
         let Some(cursor) = cursor.filter(|cursor| sequence::is_valid(cursor)) else {
             if let Some(clock) = entry.number::<i64>(Field::Clock) {
                 state.clock_offset = clock.saturating_sub(now.as_second());
-                (state.connected, state.error) = (true, None);
+                (state.connected, state.error, state.report, self.login) = (true, None, None, clock);
+                if state.newest.is_none() {
+                    state.began = Some(clock);
+                }
+            }
+            if !entry.get(Field::Report).is_empty() {
+                state.report = Some(Report::parse(entry.get(Field::Message)));
             }
             return Ok(ControlFlow::Continue(()));
         };
         let time = entry.number(Field::Time).map(Timestamp::from_microsecond);
         let time = time.and_then(Result::ok).unwrap_or(now);
-        if state.cursor.is_none() && self.stored_until >= Some(time.as_microsecond()) {
+        let (namespace, is_text) = (
+            entry.get(Field::Namespace).to_str_lossy(),
+            !entry.get(Field::Text).is_empty(),
+        );
+        let last = match &*namespace {
+            "" => state.cursor.as_deref(),
+            name if is_valid_namespace(name) => state.namespaces.get(name).map(String::as_str),
+            _ => return Ok(ControlFlow::Continue(())),
+        };
+        if (last.is_none() || is_text) && self.stored_until >= Some(time.as_microsecond()) {
             return Ok(ControlFlow::Continue(()));
         }
         let corrected = time.checked_sub(SignedDuration::from_secs(state.clock_offset));
@@ -66,7 +92,15 @@ impl<'a> Ingest<'a> {
         let is_clock_wrong = state.clock_offset.saturating_abs() > DAY_SECONDS;
         let day = day_of(if is_clock_wrong { corrected } else { time.min(now) }.max(Timestamp::UNIX_EPOCH));
 
-        let verdict = self.sequence.judge(state.cursor.as_deref(), cursor);
+        let sequence = self.sequences.entry(namespace.to_string()).or_default();
+        let verdict = match (!is_text).then(|| sequence.judge(last, cursor, time.as_second() >= self.login)) {
+            Some(Verdict::Gap(Some(_))) if state.began > Some(time.as_second()) => Verdict::Store,
+            verdict => verdict.unwrap_or(Verdict::Store),
+        };
+        if self.sequences.len() > 2 * MAX_NAMESPACES {
+            self.sequences.clear();
+            return Ok(ControlFlow::Break(()));
+        }
         let device = self.device(entry, collected);
         let log = device.as_deref().unwrap_or(OWN_LOG);
         let name = device.as_deref().unwrap_or(&self.host.name);
@@ -74,7 +108,11 @@ impl<'a> Ingest<'a> {
         match verdict {
             Verdict::Duplicate => return Ok(ControlFlow::Continue(())),
             Verdict::Reconnect => return Ok(ControlFlow::Break(())),
+            Verdict::Gap(Some(count)) if self.unreported.is_some() => {
+                self.unreported = self.unreported.map(|before| before.saturating_add(count));
+            }
             Verdict::Gap(count) => {
+                self.unreported.get_or_insert(0);
                 let message = gap_message(&self.host.name, count);
                 log::warn!("{message}");
                 record::encode_warning(time, name, &message, &mut self.line);
@@ -86,7 +124,17 @@ impl<'a> Ingest<'a> {
         self.written += self.line.len() as u64;
 
         let state = &mut self.writer.state;
-        cursor.clone_into(state.cursor.get_or_insert_default());
+        if namespace.is_empty() {
+            cursor.clone_into(state.cursor.get_or_insert_default());
+        } else {
+            set_namespace_cursor(&mut state.namespaces, &namespace, cursor);
+        }
+        if is_text && !entry.get(Field::Loss).is_empty() {
+            let message = printable(&entry.get(Field::Message).to_str_lossy());
+            state.text_losses.retain(|(_, known)| *known != message);
+            state.text_losses.insert(0, (now.as_second(), message));
+            state.text_losses.truncate(MAX_TEXT_LOSSES);
+        }
         state.newest = Some(time.as_microsecond());
         state.delay = now.as_second() - corrected.as_second();
         if let Verdict::Gap(count) = verdict {
@@ -98,6 +146,22 @@ impl<'a> Ingest<'a> {
             add_gap(&mut state.suppressed, Some(count), corrected);
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    /// Writes the warning for the gaps after the first one. Returns whether there were any.
+    pub fn summarize_gaps(&mut self) -> Result<bool, Error> {
+        let Some(count) = self.unreported.take().filter(|count| *count > 0) else {
+            return Ok(false);
+        };
+        let time = self.writer.state.newest.map(Timestamp::from_microsecond);
+        let time = time.and_then(Result::ok).unwrap_or(Timestamp::UNIX_EPOCH);
+        let message = gap_message(&self.host.name, Some(count));
+        log::warn!("{message}");
+        self.line.clear();
+        record::encode_warning(time, &self.host.name, &message, &mut self.line);
+        // An earlier day stands for the current file.
+        self.writer.append(OWN_LOG, day_of(Timestamp::UNIX_EPOCH), &self.line)?;
+        Ok(true)
     }
 
     /// The device that an entry is filed under. Only root or the syslog daemon of a relay can name one.
@@ -113,6 +177,16 @@ impl<'a> Ingest<'a> {
         let is_free = is_valid_name(&name) && !is_file && !collected.contains(short_name(&name));
         (is_free && (logs.len() <= MAX_DEVICES || logs.contains_key(&name))).then_some(name)
     }
+}
+
+/// Beyond the limit, the namespace with the oldest last entry is forgotten.
+fn set_namespace_cursor(cursors: &mut BTreeMap<String, String>, namespace: &str, cursor: &str) {
+    if cursors.len() >= MAX_NAMESPACES && !cursors.contains_key(namespace) {
+        let oldest = cursors.iter().min_by_key(|(_, cursor)| sequence::time(cursor));
+        let oldest = oldest.map(|(name, _)| name.clone()).unwrap_or_default();
+        cursors.remove(&oldest);
+    }
+    cursors.insert(namespace.to_string(), cursor.to_string());
 }
 
 /// Losses within a day of each other add up.

@@ -2,7 +2,7 @@
 
 mod connection;
 mod ingest;
-mod sequence;
+pub(crate) mod sequence;
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -145,10 +145,10 @@ impl Collector {
 
 /// Logs an error that repeats only once.
 #[derive(Default)]
-pub(crate) struct Warning(Option<String>);
+struct Warning(Option<String>);
 
 impl Warning {
-    pub fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+    fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         let message = result.as_ref().err().map(Error::to_string);
         if let Some(message) = message.as_ref().filter(|_| message != self.0) {
             log::warn!("{message}");

@@ -9,6 +9,17 @@ pub fn is_valid(cursor: &str) -> bool {
     !cursor.is_empty() && cursor.bytes().all(allowed)
 }
 
+/// The journal's part of a cursor, and the position in the spool that [`crate::source`] adds.
+pub fn split(cursor: &str) -> (&str, Option<&str>) {
+    let parts = cursor.split_once(";p=");
+    parts.map_or((cursor, None), |(journal, spool)| (journal, Some(spool)))
+}
+
+/// The time of the entry, in microseconds since the epoch.
+pub fn time(cursor: &str) -> Option<u64> {
+    u64::from_str_radix(cursor.split(';').find_map(|part| part.strip_prefix("t="))?, 16).ok()
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Store,
@@ -49,8 +60,10 @@ fn parse(cursor: &str) -> Option<Cursor<'_>> {
 }
 
 impl Sequence {
-    /// `last`: the cursor of the last stored entry.
-    pub fn judge(&mut self, last: Option<&str>, next: &str) -> Verdict {
+    /// `last`: the cursor of the last stored entry. `is_live`: the next one was written after the login; a hole before an older one
+    /// is in the journal itself, as after a vacuum that left a user's file.
+    pub fn judge(&mut self, last: Option<&str>, next: &str, is_live: bool) -> Verdict {
+        let (last, next) = (last.map(|last| split(last).0), split(next).0);
         let pair = last.and_then(parse).zip(parse(next));
         let is_moved = |(last, next): &(Cursor, Cursor)| last.series != next.series && last.identity == next.identity;
         if !self.advanced && !self.anchored && (last == Some(next) || pair.as_ref().is_some_and(is_moved)) {
@@ -66,7 +79,7 @@ impl Sequence {
         let skipped = distance.and_then(|distance| distance.checked_sub(1));
         match skipped.filter(|_| same_series || last.boot == next.boot) {
             Some(0) => Verdict::Store,
-            Some(_) if advanced => Verdict::Reconnect,
+            Some(_) if advanced && is_live => Verdict::Reconnect,
             Some(count) if same_series || !self.anchored => Verdict::Gap(Some(count)),
             None if !advanced && !self.anchored => Verdict::Gap(None),
             _ => Verdict::Store,
@@ -83,7 +96,7 @@ mod tests {
     fn verdicts(entries: &[(u32, u32, u32)]) -> Vec<Verdict> {
         let cursor = |&(s, i, b): &(u32, u32, u32)| format!("s={s};i={i:x};b={b};m={i};t=1;x=1");
         let (mut sequence, mut last) = (Sequence::default(), cursor(&(1, 5, 1)));
-        let judge = |next: String| sequence.judge(Some(&std::mem::replace(&mut last, next.clone())), &next);
+        let judge = |next: String| sequence.judge(Some(&std::mem::replace(&mut last, next.clone())), &next, true);
         entries.iter().map(cursor).map(judge).collect()
     }
 

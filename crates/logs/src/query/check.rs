@@ -36,6 +36,9 @@ pub enum Problem {
     Missing(Option<u64>),
     #[error("{} dropped by journald's rate limit", count(*.0, "message", "messages"))]
     Suppressed(Option<u64>),
+    /// In the host's words: about its text logs or the settings of its journal.
+    #[error("{0}")]
+    Reported(String),
 }
 
 fn count(count: Option<u64>, one: &str, many: &str) -> String {
@@ -53,6 +56,8 @@ pub struct HostStatus {
     /// Seconds by which collection is behind.
     pub delay: i64,
     pub connected: bool,
+    /// The first of the text logs that the host follows. `None`: it has not said, as version 0.3.0 never does.
+    pub text_logs: Option<Vec<String>>,
     /// Losses are listed for a day.
     pub problems: Vec<Problem>,
 }
@@ -90,7 +95,14 @@ pub fn host_status(store: &Store, name: &str, is_collecting: bool, now: Timestam
     let recent = |gap: Option<Gap>| Some(gap.filter(|gap| gap.noticed > now.as_second() - DAY_SECONDS)?.entries);
     problems.extend(recent(state.missing).map(Problem::Missing));
     problems.extend(recent(state.suppressed).map(Problem::Suppressed));
+    let losses = state.text_losses.into_iter();
+    let losses = losses.filter(|(noticed, _)| *noticed > now.as_second() - DAY_SECONDS);
+    problems.extend(losses.map(|(_, message)| Problem::Reported(message)));
+    let report = state.report.filter(|_| connected);
+    let (text_logs, reported) = report.map(|report| (report.text_logs, report.problems)).unzip();
+    problems.extend(reported.into_iter().flatten().map(Problem::Reported));
     HostStatus {
+        text_logs,
         name: name.to_string(),
         newest,
         delay: state.delay,

@@ -66,6 +66,12 @@ pub(super) fn key_in(output: &str) -> Result<PublicKey, HostError> {
         .ok_or(HostError::InvalidKey)
 }
 
+/// The problems that `clog_host` has printed.
+pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = String> {
+    let warnings = output.lines().filter_map(|line| line.strip_prefix("warning: "));
+    warnings.map(crate::report::printable)
+}
+
 fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError> {
     let output = output?;
     match output.status {

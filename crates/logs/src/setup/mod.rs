@@ -7,6 +7,7 @@ mod dialog;
 mod error;
 mod host;
 mod package;
+mod text_logs;
 mod transaction;
 
 use std::fs;
@@ -31,6 +32,7 @@ use crate::store::{HostEntry, Store, is_valid_name};
 
 pub use error::{HostError, SetupError};
 pub use package::Storage;
+pub use text_logs::TextLogs;
 
 /// How long clogd may take to log in to the new hosts.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -146,11 +148,15 @@ impl Wizard<'_> {
         let args: Vec<&str> = ["allow", &key].into_iter().chain(member_dir).collect();
         let keys: Vec<Result<PublicKey, HostError>> = match &addition.host_key {
             Some(key) => hosts.iter().map(|_| Ok(key.clone())).collect(),
-            None => self
-                .on_hosts(hosts, &args)
-                .into_iter()
-                .map(|output| host::key_in(&output?))
-                .collect(),
+            None => {
+                let outputs = self.on_hosts(hosts, &args);
+                for (host, output) in hosts.iter().zip(&outputs) {
+                    for warning in output.iter().flat_map(|output| host::warnings_in(output)) {
+                        self.say(&format!("Warning: {}: {warning}", host.name))?;
+                    }
+                }
+                outputs.into_iter().map(|output| host::key_in(&output?)).collect()
+            }
         };
         let (mut added, mut new_hosts) = (Vec::new(), Vec::new());
         for (host, key) in hosts.iter().zip(keys) {

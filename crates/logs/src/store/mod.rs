@@ -47,6 +47,16 @@ pub struct Space {
 }
 
 impl Space {
+    pub(crate) fn of(dir: &Path) -> std::io::Result<Space> {
+        let stat = nix::sys::statvfs::statvfs(dir)?;
+        #[allow(clippy::useless_conversion, reason = "the types are 32 bits wide on some systems")]
+        let bytes = |blocks| u64::from(blocks).saturating_mul(u64::from(stat.fragment_size()));
+        Ok(Space {
+            free: bytes(stat.blocks_available()),
+            total: bytes(stat.blocks()),
+        })
+    }
+
     /// Collection stops while some room is left for state files and compression.
     pub fn is_full(self) -> bool {
         self.free < (self.total / 20).min(64 << 20)
@@ -92,13 +102,7 @@ impl Store {
     }
 
     pub fn space(&self) -> Result<Space, Error> {
-        let stat = nix::sys::statvfs::statvfs(&self.dir).map_err(Error::io("stat", &self.dir))?;
-        #[allow(clippy::useless_conversion, reason = "the types are 32 bits wide on some systems")]
-        let bytes = |blocks| u64::from(blocks).saturating_mul(u64::from(stat.fragment_size()));
-        Ok(Space {
-            free: bytes(stat.blocks_available()),
-            total: bytes(stat.blocks()),
-        })
+        Space::of(&self.dir).map_err(Error::io("stat", &self.dir))
     }
 
     /// Takes the collector's lock, which lasts as long as the file is open.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 use crate::error::optional;
+use crate::report::Report;
 
 /// The key of a host's own log in [`State::logs`]; other keys are devices.
 pub const OWN_LOG: &str = "";
@@ -34,8 +35,12 @@ pub struct Gap {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
-    /// The last entry that is stored.
+    /// The last stored entry of the main journal, and the position in the host's spool.
     pub cursor: Option<String>,
+    /// The last stored entry of each journal namespace.
+    pub namespaces: BTreeMap<String, String>,
+    /// The host's clock in seconds when its collection began. What its journal had lost by then is not reported.
+    pub began: Option<i64>,
     /// The committed end of each log. Readers stop there; the writer discards what follows.
     pub logs: BTreeMap<String, Position>,
     /// The time of the last entry, in microseconds since the epoch.
@@ -51,6 +56,10 @@ pub struct State {
     pub missing: Option<Gap>,
     /// Messages that journald's rate limit dropped.
     pub suppressed: Option<Gap>,
+    /// The latest losses of text lines: when each was noticed, in seconds since the epoch, and the host's message.
+    pub text_losses: Vec<(i64, String)>,
+    /// `None`: the host has version 0.3.0, which sends none.
+    pub report: Option<Report>,
 }
 
 impl State {

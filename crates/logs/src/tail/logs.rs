@@ -1,16 +1,24 @@
-//! Which text logs there are, and which files are their rotated copies.
+//! Which text logs the settings name, and which names are those of their rotations.
 
-use std::fs::{self, File, Metadata};
-use std::io;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use dsau_base::sys::Paths;
+use dsau_base::text::{error_text, wildcard};
 use serde::{Deserialize, Serialize};
 
-/// Files in /var/log that a syslog daemon writes from the journal. Their lines would be duplicates, or come back without end.
+use super::content::packer;
+use crate::settings::TextLogSetting;
+
+/// Files in /var/log that a syslog daemon writes from the journal. Their lines would be duplicates.
 const SYSLOG_FILES: &str = "syslog messages secure auth.log cron.log daemon.log kern.log mail.log user.log";
+/// Stands for the logs of packages among the settings.
+pub(super) const PACKAGES: &str = "packages";
 
 /// A text log under its current name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,66 +28,162 @@ pub struct TextLog {
     pub package: Option<String>,
 }
 
-/// The configured files, the `*.log` files in the configured directories, and the logs of packages.
-pub fn find(paths: &Paths, configured: &[PathBuf]) -> Vec<TextLog> {
-    let mut logs = Vec::new();
-    let mut add = |path: PathBuf, package: Option<&std::ffi::OsStr>| {
-        let package = package.map(|name| name.to_string_lossy().into_owned());
-        // The state file has the path as text.
-        let is_syslog = |name| path.strip_prefix(paths.at("/var/log")) == Ok(Path::new(name));
-        if path.to_str().is_some() && !SYSLOG_FILES.split(' ').any(is_syslog) {
-            logs.push(TextLog { path, package });
-        }
+#[derive(Debug, Default)]
+pub struct Found {
+    /// Each log, and the first setting that names it.
+    pub logs: BTreeMap<PathBuf, (TextLog, TextLogSetting)>,
+    /// What is configured and cannot be collected.
+    pub problems: Vec<String>,
+}
+
+/// The logs of packages and those of the settings.
+pub fn find(paths: &Paths, settings: &[TextLogSetting]) -> Found {
+    let mut found = Found::default();
+    let packages = TextLogSetting {
+        path: PACKAGES.into(),
+        from_end: false,
     };
-    let in_directory = |dir: &Path| list(dir).filter(|path| path.extension().is_some_and(|end| end == "log"));
-    for dir in list(&paths.at("/etc/cmcluster")) {
-        in_directory(&dir).for_each(|path| add(path, dir.file_name()));
-    }
-    for path in in_directory(&paths.at("/var/adm/cmcluster/log")) {
-        add(path.clone(), path.file_stem());
-    }
-    for path in configured {
-        if path.is_dir() {
-            in_directory(path).for_each(|path| add(path, None));
-        } else {
-            add(path.clone(), None);
+    for dir in found.list(&paths.at("/etc/cmcluster")) {
+        for path in found.logs_in(&dir) {
+            found.add(path, dir.file_name(), &packages);
         }
     }
-    logs
-}
-
-fn list(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
-}
-
-/// Opens a regular file. Links are not followed: whoever can write to a log directory must not have root publish other files.
-pub(super) fn open(path: &Path) -> io::Result<(File, Metadata)> {
-    if !fs::symlink_metadata(path)?.is_file() {
-        return Err(io::Error::other("not a regular file"));
+    for path in found.logs_in(&paths.at("/var/adm/cmcluster/log")) {
+        found.add(path.clone(), path.file_stem(), &packages);
     }
-    let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
-    let file = File::options().read(true).custom_flags(flags).open(path)?;
-    let metadata = file.metadata()?;
-    Ok((file, metadata))
+    found.add_settings(paths, settings);
+    found
 }
 
-/// The regular files in the directory of a log, oldest first.
-pub(super) fn neighbours(log: &Path) -> Vec<(PathBuf, Metadata)> {
-    let files = log.parent().into_iter().flat_map(list);
-    let files = files.filter_map(|path| Some((path.clone(), fs::symlink_metadata(path).ok()?)));
-    let mut files: Vec<_> = files.filter(|(_, metadata)| metadata.is_file()).collect();
-    // Of files with the same time, the one with the higher number is older.
-    files.sort_by_cached_key(|(path, metadata)| (metadata.modified().ok(), std::cmp::Reverse(path.clone())));
-    files
+impl Found {
+    pub fn add_settings(&mut self, paths: &Paths, settings: &[TextLogSetting]) {
+        let (mut links, syslog_dir) = (Vec::new(), paths.at("/var/log"));
+        let is_syslog = |path: &Path| SYSLOG_FILES.split(' ').any(|name| path == syslog_dir.join(name));
+        for setting in settings {
+            let (before, mut files) = (self.problems.len(), Vec::new());
+            for path in self.expand(&setting.path) {
+                files.extend(if path.is_dir() { self.logs_in(&path) } else { vec![path] });
+            }
+            files.sort();
+            // A wildcard also matches rotations, which are read as parts of their logs.
+            let is_log = |path: &&PathBuf| {
+                let is_listed = |name: &PathBuf| files.binary_search(name).is_ok() || is_syslog(name);
+                packer(path).is_none() && !former_names(path, false).iter().any(is_listed)
+            };
+            let logs: Vec<&PathBuf> = files.iter().filter(is_log).collect();
+            if logs.is_empty() && self.problems.len() == before {
+                let name = setting.path.display();
+                self.problems.push(if setting.path.is_dir() {
+                    format!("{name} has no *.log files (name others with a wildcard)")
+                } else if files.is_empty() {
+                    format!("{name} matches no file")
+                } else {
+                    format!("{name} matches only compressed or rotated files")
+                });
+            }
+            for path in logs.into_iter().filter(|path| !is_syslog(path)) {
+                if path.is_symlink() {
+                    links.push(path.clone());
+                } else {
+                    self.add(path.clone(), None, setting);
+                }
+            }
+        }
+        for link in links {
+            let target = fs::canonicalize(&link).ok();
+            let is_target = |log: &PathBuf| {
+                log.file_name() == target.as_deref().and_then(Path::file_name) && fs::canonicalize(log).ok() == target
+            };
+            if !self.logs.keys().any(is_target) {
+                let link = link.display();
+                (self.problems).push(format!("{link} is a symbolic link (name its target instead)"));
+            }
+        }
+    }
+
+    fn add(&mut self, path: PathBuf, package: Option<&OsStr>, setting: &TextLogSetting) {
+        let problem = match fs::symlink_metadata(&path) {
+            Err(error) => return self.failed(&path, &error),
+            Ok(metadata) if !metadata.is_file() => "is not a regular file",
+            // The state file has the path as text.
+            Ok(_) if path.to_str().is_none() => "has a name that is not UTF-8",
+            Ok(_) => {
+                let package = package.map(|name| name.to_string_lossy().into_owned());
+                let log = self.logs.entry(path.clone());
+                log.or_insert((TextLog { path, package }, setting.clone()));
+                return;
+            }
+        };
+        self.problems.push(format!("{} {problem}", path.display()));
+    }
+
+    fn failed(&mut self, path: &Path, error: &io::Error) {
+        if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
+            self.problems.push(unreadable(path, error));
+        }
+    }
+
+    fn list(&mut self, dir: &Path) -> Vec<PathBuf> {
+        let paths = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        paths.inspect_err(|error| self.failed(dir, error)).unwrap_or_default()
+    }
+
+    fn logs_in(&mut self, dir: &Path) -> Vec<PathBuf> {
+        let mut paths = self.list(dir);
+        paths.retain(|path| path.extension().is_some_and(|end| end == "log") && !path.is_dir());
+        paths
+    }
+
+    /// The existing paths that a pattern matches, as in the shell. A name that exists stands for itself.
+    fn expand(&mut self, pattern: &Path) -> Vec<PathBuf> {
+        let (mut paths, mut is_matched) = (vec![PathBuf::new()], false);
+        for part in pattern {
+            let (bytes, mut next) = (part.as_bytes(), Vec::new());
+            let is_match = |path: &PathBuf| {
+                let name = path.file_name().unwrap_or_default().as_bytes();
+                wildcard::matches(bytes, name) && (bytes.starts_with(b".") || !name.starts_with(b"."))
+            };
+            for dir in paths {
+                match fs::symlink_metadata(dir.join(part)) {
+                    Ok(_) => next.push(dir.join(part)),
+                    Err(_) if bytes.iter().any(|byte| b"*?[".contains(byte)) => {
+                        is_matched = true;
+                        next.extend(self.list(&dir).into_iter().filter(is_match));
+                    }
+                    Err(error) => self.failed(&dir.join(part), &error),
+                }
+            }
+            // Below a wildcard are directories that the administrator has not seen.
+            let is_foreign_link = |path: &mut PathBuf| {
+                is_matched && path.is_dir() && path.symlink_metadata().is_ok_and(|is| is.is_symlink() && is.uid() != 0)
+            };
+            for link in next.extract_if(.., is_foreign_link) {
+                let link = link.display();
+                (self.problems).push(format!("{link} is a symbolic link that root does not own"));
+            }
+            paths = next;
+        }
+        paths
+    }
 }
 
-/// Whether `path` is named like an uncompressed rotation of `log`: `app.log.1`, `app.log-20261225`.
-pub(super) fn is_rotation(path: &Path, log: &Path) -> bool {
-    let suffix = path.as_os_str().as_bytes().strip_prefix(log.as_os_str().as_bytes());
-    let is_number = |suffix: &[u8]| suffix.iter().all(|byte| byte.is_ascii_digit() || b".-_".contains(byte));
-    suffix.is_some_and(|suffix| suffix.len() > 1 && is_number(suffix))
+pub(super) fn unreadable(path: &Path, error: &io::Error) -> String {
+    format!("cannot read {}: {}", path.display(), error_text(error))
+}
+
+/// The logs of which `path` may be a rotation: `app.log` for `app.log.1`, `app.log-20261225.gz` and `app.log.gz`, and with `infix`
+/// also for `app-1.log`.
+pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
+    let is_packed = packer(path).is_some();
+    let name = if is_packed { path.file_stem() } else { path.file_name() };
+    let name = name.and_then(OsStr::to_str).unwrap_or_default();
+    let mut names = Vec::from_iter(is_packed.then(|| path.with_file_name(name)));
+    let extension = name.rfind('.').filter(|_| infix).map(|dot| name.split_at(dot));
+    for (stem, extension) in [(name, "")].into_iter().chain(extension) {
+        let number = stem.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_".contains(c));
+        let starts = (number.len().max(1)..stem.len().saturating_sub(1)).rev();
+        let starts = starts.filter(|at| b".-_".contains(&stem.as_bytes()[*at]));
+        names.extend(starts.map(|at| path.with_file_name(format!("{}{extension}", &stem[..at]))));
+    }
+    names
 }

@@ -1,120 +1,293 @@
-use std::cell::RefCell;
+use std::fs::{self, File};
 use std::io::Write;
 
+use bstr::ByteSlice;
 use proptest::prelude::*;
 
 use super::*;
+use crate::export::{Field, MAX_MESSAGE, Parser};
+use crate::settings::TextLogSetting;
 
-/// File ID, end and text of each line.
-type Lines = RefCell<Vec<(String, u64, String)>>;
+/// A host with the log directory `logs`, and a server that reads its spool.
+struct Host {
+    root: tempfile::TempDir,
+    settings: Settings,
+    tailer: Option<Tailer>,
+    reader: spool::Reader,
+    lines: Vec<String>,
+    losses: usize,
+}
 
-impl Journal for &Lines {
-    fn send(&mut self, line: &Line<'_>) -> io::Result<()> {
-        let text = line.text.to_str_lossy().into_owned();
-        self.borrow_mut().push((line.file_id.to_string(), line.end, text));
-        Ok(())
+impl Host {
+    fn new(pattern: &str) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("logs")).unwrap();
+        let path = root.path().join(pattern);
+        Host {
+            settings: Settings {
+                text_logs: vec![TextLogSetting { path, from_end: false }],
+                ..Settings::default()
+            },
+            tailer: None,
+            reader: spool::Reader::new(&Paths::under(root.path()).at(spool::DIR), None),
+            lines: Vec::new(),
+            losses: 0,
+            root,
+        }
     }
 
-    fn offset(&mut self, file_id: &str) -> io::Result<Option<u64>> {
-        Ok(self.borrow().iter().rfind(|line| line.0 == file_id).map(|line| line.1))
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join("logs").join(name)
+    }
+
+    fn append(&self, name: &str, text: &str) {
+        let file = File::options().append(true).create(true).open(self.path(name));
+        file.unwrap().write_all(text.as_bytes()).unwrap();
+    }
+
+    fn rename(&self, from: &str, to: &str) {
+        fs::rename(self.path(from), self.path(to)).unwrap();
+    }
+
+    fn compress(&self, name: &str) {
+        let file = File::create(self.path(&format!("{name}.gz"))).unwrap();
+        let mut encoder = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+        encoder.write_all(&fs::read(self.path(name)).unwrap()).unwrap();
+        encoder.finish().unwrap();
+        fs::remove_file(self.path(name)).unwrap();
+    }
+
+    /// Starts clog_tail if it is not running, and collects all that it has.
+    fn collect(&mut self) {
+        let paths = Paths::under(self.root.path());
+        let tailer = self.tailer.get_or_insert_with(|| Tailer::new(&paths).unwrap());
+        while tailer.poll(&self.settings).unwrap() {}
+        tailer.commit().unwrap();
+        while let lines @ [_, ..] = &self.reader.read().unwrap()[..] {
+            for line in lines {
+                let mut parser = Parser::default();
+                let entry = parser.next(&mut &line.fields[..]).unwrap();
+                if entry.get(Field::Loss).is_empty() {
+                    self.lines.push(entry.get(Field::Message).to_str().unwrap().to_string());
+                } else {
+                    self.losses += 1;
+                }
+            }
+        }
+    }
+
+    /// Lets the time pass for which deleted files stay open.
+    fn wait(&mut self) {
+        for file in self.tailer.iter_mut().flat_map(|tailer| &mut tailer.files) {
+            file.changed = Instant::now().checked_sub(Duration::from_secs(11)).unwrap();
+        }
+        self.collect();
+        self.collect();
+    }
+
+    fn problems(&self) -> String {
+        self.tailer.as_ref().unwrap().report.problems.join("\n")
     }
 }
 
-fn append(path: &Path, text: &str) {
-    let mut file = File::options().append(true).create(true).open(path).unwrap();
-    file.write_all(text.as_bytes()).unwrap();
-}
-
-fn drain(tailer: &mut Tailer<&Lines>, dir: &Path) {
-    while tailer
-        .poll(&find(&dsau_base::sys::Paths::under(dir), &[dir.to_path_buf()]))
-        .unwrap()
-    {}
-}
-
-fn texts(lines: &Lines) -> Vec<String> {
-    lines.borrow().iter().map(|line| line.2.clone()).collect()
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Write,
+    Collect,
+    Wait,
+    Kill,
+    /// Killed after it has read, before its commit.
+    KillWhileReading,
+    Rename,
+    CopyTruncate,
+    Compress,
+    LongerCopy,
+    Overwrite,
+    Delete,
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 4, ..ProptestConfig::default() })]
     #[test]
-    fn each_line_arrives_once(steps in prop::collection::vec(0..7u8, 1..20)) {
-        let dir = tempfile::tempdir().unwrap();
-        let (dir, lines) = (dir.path(), Lines::default());
-        let (log, state) = (dir.join("app.log"), dir.join("state"));
-        append(&log, "line 0\n");
-        let mut expected = vec!["line 0".to_string()];
-        let mut tailer = Tailer::new(&lines, &state).unwrap();
-        drain(&mut tailer, dir);
-        for (number, step) in steps.iter().enumerate() {
-            let rotated = dir.join(format!("app.log.{number}"));
-            match step {
-                0 => fs::rename(&log, rotated).unwrap(),
-                1 => drop(fs::copy(&log, rotated).and_then(|_| File::create(&log)).unwrap()),
-                2 => tailer = Tailer::new(&lines, &state).unwrap(),
-                3 | 4 => drain(&mut tailer, dir),
-                _ => {}
+    fn each_line_arrives_once_or_its_loss_is_reported(
+        steps in prop::collection::vec(prop::sample::select(&[
+            Step::Write, Step::Collect, Step::Collect, Step::Wait, Step::Kill, Step::KillWhileReading, Step::Rename,
+            Step::CopyTruncate, Step::Compress, Step::LongerCopy, Step::Overwrite, Step::Delete,
+        ][..]), 1..25),
+        banner in prop::sample::select(&[0, 300][..]),
+        pattern in prop::sample::select(&["logs", "logs/*"][..]),
+    ) {
+        let mut host = Host::new(pattern);
+        let (log, banner) = (host.path("app.log"), "=".repeat(banner) + "\n");
+        host.append("app.log", &format!("{banner}line 0\n"));
+        host.collect();
+        let (mut plain, mut at_risk) = (Vec::new(), 0);
+        for (number, step) in (1..).zip(&steps) {
+            let (rotated, line) = (format!("app.log.{number}"), format!("line {number}\n"));
+            if matches!(step, Step::Overwrite | Step::Delete) {
+                // Nothing can tell of a file that came and went unseen, so this one is seen; its last line is not.
+                let was_running = host.tailer.is_some();
+                host.collect();
+                host.tailer.take_if(|_| !was_running);
+                host.append("app.log", &format!("risky {number}\n"));
+                at_risk += 1;
             }
-            expected.push(format!("line {}", number + 1));
-            append(&log, &format!("line {}\n", number + 1));
+            match step {
+                Step::Write => {}
+                Step::Collect => host.collect(),
+                Step::Wait => host.wait(),
+                Step::Kill => host.tailer = None,
+                Step::KillWhileReading => if let Some(mut tailer) = host.tailer.take() {
+                    tailer.poll(&host.settings).unwrap();
+                    tailer.spool.sync().unwrap();
+                },
+                Step::Rename => host.rename("app.log", &rotated),
+                Step::CopyTruncate => drop(fs::copy(&log, host.path(&rotated)).and_then(|_| File::create(&log)).unwrap()),
+                Step::Compress => plain.drain(..).for_each(|name: String| host.compress(&name)),
+                Step::LongerCopy => {
+                    fs::copy(&log, host.path(".new")).unwrap();
+                    host.rename(".new", "app.log");
+                }
+                Step::Overwrite => drop(File::create(&log).unwrap()),
+                Step::Delete => fs::remove_file(&log).unwrap(),
+            }
+            if matches!(step, Step::Rename | Step::CopyTruncate) {
+                plain.push(rotated);
+            }
+            if !log.metadata().is_ok_and(|file| file.len() > 0) {
+                host.append("app.log", &banner);
+            }
+            host.append("app.log", &line);
         }
-        drain(&mut tailer, dir);
-        let mut found = texts(&lines);
-        found.sort();
-        expected.sort();
-        prop_assert_eq!(found, expected);
+        host.collect();
+        host.wait();
+        let count = |line: &str| host.lines.iter().filter(|found| *found == line).count();
+        for number in 0..=steps.len() {
+            prop_assert_eq!(count(&format!("line {number}")), 1, "line {}: {:?}", number, &host.lines);
+        }
+        let risky: Vec<&String> = host.lines.iter().filter(|line| line.starts_with("risky ")).collect();
+        prop_assert!(risky.iter().all(|line| count(line) == 1));
+        prop_assert!(risky.len() + host.losses >= at_risk, "unreported loss: {:?}", &host.lines);
+        prop_assert!(host.losses <= at_risk, "false alarm");
+        let is_whole = |line: &String| line.starts_with("line ") || line.starts_with("risky ") || line == banner.trim();
+        prop_assert!(host.lines.iter().all(is_whole));
     }
 }
 
 #[test]
-fn retired_file_is_not_read_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let (dir, lines) = (dir.path(), Lines::default());
-    let mut tailer = Tailer::new(&lines, &dir.join("state")).unwrap();
-    let mut write = |name: &str, text: &str| {
-        append(&dir.join(name), text);
-        drain(&mut tailer, dir);
-    };
-    write("app.log", "one\n");
-    fs::rename(dir.join("app.log"), dir.join("app.log.1")).unwrap();
-    write("app.log", "two\n");
-    write("app.log.1", "late\n");
-    tailer.retire(0);
-    fs::remove_file(dir.join("app.log")).unwrap();
-    append(&dir.join("app.log"), "three\n");
-    drain(&mut tailer, dir);
-    assert_eq!(texts(&lines), ["one", "two", "late", "three"]);
+fn lines_read_between_copy_and_truncation_are_not_doubled() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\n");
+    host.collect();
+    fs::copy(host.path("app.log"), host.path("app.log.1")).unwrap();
+    host.append("app.log", "two\n");
+    host.collect();
+    fs::write(host.path("app.log"), "three\n").unwrap();
+    host.collect();
+    host.compress("app.log.1");
+    host.collect();
+    assert_eq!((host.lines.join(" "), host.losses), ("one two three".into(), 0));
+}
+
+#[test]
+fn log_that_is_rewritten_with_more_lines_continues() {
+    let mut host = Host::new("logs");
+    for text in ["one\ntwo\n", "", "one\n", "one\ntwo\nthree\n"] {
+        fs::write(host.path("app.log"), text).unwrap();
+        host.collect();
+    }
+    assert_eq!((host.lines.join(" "), host.losses), ("one two three".into(), 0));
+}
+
+#[test]
+fn old_rotations_are_not_read_but_late_lines_are() {
+    let mut host = Host::new("logs/*");
+    host.append("app.log.1", "old\n");
+    host.append("app.log", "one\n");
+    host.collect();
+    host.rename("app.log.1", "app.log.2");
+    host.compress("app.log.2");
+    host.rename("app.log", "app.log.1");
+    host.collect();
+    host.append("app.log", "two\n");
+    host.collect();
+    host.append("app.log.1", "late\n");
+    host.collect();
+    assert_eq!((host.lines.join(" "), host.losses), ("one two late".into(), 0));
+}
+
+#[test]
+fn deleted_file_is_released() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\nlast");
+    host.collect();
+    fs::remove_file(host.path("app.log")).unwrap();
+    host.wait();
+    assert!(host.tailer.as_ref().unwrap().files.is_empty());
+    assert_eq!((host.lines.join(" "), host.losses), ("one last".into(), 0));
+    assert!(host.problems().contains("has no *.log files"));
+}
+
+#[test]
+fn damaged_state_doubles_nothing() {
+    let mut host = Host::new("logs");
+    let state = Paths::under(host.root.path()).at(STATE_FILE);
+    for (line, damaged) in [
+        ("one\n", &[][..]),
+        ("two\n", &["state"]),
+        ("lost\n", &["state", "copy"]),
+    ] {
+        host.tailer = None;
+        for extension in damaged {
+            fs::write(state.with_extension(extension), "{\"fi").unwrap();
+        }
+        host.append("app.log", line);
+        host.collect();
+    }
+    host.append("app.log", "three\n");
+    host.collect();
+    assert_eq!((host.lines.join(" "), host.losses), ("one two three".into(), 1));
+}
+
+#[test]
+fn state_of_0_3_0_is_continued() {
+    use std::os::unix::fs::MetadataExt;
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\ntwo\n");
+    let (log, state) = (host.path("app.log"), Paths::under(host.root.path()).at(STATE_FILE));
+    let old = serde_json::json!([{
+        "id": "test-0", "log": {"path": log, "package": null}, "inode": log.metadata().unwrap().ino(),
+        "head": b"one\n", "offset": 4, "since": {"secs_since_epoch": 1, "nanos_since_epoch": 0},
+    }]);
+    fs::create_dir_all(state.parent().unwrap()).unwrap();
+    fs::write(state, old.to_string()).unwrap();
+    host.collect();
+    assert_eq!((host.lines.join(" "), host.losses), ("two".into(), 0));
 }
 
 #[test]
 fn copies_of_the_journal_are_skipped() {
     let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("var/log");
-    fs::create_dir_all(&dir).unwrap();
-    ["user.log", "syslog", "dpkg.log"]
-        .iter()
-        .for_each(|name| append(&dir.join(name), ""));
-    let logs = find(
-        &dsau_base::sys::Paths::under(root.path()),
-        &[dir.join("syslog"), dir.clone()],
-    );
-    assert_eq!(
-        logs.into_iter().map(|log| log.path).collect::<Vec<_>>(),
-        [dir.join("dpkg.log")]
-    );
+    let path = root.path().join("var/log");
+    fs::create_dir_all(&path).unwrap();
+    for name in ["user.log", "syslog", "syslog.1", "dpkg.log"] {
+        fs::write(path.join(name), "").unwrap();
+    }
+    let settings = [path.join("sys*"), path.clone()].map(|path| TextLogSetting { path, from_end: false });
+    let found = logs::find(&Paths::under(root.path()), &settings);
+    assert_eq!(Vec::from_iter(found.logs.into_keys()), [path.join("dpkg.log")]);
 }
 
 #[test]
-fn unfinished_line_waits_and_links_are_ignored() {
-    let dir = tempfile::tempdir().unwrap();
-    let (dir, lines) = (dir.path(), Lines::default());
-    append(&dir.join("private"), "secret\n");
-    std::os::unix::fs::symlink("private", dir.join("link.log")).unwrap();
-    let mut tailer = Tailer::new(&lines, &dir.join("state")).unwrap();
-    for part in ["one\r\ntw", "o\n"] {
-        append(&dir.join("app.log"), part);
-        drain(&mut tailer, dir);
+fn lines_are_whole_and_links_are_reported() {
+    let (mut host, long) = (Host::new("logs"), "x".repeat(MAX_MESSAGE - 1));
+    host.append("private", "secret\n");
+    std::os::unix::fs::symlink("private", host.path("link.log")).unwrap();
+    std::os::unix::fs::symlink("app.log", host.path("current.log")).unwrap();
+    for part in ["one\r\ntw", "o\n", &long, "äb\n"] {
+        host.append("app.log", part);
+        host.collect();
     }
-    assert_eq!(texts(&lines), ["one", "two"]);
+    assert_eq!(host.lines, ["one", "two", &long, "äb"]);
+    assert!(host.problems().contains("link.log is a symbolic link") && !host.problems().contains("current"));
 }

@@ -1,0 +1,56 @@
+//! What a host says about its own logs, for `clog --check`.
+
+use serde::{Deserialize, Serialize};
+
+/// Limits that keep a report within one message.
+const MAX_TEXT_LOGS: usize = 100;
+const MAX_PROBLEMS: usize = 20;
+const MAX_TEXT: usize = 250;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The first of the logs that clog_tail follows.
+    pub text_logs: Vec<String>,
+    /// Why something that is configured does not arrive.
+    pub problems: Vec<String>,
+}
+
+impl Report {
+    /// Shortens the lists, and makes the texts printable.
+    pub fn new(text_logs: Vec<String>, mut problems: Vec<String>) -> Self {
+        let mut seen = std::collections::HashSet::new();
+        problems.retain(|problem| seen.insert(problem.clone()));
+        if problems.len() > MAX_PROBLEMS {
+            let more = problems.drain(MAX_PROBLEMS - 1..).count();
+            problems.push(format!("{more} more problems"));
+        }
+        Report {
+            text_logs: text_logs
+                .into_iter()
+                .take(MAX_TEXT_LOGS)
+                .map(|log| printable(&log))
+                .collect(),
+            problems: problems.iter().map(|problem| printable(problem)).collect(),
+        }
+    }
+
+    /// Any input is accepted; an invalid one is a problem.
+    pub fn parse(json: &[u8]) -> Self {
+        match serde_json::from_slice::<Report>(json) {
+            Ok(report) => Report::new(report.text_logs, report.problems),
+            Err(_) => Report::new(Vec::new(), vec!["invalid status report".to_string()]),
+        }
+    }
+
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+/// A short line without control characters.
+pub(crate) fn printable(text: &str) -> String {
+    let chars = text.char_indices().take_while(|(at, _)| *at < MAX_TEXT);
+    chars
+        .map(|(_, c)| if crate::record::is_control(c) { '?' } else { c })
+        .collect()
+}

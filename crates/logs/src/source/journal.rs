@@ -1,0 +1,104 @@
+//! One journalctl that follows the main journal or a namespace.
+
+use std::collections::VecDeque;
+use std::io::{self, Read};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::Duration;
+
+use bstr::ByteSlice;
+use dsau_base::sys::Paths;
+
+use crate::export::{Field, Parser};
+
+/// The fields that are read. Any user can log others with the names that the source uses for itself.
+const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_FACILITY,SYSLOG_IDENTIFIER,_COMM,_PID,_UID,\
+    _SYSTEMD_UNIT,UNIT,_TRANSPORT,N_DROPPED,CLOG_FILE,CLOG_PACKAGE,CLOG_DEVICE";
+
+pub struct Item {
+    pub cursor: String,
+    /// Microseconds since the epoch.
+    pub time: i64,
+    /// The entry without its cursor.
+    pub fields: Vec<u8>,
+}
+
+pub struct Journal {
+    child: Child,
+    receiver: Receiver<Vec<Item>>,
+    pub items: VecDeque<Item>,
+    /// It had nothing to deliver when it was last waited for.
+    pub is_idle: bool,
+    pub has_ended: bool,
+}
+
+impl Journal {
+    /// The calling thread is unparked when entries arrive.
+    pub fn follow(paths: &Paths, namespace: Option<&str>, cursor: Option<&str>) -> io::Result<Self> {
+        let mut command = Command::new("journalctl");
+        // --follow reads earlier boots only with --merge, which also includes journals received from other machines.
+        command.args([
+            "--quiet",
+            "--all",
+            "--merge",
+            "--follow",
+            "--no-tail",
+            "--output=export",
+            FIELDS,
+        ]);
+        command.args(namespace.map(|name| format!("--namespace={name}")));
+        // Not --after-cursor: it skips an entry if the cursor's own is gone.
+        command.args(cursor.map(|cursor| format!("--cursor={cursor}")));
+        if std::fs::read_dir(paths.at("/var/log/journal/remote")).is_ok_and(|mut files| files.next().is_some()) {
+            command.arg(format!("_MACHINE_ID={}", super::journald::machine_id(paths)));
+        }
+        dsau_base::sys::parent_exit::kill_on_parent_exit(&mut command);
+        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
+        let mut output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let ((sender, receiver), consumer) = (sync_channel(2), std::thread::current());
+        std::thread::Builder::new().spawn(move || {
+            let (mut parser, mut buffer) = (Parser::default(), vec![0; 64 << 10]);
+            while let Ok(length @ 1..) = output.read(&mut buffer) {
+                let (mut input, mut items) = (&buffer[..length], Vec::new());
+                while let Some(entry) = parser.next(&mut input) {
+                    items.push(Item {
+                        cursor: entry.get(Field::Cursor).to_str_lossy().into_owned(),
+                        time: entry.number(Field::Time).unwrap_or(0),
+                        fields: entry.to_export(),
+                    });
+                }
+                if !items.is_empty() && sender.send(items).is_err() {
+                    break;
+                }
+                consumer.unpark();
+            }
+        })?;
+        Ok(Journal {
+            child,
+            receiver,
+            items: VecDeque::new(),
+            is_idle: false,
+            has_ended: false,
+        })
+    }
+
+    /// Fetches more items if none is left. Unless the journal is idle, waits up to `patience` for them.
+    pub fn fill(&mut self, patience: Duration) {
+        if !self.items.is_empty() {
+            return;
+        }
+        let patience = if self.is_idle { Duration::ZERO } else { patience };
+        match self.receiver.recv_timeout(patience) {
+            Ok(items) => (self.items, self.is_idle) = (items.into(), false),
+            Err(RecvTimeoutError::Timeout) => self.is_idle |= !patience.is_zero(),
+            Err(RecvTimeoutError::Disconnected) => self.has_ended = true,
+        }
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}

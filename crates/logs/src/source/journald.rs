@@ -1,0 +1,176 @@
+//! The journal namespaces of this host, and the settings with which journald loses messages; see journald.conf(5).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use dsau_base::sys::Paths;
+use dsau_base::text::error_text;
+
+use super::{MAX_NAMESPACES, is_valid_namespace};
+use crate::error::optional;
+use crate::record::PRIORITIES;
+
+/// In the order of precedence.
+const CONFIG_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
+const PERSISTENT: &str = "/var/log/journal";
+const VOLATILE: &str = "/run/log/journal";
+
+#[derive(Debug, Default)]
+pub struct Journals {
+    /// Those that have a journal that can be read.
+    pub namespaces: Vec<String>,
+    pub problems: Vec<String>,
+}
+
+fn names(dir: &Path) -> impl Iterator<Item = String> + use<> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
+}
+
+pub fn machine_id(paths: &Paths) -> String {
+    let text = fs::read_to_string(paths.at("/etc/machine-id")).unwrap_or_default();
+    text.trim().to_string()
+}
+
+impl Journals {
+    pub fn inspect(paths: &Paths) -> Self {
+        let (mut journals, id) = (Journals::default(), machine_id(paths));
+        journals.check_settings(paths, None);
+        let mut namespaces = BTreeSet::new();
+        // With Storage=none a namespace has only the directory of its sockets.
+        for (dir, prefix) in [(PERSISTENT, &*id), (VOLATILE, &id), ("/run/systemd", "journal")] {
+            let namespace = |name: String| Some(name.strip_prefix(prefix)?.strip_prefix('.')?.to_string());
+            namespaces.extend(names(&paths.at(dir)).filter_map(namespace));
+        }
+        for name in namespaces {
+            journals.check_settings(paths, Some(&name));
+            let open = |dir| optional(File::open(paths.at(dir).join(format!("{id}.{name}/system.journal"))));
+            let problem = match open(PERSISTENT).and_then(|file| Ok(file.or(open(VOLATILE)?))) {
+                Ok(None) => continue,
+                Err(error) => error_text(&error),
+                Ok(_) if !is_valid_namespace(&name) => "unsupported name".to_string(),
+                Ok(_) if journals.namespaces.len() == MAX_NAMESPACES => format!("limit ({MAX_NAMESPACES}) reached"),
+                Ok(_) => {
+                    journals.namespaces.push(name);
+                    continue;
+                }
+            };
+            (journals.problems).push(format!("cannot read the journal namespace {name}: {problem}"));
+        }
+        journals
+    }
+
+    fn check_settings(&mut self, paths: &Paths, namespace: Option<&str>) {
+        let file = namespace.map_or("journald.conf".to_string(), |name| format!("journald@{name}.conf"));
+        let (mut storage, mut level) = (None, None);
+        for path in config_files(paths, &file) {
+            let text = fs::read(&path).unwrap_or_else(|error| {
+                (self.problems).push(format!("cannot read {}: {}", path.display(), error_text(&error)));
+                Vec::new()
+            });
+            let (text, mut is_journal) = (String::from_utf8_lossy(&text), false);
+            for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+                let place = || path.display().to_string();
+                match line.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
+                    _ if line.starts_with('[') => is_journal = line == "[Journal]",
+                    // journald ignores invalid values.
+                    Some(("Storage", value @ ("none" | "volatile" | "persistent" | "auto"))) if is_journal => {
+                        storage = Some((value.to_string(), place()));
+                    }
+                    Some(("MaxLevelStore", value)) if is_journal => {
+                        level = priority(value).map(|level| (level, place())).or(level);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        if namespace.is_none() {
+            let words = fs::read_to_string(paths.at("/proc/cmdline")).unwrap_or_default();
+            let value = |word: &str| priority(word.strip_prefix("systemd.journald.max_level_store=")?);
+            let given = words.split_whitespace().rev().find_map(value);
+            level = given
+                .map(|level| (level, "the kernel command line".to_string()))
+                .or(level);
+        }
+        let journal = namespace.map_or("the journal".to_string(), |name| {
+            format!("the journal namespace {name}")
+        });
+        let is_on_disk = || paths.at(PERSISTENT).join(machine_id(paths)).exists();
+        self.problems.extend(match storage {
+            Some((value, place)) if value == "none" => {
+                Some(format!("{journal} stores nothing (Storage=none in {place})"))
+            }
+            Some((value, place)) if value == "volatile" => {
+                Some(format!("{journal} is lost at a reboot (Storage=volatile in {place})"))
+            }
+            _ if namespace.is_none() && !is_on_disk() => Some(format!(
+                "{journal} is lost at a reboot (it is volatile: not in {PERSISTENT})"
+            )),
+            _ => None,
+        });
+        if let Some((level, place)) = level.filter(|(level, _)| *level < PRIORITIES.len() - 1) {
+            let name = PRIORITIES[level];
+            (self.problems).push(format!(
+                "{journal} drops messages below {name} (MaxLevelStore in {place})"
+            ));
+        }
+    }
+}
+
+fn priority(value: &str) -> Option<usize> {
+    let number = value.parse().ok().filter(|number| *number < PRIORITIES.len());
+    number.or_else(|| PRIORITIES.iter().position(|name| *name == value))
+}
+
+/// The main file and the drop-ins, in the order in which they apply.
+fn config_files(paths: &Paths, name: &str) -> Vec<PathBuf> {
+    let places = CONFIG_DIRS.map(|dir| paths.at(dir).join("systemd").join(name));
+    let mut drop_ins = BTreeMap::new();
+    for dir in places.iter().map(|place| place.with_extension("conf.d")) {
+        for name in names(&dir).filter(|name| name.ends_with(".conf") && !name.starts_with('.')) {
+            let path = dir.join(&name);
+            drop_ins.entry(name).or_insert(path);
+        }
+    }
+    let main = places.into_iter().find(|place| place.exists());
+    main.into_iter().chain(drop_ins.into_values()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_drop_in_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let problems_with = |name: &str, text: &str| {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+            Journals::inspect(&Paths::under(root.path())).problems.join("\n")
+        };
+        assert!(problems_with("etc/machine-id", "1\n").contains("lost at a reboot"));
+        assert_eq!(problems_with("var/log/journal/1/system.journal", ""), "");
+        for (name, text, expected) in [
+            ("etc/systemd/journald.conf", "Storage=none", "stores nothing"),
+            ("etc/systemd/journald.conf.d/50.conf", "Storage=persistent", ""),
+            (
+                "usr/lib/systemd/journald.conf.d/90.conf",
+                "Storage = volatile\r",
+                "90.conf",
+            ),
+            ("etc/systemd/journald.conf.d/90.conf", "#Storage=volatile", ""),
+            ("run/systemd/journald.conf.d/a.conf", "MaxLevelStore=4", "below warning"),
+            ("run/systemd/journald.conf.d/b.conf", "MaxLevelStore=debug", ""),
+            ("etc/systemd/journald@shop.conf", "Storage=none", ""),
+            ("run/systemd/journal.shop/socket", "", "namespace shop stores nothing"),
+        ] {
+            let problems = problems_with(name, &format!("[Journal]\n{text}\n"));
+            assert!(
+                problems.contains(expected) && problems.is_empty() == expected.is_empty(),
+                "{name}: {problems}"
+            );
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! The host's end of a connection: merges its journals and its spool by time into one stream in the Journal Export Format.
+//!
+//! | what | from the server | to the server |
+//! |---|---|---|
+//! | main journal and spool | one cursor, `JOURNAL;p=SPOOL`, as the command | entries with such cursors; `CLOG_TEXT` marks the spool's |
+//! | namespaces | their cursors, as a JSON object on standard input | entries with `CLOG_NAMESPACE` and their own cursors |
+//! | [`Report`] | | entries without a cursor: the greeting, and one after each change |
+//!
+//! A server of version 0.3.0 sends no input and gets no namespaces. It saves the combined cursor like any other, so it collects text
+//! logs, and the package `clog` can move between the versions. A host of that version ignores the input.
+
+mod journal;
+mod journald;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use dsau_base::sys::Paths;
+use dsau_base::text::error_text;
+use jiff::Timestamp;
+use nix::poll::{PollFd, PollFlags, poll};
+
+use crate::collect::sequence::{is_valid, split};
+use crate::export::{Field, put};
+use crate::report::Report;
+use crate::spool::{self, Position};
+use journal::Journal;
+use journald::Journals;
+
+/// With this many, the server's request still fits into a pipe.
+pub(crate) const MAX_NAMESPACES: usize = 64;
+const MAX_REQUEST: u64 = 64 << 10;
+/// The journal's part of a cursor before any entry of it has been sent.
+const NO_ENTRY: &str = "s=0";
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// An entry that is older than this many microseconds waits for older ones of the other journals, for up to `PATIENCE`.
+const BACKLOG_AGE: i64 = 10_000_000;
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The time after which the failed journalctl of a namespace is started again.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+pub(crate) fn is_valid_namespace(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:@".contains(&byte);
+    (1..=222).contains(&name.len()) && name.bytes().all(is_allowed)
+}
+
+/// What keeps the logs of this host from arriving, as far as the host can tell.
+pub fn report(paths: &Paths) -> Report {
+    report_with(paths, Journals::inspect(paths).problems)
+}
+
+fn report_with(paths: &Paths, problems: Vec<String>) -> Report {
+    let tail = crate::tail::status::read(paths);
+    Report::new(tail.text_logs, [problems, tail.problems].concat())
+}
+
+struct Namespace {
+    journal: Option<Journal>,
+    started: Instant,
+    /// The last entry that this connection has sent.
+    sent: Option<String>,
+}
+
+struct Source<'a, W: Write> {
+    paths: &'a Paths,
+    out: io::BufWriter<W>,
+    main: Journal,
+    /// The two parts of the server's cursor.
+    cursor: String,
+    position: Option<Position>,
+    /// A server of 0.3.0 takes the first entry for the one at its cursor, so that must be the journal's.
+    may_send_text: bool,
+    /// `None`: the server does not know namespaces.
+    requested: Option<BTreeMap<String, String>>,
+    namespaces: BTreeMap<String, Namespace>,
+    spool: spool::Reader,
+    lines: VecDeque<spool::Line>,
+    spool_error: Option<String>,
+    report: Option<Report>,
+}
+
+/// Sends the logs from `cursor` on until the output is closed. `cursor` can be `start`.
+pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write + AsFd) -> io::Result<()> {
+    if !is_valid(cursor) {
+        return Err(io::Error::other("invalid cursor"));
+    }
+    let mut request = Vec::new();
+    input.take(MAX_REQUEST).read_to_end(&mut request)?;
+    let requested: Option<BTreeMap<String, String>> = serde_json::from_slice(&request).ok();
+    let (cursor, position) = split(if cursor == "start" { NO_ENTRY } else { cursor });
+    let position = position.and_then(Position::parse);
+    let mut source = Source {
+        paths,
+        out: io::BufWriter::with_capacity(64 << 10, output),
+        main: Journal::follow(paths, None, Some(cursor).filter(|cursor| *cursor != NO_ENTRY))?,
+        cursor: cursor.to_string(),
+        position,
+        may_send_text: requested.is_some(),
+        requested,
+        namespaces: BTreeMap::new(),
+        spool: spool::Reader::new(&paths.at(spool::DIR), position),
+        lines: VecDeque::new(),
+        spool_error: None,
+        report: None,
+    };
+    match source.run() {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result,
+    }
+}
+
+impl<W: Write + AsFd> Source<'_, W> {
+    fn run(&mut self) -> io::Result<()> {
+        let (mut next_report, mut noted) = (Instant::now(), None);
+        loop {
+            if Instant::now() >= next_report {
+                self.inspect()?;
+                next_report = Instant::now() + REPORT_INTERVAL;
+            }
+            let mut result = Ok(());
+            if self.lines.is_empty() {
+                result = self.spool.read().map(|lines| self.lines = lines.into());
+            }
+            let has_more = self.send_some()?;
+            self.out.flush()?;
+            if let Some(position) = self.position.filter(|position| noted != Some(*position)) {
+                let written = self.spool.note_sent(position);
+                noted = written.is_ok().then_some(position);
+                result = result.and(written);
+            }
+            self.spool_error = result.err().as_ref().map(error_text);
+            if self.main.has_ended {
+                // Its own message, if it had one, is on standard error.
+                return Ok(());
+            }
+            if !has_more {
+                let mut output = [PollFd::new(self.out.get_ref().as_fd(), PollFlags::empty())];
+                if poll(&mut output, 0u8) == Ok(1) {
+                    return Ok(());
+                }
+                std::thread::park_timeout(POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// Follows new namespaces, and sends the report if it has changed. The first one is the greeting.
+    fn inspect(&mut self) -> io::Result<()> {
+        let Journals {
+            namespaces,
+            mut problems,
+        } = Journals::inspect(self.paths);
+        self.namespaces.retain(|name, _| namespaces.contains(name));
+        for name in namespaces {
+            let Some(requested) = &self.requested else { break };
+            let known = self.namespaces.get(&name);
+            let has_failed = known.is_some_and(|known| known.journal.as_ref().is_none_or(|journal| journal.has_ended));
+            if has_failed {
+                problems.push(format!("journalctl cannot read the journal namespace {name}"));
+            }
+            if known.is_none_or(|known| has_failed && known.started.elapsed() > RETRY_DELAY) {
+                let sent = known.and_then(|known| known.sent.clone());
+                let cursor = sent.as_ref().or(requested.get(&name)).filter(|cursor| is_valid(cursor));
+                let journal = Journal::follow(self.paths, Some(&name), cursor.map(String::as_str)).ok();
+                let started = Instant::now();
+                self.namespaces.insert(name, Namespace { journal, started, sent });
+            }
+        }
+        let unusable = |error| format!("cannot use {}: {error}", spool::DIR);
+        problems.extend(self.spool_error.as_ref().map(unusable));
+        let report = report_with(self.paths, problems);
+        if self.report.as_ref() != Some(&report) {
+            // The line feed ends whatever a login script has printed.
+            let mut entry = b"\n".to_vec();
+            if self.report.is_none() {
+                put(
+                    Field::Clock,
+                    Timestamp::now().as_second().to_string().as_bytes(),
+                    &mut entry,
+                );
+            }
+            put(Field::Report, b"1", &mut entry);
+            put(Field::Message, &report.to_json(), &mut entry);
+            entry.push(b'\n');
+            self.out.write_all(&entry)?;
+            self.out.flush()?;
+            self.report = Some(report);
+        }
+        Ok(())
+    }
+
+    /// The time of the oldest entry at hand, and its journal: 0 is the main one, and `None` the spool.
+    fn oldest(&mut self, patience: Duration) -> Option<(i64, Option<usize>)> {
+        let namespaces = self.namespaces.values_mut().map(|namespace| namespace.journal.as_mut());
+        let journals = [Some(&mut self.main)].into_iter().chain(namespaces).enumerate();
+        let heads = journals.filter_map(|(index, journal)| {
+            let journal = journal?;
+            journal.fill(patience);
+            Some((journal.items.front()?.time, Some(index)))
+        });
+        let line = self.lines.front().filter(|_| self.may_send_text);
+        heads.chain(line.map(|line| (line.time, None))).min()
+    }
+
+    /// Sends entries, oldest first, so that a backlog is filed under the right days. Returns whether there may be more.
+    fn send_some(&mut self) -> io::Result<bool> {
+        let backlog = Timestamp::now().as_microsecond() - BACKLOG_AGE;
+        for _ in 0..1000 {
+            let oldest = match self.oldest(Duration::ZERO) {
+                Some((time, _)) if time < backlog => self.oldest(PATIENCE),
+                oldest => oldest,
+            };
+            match oldest {
+                None => return Ok(false),
+                Some((_, Some(0))) => {
+                    if let Some(item) = self.main.items.pop_front() {
+                        (self.cursor, self.may_send_text) = (item.cursor, true);
+                        self.send("", &item.fields)?;
+                    }
+                }
+                Some((_, Some(index))) => self.send_from_namespace(index - 1)?,
+                Some((_, None)) => {
+                    if let Some(line) = self.lines.pop_front() {
+                        self.position = Some(line.end);
+                        self.send("CLOG_TEXT=1\n", &line.fields)?;
+                    }
+                    if self.lines.is_empty() {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn send(&mut self, marker: &str, fields: &[u8]) -> io::Result<()> {
+        write!(self.out, "{marker}__CURSOR={}", self.cursor)?;
+        if let Some(position) = self.position {
+            write!(self.out, ";p={position}")?;
+        }
+        self.out.write_all(b"\n")?;
+        self.out.write_all(fields)
+    }
+
+    fn send_from_namespace(&mut self, index: usize) -> io::Result<()> {
+        if let Some((name, namespace)) = self.namespaces.iter_mut().nth(index)
+            && let Some(item) = namespace.journal.as_mut().and_then(|journal| journal.items.pop_front())
+            && namespace.sent.as_ref() != Some(&item.cursor)
+        {
+            writeln!(self.out, "CLOG_NAMESPACE={name}\n__CURSOR={}", item.cursor)?;
+            self.out.write_all(&item.fields)?;
+            namespace.sent = Some(item.cursor);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! One file of a text log: how far it has been read, and its next lines.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use bstr::ByteSlice;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::content::{Content, Mark};
+use super::logs::TextLog;
+use crate::export::{Field, MAX_MESSAGE, put};
+
+/// Bytes and lines that are read at once.
+const CHUNK: usize = 2 * MAX_MESSAGE;
+const CHUNK_LINES: usize = 4096;
+/// How long a rotated file stays open after its last line, for a program that has not reopened its log yet.
+const LINGER: Duration = Duration::from_secs(300);
+/// The same for a deleted file, whose space is not free until it is closed.
+const LINGER_DELETED: Duration = Duration::from_secs(10);
+/// How long it counts that a file had no new lines.
+const QUIET: Duration = Duration::from_secs(5);
+
+/// Size and modification time.
+pub type Stamp = (u64, i64, i64);
+
+pub fn stamp(metadata: &Metadata) -> Stamp {
+    (metadata.len(), metadata.mtime(), metadata.mtime_nsec())
+}
+
+/// The number of components of the mount point that `path` is on, or would be on.
+pub fn mount_depth(path: &Path) -> usize {
+    let devices = path
+        .ancestors()
+        .skip(1)
+        .filter_map(|dir| Some(fs::metadata(dir).ok()?.dev()));
+    let devices: Vec<u64> = devices.collect();
+    devices.iter().skip_while(|device| **device == devices[0]).count()
+}
+
+/// What is saved of a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub log: TextLog,
+    /// 0: the content is no longer in the file that it was read from.
+    pub inode: u64,
+    #[serde(flatten)]
+    pub mark: Mark,
+    /// Of the file when its end was last reached.
+    pub stamp: Option<Stamp>,
+    /// It no longer has the name of the log.
+    #[serde(default)]
+    pub rotated: bool,
+    /// It is read to its end and no more lines are expected, so nothing is lost if it disappears.
+    #[serde(default)]
+    pub complete: bool,
+    /// The [`mount_depth`] of the log. If that changes, the file is not gone but unmounted.
+    pub mount: Option<usize>,
+    /// Only in the state of 0.3.0: the ID of its lines in the journal, and the time after which rotations are unread.
+    #[serde(skip_serializing)]
+    pub id: Option<String>,
+    #[serde(skip_serializing)]
+    pub since: Option<SystemTime>,
+}
+
+pub struct Followed {
+    pub progress: Progress,
+    pub content: Option<Content>,
+    /// The first bytes, if this process has read them.
+    pub start: Vec<u8>,
+    /// The line at the end that has no line feed yet.
+    pub unfinished: Vec<u8>,
+    /// When it was opened or closed, or last had new lines.
+    pub changed: Instant,
+    /// When it was opened or its end was last reached.
+    pub caught_up: Instant,
+    /// The last read found nothing new.
+    is_idle: bool,
+}
+
+impl Followed {
+    pub fn new(progress: Progress) -> Self {
+        Followed {
+            progress,
+            content: None,
+            start: Vec::new(),
+            unfinished: Vec::new(),
+            changed: Instant::now(),
+            caught_up: Instant::now(),
+            is_idle: false,
+        }
+    }
+
+    /// A file of which nothing has been read.
+    pub fn unread(log: &TextLog) -> Self {
+        Followed::new(Progress {
+            log: log.clone(),
+            inode: 0,
+            mark: Mark::default(),
+            stamp: None,
+            rotated: false,
+            complete: false,
+            mount: None,
+            id: None,
+            since: None,
+        })
+    }
+
+    /// Continues in this file.
+    pub fn attach(&mut self, content: Content, metadata: &Metadata) {
+        let progress = &mut self.progress;
+        (progress.inode, progress.stamp, progress.complete) = (metadata.ino(), None, false);
+        progress.mount = Some(mount_depth(&progress.log.path));
+        (self.content, self.is_idle) = (Some(content), false);
+        (self.changed, self.caught_up) = (Instant::now(), Instant::now());
+    }
+
+    /// Takes a rotation as read for as long as it does not change.
+    pub fn finish_at(&mut self, metadata: &Metadata) {
+        let progress = &mut self.progress;
+        (progress.inode, progress.stamp) = (metadata.ino(), Some(stamp(metadata)));
+        (progress.rotated, progress.complete) = (true, true);
+        (self.content, self.start, self.unfinished) = (None, Vec::new(), Vec::new());
+    }
+
+    pub fn metadata(&self) -> Option<Metadata> {
+        self.content.as_ref()?.metadata().ok()
+    }
+
+    /// Closes the file if it was truncated or overwritten. Returns whether it was.
+    pub fn close_if_replaced(&mut self) -> bool {
+        let is_changed = self.metadata().map(|file| stamp(&file)) != self.progress.stamp;
+        let is_replaced =
+            |content: &mut Content| is_changed && !content.is_packed() && !content.has(&self.progress.mark);
+        if self.content.take_if(is_replaced).is_none() {
+            return false;
+        }
+        self.progress.complete = self.is_idle && self.caught_up.elapsed() < QUIET;
+        (self.progress.inode, self.changed) = (0, Instant::now());
+        true
+    }
+
+    /// Closes a deleted or rotated file that has yielded no lines for a while.
+    pub fn close_if_idle(&mut self, out: &mut Vec<u8>) {
+        let Some(metadata) = self.metadata() else { return };
+        let is_deleted = metadata.nlink() == 0;
+        let is_read = self.progress.stamp == Some(stamp(&metadata));
+        let idle = self.changed.elapsed();
+        if (is_deleted && idle > LINGER_DELETED) || (self.progress.rotated && is_read && idle > LINGER) {
+            if is_read {
+                // An error leaves the file incomplete, which is reported if it does not turn up again.
+                let _ = self.read(true, out);
+            } else {
+                (self.progress.complete, self.unfinished) = (false, Vec::new());
+            }
+            self.content = None;
+            if is_deleted {
+                self.progress.inode = 0;
+            } else {
+                self.start = Vec::new();
+            }
+        }
+    }
+
+    /// Appends the entries for some new lines; with `is_last`, also for an unfinished one. Returns whether there may be more.
+    pub fn read(&mut self, is_last: bool, out: &mut Vec<u8>) -> io::Result<bool> {
+        let Some(content) = &mut self.content else {
+            return Ok(false);
+        };
+        let (metadata, progress, is_packed) = (content.metadata()?, &mut self.progress, content.is_packed());
+        self.is_idle = progress.stamp == Some(stamp(&metadata));
+        if !self.is_idle || is_last {
+            let view = content.view(progress.mark.offset, CHUNK)?;
+            // If it was truncated just now, the next scan looks for the copy.
+            let Some(bytes) = view.after(progress.mark.offset).filter(|_| view.has(&progress.mark)) else {
+                progress.stamp = None;
+                return Ok(false);
+            };
+            let is_end = bytes.len() < CHUNK;
+            let (mut rest, mut count) = (bytes, 0);
+            while count < CHUNK_LINES
+                && let Some(line) = next_line(&mut rest, is_end && (is_last || is_packed))
+            {
+                put_line(&progress.log, line, out);
+                count += 1;
+            }
+            if rest.len() < bytes.len() {
+                let mark = view.mark(progress.mark.offset + (bytes.len() - rest.len()) as u64);
+                progress.mark = mark.ok_or(io::ErrorKind::UnexpectedEof)?;
+                self.changed = Instant::now();
+            }
+            self.start.clone_from(&view.start);
+            if !is_end || count == CHUNK_LINES {
+                (progress.stamp, progress.complete, self.unfinished) = (None, false, Vec::new());
+                return Ok(true);
+            }
+            (progress.stamp, self.unfinished) = (Some(stamp(&metadata)), rest.to_vec());
+        }
+        progress.complete = (progress.rotated || metadata.nlink() == 0) && self.unfinished.is_empty();
+        self.caught_up = Instant::now();
+        if is_packed {
+            self.finish_at(&metadata);
+        }
+        Ok(false)
+    }
+}
+
+/// Takes a line from the input. One that is too long for an entry is split between two characters.
+fn next_line<'a>(input: &mut &'a [u8], is_last: bool) -> Option<&'a [u8]> {
+    // copytruncate leaves zero bytes if the program does not append.
+    *input = &input[input.iter().take_while(|byte| **byte == 0).count()..];
+    let length = match input[..input.len().min(MAX_MESSAGE + 1)].find_byte(b'\n') {
+        Some(end) => end + 1,
+        None if input.len() > MAX_MESSAGE => {
+            let boundary = (MAX_MESSAGE - 3..=MAX_MESSAGE).rfind(|at| input[*at] & 0xc0 != 0x80);
+            boundary.unwrap_or(MAX_MESSAGE)
+        }
+        None if is_last && !input.is_empty() => input.len(),
+        None => return None,
+    };
+    input.split_off(..length)
+}
+
+/// Appends the entry for a line, unless that is empty.
+pub fn put_line(log: &TextLog, line: &[u8], out: &mut Vec<u8>) {
+    let end = line.iter().rposition(|byte| !b"\r\n".contains(byte));
+    let Some(end) = end else { return };
+    let package = log.package.as_deref().map(str::as_bytes);
+    let stem = log.path.file_stem().unwrap_or_default().as_bytes();
+    put(
+        Field::Time,
+        Timestamp::now().as_microsecond().to_string().as_bytes(),
+        out,
+    );
+    // local5.info, from root: only root can name a file or package.
+    put(Field::Priority, b"6", out);
+    put(Field::Facility, b"21", out);
+    put(Field::Uid, b"0", out);
+    put(Field::Identifier, package.unwrap_or(stem), out);
+    put(Field::File, log.path.as_os_str().as_bytes(), out);
+    put(Field::Package, package.unwrap_or_default(), out);
+    put(Field::Message, &line[..=end], out);
+    out.push(b'\n');
+}

@@ -1,0 +1,377 @@
+//! Matches the files in the log directories with what has been read, so that no content is read twice or skipped unreported.
+//!
+//! Known content is looked for by its inode, and then in the other files of its directory. What remains of a log's files is new.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fs::{self, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use super::content::{Content, packer};
+use super::file::{Followed, mount_depth, put_line, stamp};
+use super::logs::{Found, TextLog, former_names, unreadable};
+use crate::spool::put_loss;
+
+/// How long a truncated log may take to get its old content back, as when a longer copy is written over it.
+const REWRITE_TIME: Duration = Duration::from_secs(10);
+
+/// A regular file in a log directory.
+struct Entry {
+    path: PathBuf,
+    metadata: Metadata,
+    /// The log that it is named after.
+    log: Option<TextLog>,
+}
+
+impl Entry {
+    fn is_current(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.path == self.path)
+    }
+
+    fn is_rotation_of(&self, log: &TextLog) -> bool {
+        self.log.as_ref() == Some(log) && !self.is_current()
+    }
+}
+
+fn identity(metadata: &Metadata) -> (u64, u64) {
+    (metadata.dev(), metadata.ino())
+}
+
+/// Files were renamed or truncated during the scan; the next one continues.
+pub struct Changed;
+
+pub struct Scan<'a> {
+    pub files: &'a mut Vec<Followed>,
+    pub found: &'a Found,
+    /// The settings of earlier scans. The rotations that exist when a setting is new are not read.
+    pub known: &'a BTreeSet<PathBuf>,
+    /// The state is lost: all logs start at their ends.
+    pub skip_all: bool,
+    pub out: &'a mut Vec<u8>,
+    pub problems: &'a mut Vec<String>,
+    /// The files that are accounted for.
+    pub claimed: HashSet<(u64, u64)>,
+}
+
+impl Scan<'_> {
+    pub fn run(mut self) -> Result<(), Changed> {
+        // Before the listing, so that it has the copy of a file that is found truncated.
+        for file in self.files.iter_mut() {
+            file.close_if_replaced();
+        }
+        let known = self.files.iter().map(|file| &file.progress.log);
+        let missing = known.filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists());
+        let logs = missing.chain(self.found.logs.values().map(|(log, _)| log));
+        let mut logs: BTreeMap<PathBuf, TextLog> = logs.map(|log| (log.path.clone(), log.clone())).collect();
+        // While a log is missing, a wildcard matches its rotations as logs of their own.
+        let is_missing = |name: &PathBuf| logs.contains_key(name) && !self.found.logs.contains_key(name);
+        let rotations = logs
+            .keys()
+            .filter(|path| former_names(path, false).iter().any(is_missing));
+        for path in rotations.cloned().collect::<Vec<_>>() {
+            logs.remove(&path);
+        }
+        let (entries, unlisted) = self.list(&logs)?;
+        let progress = self.files.iter().map(|file| &file.progress);
+        let since: HashMap<PathBuf, SystemTime> = progress
+            .filter_map(|file| Some((file.log.path.clone(), file.since?)))
+            .collect();
+
+        let mut by_inode: HashMap<u64, Vec<&Entry>> = HashMap::new();
+        for entry in &entries {
+            by_inode.entry(entry.metadata.ino()).or_default().push(entry);
+        }
+        let open = self.files.iter().filter_map(Followed::metadata);
+        self.claimed.extend(open.map(|metadata| identity(&metadata)));
+        let mut lost = Vec::new();
+        for index in 0..self.files.len() {
+            let progress = &mut self.files[index].progress;
+            let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
+            if !logs.contains_key(&progress.log.path)
+                && let Some(log) = same_inode.iter().find_map(|entry| entry.log.as_ref())
+            {
+                progress.log.clone_from(log);
+            }
+            let is_wanted = logs.contains_key(&progress.log.path);
+            let is_listed = !progress.log.path.parent().is_some_and(|dir| unlisted.contains(dir));
+            if !is_wanted {
+                // It continues here when it is configured again.
+                self.files[index].content = None;
+            } else if is_listed && !self.locate(index, same_inode)? {
+                lost.push(index);
+            }
+        }
+        let mut gone = Vec::new();
+        for index in lost {
+            if !self.find_content(index, &entries)? {
+                gone.push(index);
+            }
+        }
+        for index in gone.into_iter().rev() {
+            self.give_up(index, &entries)?;
+        }
+        for entry in &entries {
+            if let Some(log) = entry.log.as_ref().filter(|_| self.is_free(entry)) {
+                self.adopt(entry, log, since.get(&log.path).copied())?;
+            }
+        }
+        self.files.sort_by_key(|file| !file.progress.rotated);
+        Ok(())
+    }
+
+    /// The files of the logs' directories, oldest first and current files last, and the directories that cannot be read.
+    fn list(&mut self, logs: &BTreeMap<PathBuf, TextLog>) -> Result<(Vec<Entry>, HashSet<PathBuf>), Changed> {
+        let (mut entries, mut unlisted) = (Vec::new(), HashSet::new());
+        let named = |entries: &[Entry]| -> BTreeSet<(PathBuf, u64)> {
+            let named = entries.iter().filter(|entry| entry.log.is_some());
+            named.map(|entry| (entry.path.clone(), entry.metadata.ino())).collect()
+        };
+        for dir in logs.keys().filter_map(|log| log.parent()).collect::<BTreeSet<_>>() {
+            // A listing can miss a file that is renamed meanwhile.
+            match list(dir, logs).and_then(|first| Ok((first, list(dir, logs)?))) {
+                Ok((first, second)) if named(&first) == named(&second) => entries.extend(second),
+                Ok(_) => return Err(Changed),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => {
+                    self.problems.push(unreadable(dir, &error));
+                    unlisted.insert(dir.to_path_buf());
+                }
+            }
+        }
+        // Of rotations with the same time, the one with the higher number is older.
+        entries.sort_by_cached_key(|entry| {
+            let name = std::cmp::Reverse(entry.path.clone());
+            (entry.is_current(), entry.metadata.modified().ok(), name)
+        });
+        Ok((entries, unlisted))
+    }
+
+    fn is_free(&self, entry: &Entry) -> bool {
+        !self.claimed.contains(&identity(&entry.metadata))
+    }
+
+    /// `None`: it cannot be read, which is reported.
+    fn open(&mut self, entry: &Entry) -> Result<Option<Content>, Changed> {
+        let is_same = |content: &Content| {
+            content
+                .metadata()
+                .is_ok_and(|is| identity(&is) == identity(&entry.metadata))
+        };
+        match Content::open(&entry.path) {
+            Ok(content) if is_same(&content) => Ok(Some(content)),
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                if entry.log.is_some() {
+                    self.problems.push(unreadable(&entry.path, &error));
+                }
+                Ok(None)
+            }
+            _ => Err(Changed),
+        }
+    }
+
+    fn attach(&mut self, index: usize, entry: &Entry, content: Content) {
+        self.claimed.insert(identity(&entry.metadata));
+        self.files[index].attach(content, &entry.metadata);
+        self.files[index].progress.rotated = !entry.is_current();
+    }
+
+    /// Finds a file by its inode, under whatever name it has now. A deleted file that is still open counts as not found.
+    fn locate(&mut self, index: usize, same_inode: &[&Entry]) -> Result<bool, Changed> {
+        let file = &mut self.files[index];
+        if let Some(metadata) = file.metadata() {
+            if metadata.nlink() == 0 {
+                return Ok(false);
+            }
+            let is_name = |entry: &&&Entry| identity(&entry.metadata) == identity(&metadata) && entry.is_current();
+            let name = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
+            file.progress.rotated = name.is_none();
+            // It has the name of another log now, such as `app-1.log`. The lines from before are still those of its old one.
+            if let Some(log) = name.filter(|_| file.progress.stamp == Some(stamp(&metadata))) {
+                file.progress.log.clone_from(log);
+            }
+            return Ok(true);
+        }
+        for entry in same_inode {
+            if !self.is_free(entry) {
+                continue;
+            }
+            let progress = self.files[index].progress.clone();
+            let is_unchanged = progress.stamp == Some(stamp(&entry.metadata));
+            if is_unchanged && progress.complete && !entry.is_current() {
+                self.claimed.insert(identity(&entry.metadata));
+                return Ok(true);
+            }
+            // Inodes are reused, so without content to compare the name must agree.
+            if progress.mark.offset == 0 && !is_unchanged && entry.path != progress.log.path {
+                continue;
+            }
+            let Some(mut content) = self.open(entry)? else {
+                self.claimed.insert(identity(&entry.metadata));
+                return Ok(true);
+            };
+            if content.has(&progress.mark) {
+                self.attach(index, entry, content);
+                return Ok(true);
+            }
+            if entry.path.parent() == progress.log.path.parent() {
+                // If it was truncated just now, the listing lacks the copy.
+                self.files[index].progress.inode = 0;
+                return Err(Changed);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Looks for the content of a file in a copy, a compressed file, or a longer file under the name of the log.
+    fn find_content(&mut self, index: usize, entries: &[Entry]) -> Result<bool, Changed> {
+        let progress = self.files[index].progress.clone();
+        let deleted_end = self.files[index].content.as_mut().map(|content| content.end(false));
+        for entry in entries.iter().filter(|_| progress.mark.offset > 0) {
+            let may_have_it = match &deleted_end {
+                _ if entry.path == progress.log.path => !progress.rotated,
+                Some(_) => false,
+                None if entry.log.is_none() => !progress.rotated || packer(&entry.path).is_some(),
+                None => entry.is_rotation_of(&progress.log) || (entry.is_current() && !progress.rotated),
+            };
+            if !may_have_it || !self.is_free(entry) || entry.path.parent() != progress.log.path.parent() {
+                continue;
+            }
+            let Some(mut content) = self.open(entry)? else { continue };
+            if content.ends_at(&progress.mark) {
+                self.claimed.insert(identity(&entry.metadata));
+                self.files[index].finish_at(&entry.metadata);
+                return Ok(true);
+            }
+            if content.has(&progress.mark) && deleted_end.iter().flatten().all(|end| content.has(end)) {
+                self.attach(index, entry, content);
+                return Ok(true);
+            }
+        }
+        Ok(deleted_end.is_some())
+    }
+
+    /// Forgets a file that is gone, and reports it unless it is known to have been read to its end.
+    fn give_up(&mut self, index: usize, entries: &[Entry]) -> Result<(), Changed> {
+        let (progress, start) = (self.files[index].progress.clone(), self.files[index].start.clone());
+        let (log, mark) = (&progress.log, &progress.mark);
+        if !log.path.exists() && progress.mount.is_some_and(|depth| depth > mount_depth(&log.path)) {
+            return Ok(());
+        }
+        let (mut is_complete, mut copy) = (progress.complete, None);
+        for entry in entries.iter().filter(|entry| entry.log.as_ref() == Some(log)) {
+            if !self.is_free(entry) {
+                continue;
+            }
+            if mark.offset == 0 {
+                // Whatever it got is in a rotation that is read from its start.
+                is_complete |= !entry.is_current();
+                continue;
+            }
+            let Some(mut content) = self.open(entry)? else { continue };
+            let view = content.view(mark.offset, 0).ok();
+            let Some(shorter) = view.filter(|view| view.after(mark.offset).is_none()) else {
+                continue;
+            };
+            let is_prefix = !start.is_empty() && start.starts_with(&shorter.start);
+            if entry.is_current() {
+                if is_prefix && !progress.rotated && self.files[index].changed.elapsed() < REWRITE_TIME {
+                    self.claimed.insert(identity(&entry.metadata));
+                    return Ok(());
+                }
+            } else if (is_prefix && !shorter.start.is_empty())
+                || (start.is_empty() && !is_complete && shorter.start.starts_with(&mark.head))
+            {
+                // The file got more lines after it was copied, and they have been read.
+                is_complete |= is_prefix && self.files[index].progress.stamp.is_some();
+                copy = Some((entry, content));
+                break;
+            }
+        }
+        let file = self.files.remove(index);
+        put_line(log, &file.unfinished, self.out);
+        if let Some((entry, content)) = copy {
+            self.skip(entry, log, Some(content));
+        }
+        if !is_complete {
+            let path = log.path.display();
+            let cause = "it was deleted or overwritten before it was known to be read to its end";
+            put_loss(&format!("lines of {path} may be missing: {cause}"), self.out);
+        }
+        Ok(())
+    }
+
+    /// Takes a rotation as read. The mark of a plain one recognizes it when it is compressed.
+    fn skip(&mut self, entry: &Entry, log: &TextLog, content: Option<Content>) {
+        let mut file = Followed::unread(log);
+        if let Some(mut content) = content.filter(|content| !content.is_packed()) {
+            file.progress.mark = content.end(false).unwrap_or_default();
+        }
+        file.finish_at(&entry.metadata);
+        self.claimed.insert(identity(&entry.metadata));
+        self.files.push(file);
+    }
+
+    /// Begins with a file whose content is not known. `since`: see [`super::file::Progress::since`].
+    fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
+        let setting = self.found.logs.get(&log.path).map(|(_, setting)| setting);
+        let new_setting = setting.filter(|setting| !self.known.contains(&setting.path));
+        let is_packed = packer(&entry.path).is_some();
+        if is_packed && entry.path.with_extension("").exists() && entry.path.with_extension("") != log.path {
+            // It is still being compressed.
+            return Ok(());
+        }
+        let is_old = new_setting.is_some() && since.is_none_or(|since| entry.metadata.modified().ok() < Some(since));
+        if is_old && is_packed {
+            self.skip(entry, log, None);
+            return Ok(());
+        }
+        let Some(mut content) = self.open(entry)? else {
+            return Ok(());
+        };
+        let mut file = Followed::unread(log);
+        if entry.is_current() {
+            if new_setting.is_some_and(|setting| setting.from_end || self.skip_all) {
+                file.progress.mark = content.end(true).map_err(|_| Changed)?;
+            }
+        } else if self.is_copy(&mut content, log)? {
+            return Ok(());
+        } else if is_old {
+            self.skip(entry, log, Some(content));
+            return Ok(());
+        }
+        self.files.push(file);
+        self.attach(self.files.len() - 1, entry, content);
+        Ok(())
+    }
+
+    /// Whether a rotation is so far a copy of an open file, as between the two steps of copytruncate.
+    fn is_copy(&mut self, content: &mut Content, log: &TextLog) -> Result<bool, Changed> {
+        let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
+        let mut is_copy = start.is_empty() && !content.is_packed();
+        for file in self.files.iter_mut().filter(|file| file.progress.log == *log) {
+            let original = file.content.as_mut().filter(|original| !original.is_packed());
+            let original = original.and_then(|original| original.view(0, 0).ok());
+            is_copy |= !start.is_empty() && original.is_some_and(|original| original.start.starts_with(&start));
+            if file.close_if_replaced() {
+                return Err(Changed);
+            }
+        }
+        Ok(is_copy)
+    }
+}
+
+fn list(dir: &Path, logs: &BTreeMap<PathBuf, TextLog>) -> io::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if let Some(metadata) = entry.metadata().ok().filter(Metadata::is_file) {
+            let path = entry.path();
+            let former = || former_names(&path, true).iter().find_map(|name| logs.get(name));
+            let log = logs.get(&path).or_else(former).cloned();
+            entries.push(Entry { path, metadata, log });
+        }
+    }
+    Ok(entries)
+}
