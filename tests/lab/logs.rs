@@ -22,16 +22,17 @@ fn logs_are_collected_from_setup_to_removal() {
     let host_key = lab.read("web", "/etc/ssh/ssh_host_ed25519_key.pub");
     lab.write("log", "/root/.ssh/known_hosts", format!("web {host_key}"));
     lab.ok("web", "echo Storage=volatile >>/etc/systemd/journald.conf; systemctl restart systemd-journald; rm -r /var/log/journal");
-    lab.ok(
-        "web",
-        "mkdir /var/log/app; echo 'CLOG_ADDITIONAL_LOG_DIRS[0]=/var/log/app' >>/etc/rc.config.d/clog",
-    );
+    lab.ok("web", "mkdir /var/log/app; echo old >/var/log/app/app.log");
 
     let setup = lab.sh("log", "printf '\\n\\n\\n\\nweb,absent\\n' | clog_wizard");
     assert!(
         setup.code == 1 && setup.err.contains("absent: cannot resolve"),
         "{}",
         setup.all()
+    );
+    lab.ok(
+        "log",
+        "clog_wizard --add web --text-log '/var/log/a?p/*.log' --from-end",
     );
     lab.wait("log", "clog --check && [ \"$(ps -o user= -C clogd)\" = clogd ]");
     assert_ne!(lab.sh("log", "runuser -u nobody -- clog").code, 0);
@@ -73,7 +74,7 @@ fn key_only_reads_the_journal(lab: &Lab) {
 }
 
 fn lines_survive_a_power_cut(lab: &Lab) {
-    lab.ok("web", "logger -t test before; seq 1 3 >/var/log/app/app.log");
+    lab.ok("web", "logger -t test before; seq 1 3 >>/var/log/app/app.log");
     lab.wait("log", "clog -t app -g 3");
     lab.ok("log", "/sbin/init.d/clog stop");
     lab.ok("web", "logger -t test unseen; journalctl --sync; cd /var/log/app; echo 4 >>app.log; mv app.log app.log.1; echo 5 >app.log");
@@ -91,6 +92,12 @@ fn lines_survive_a_power_cut(lab: &Lab) {
     assert_eq!(lab.ok("log", "clog -t test -o cat"), "before\nunseen\nafter\n");
     assert_eq!(lab.ok("log", "clog -t app -o cat"), "1\n2\n3\n4\n5\n");
     assert!(!lab.sh("log", "clog --check").out.contains("missing"));
+    assert_eq!(lab.ok("web", "journalctl -q -t app"), "");
+    lab.ok(
+        "web",
+        "systemd-run -q -p LogNamespace=shop sh -c 'echo in a namespace; exec sleep 600'",
+    );
+    lab.wait("log", "clog -g '^in a namespace'");
 }
 
 /// Runs the two configurations of the guide. The server sends itself a message from an address without a name.

@@ -116,13 +116,16 @@ impl<W: Write + AsFd> Source<'_, W> {
     fn run(&mut self) -> io::Result<()> {
         let (mut next_report, mut noted) = (Instant::now(), None);
         loop {
-            if Instant::now() >= next_report {
-                self.inspect()?;
-                next_report = Instant::now() + REPORT_INTERVAL;
-            }
-            let mut result = Ok(());
+            let (mut result, mut has_new_lines) = (Ok(()), false);
             if self.lines.is_empty() {
                 result = self.spool.read().map(|lines| self.lines = lines.into());
+                has_new_lines = !self.lines.is_empty();
+            }
+            // Lines must not arrive before the news that their problem is over.
+            let has_problems = self.report.as_ref().is_some_and(|report| !report.problems.is_empty());
+            if Instant::now() >= next_report || (has_new_lines && has_problems) {
+                self.inspect()?;
+                next_report = Instant::now() + REPORT_INTERVAL;
             }
             let has_more = self.send_some()?;
             self.out.flush()?;

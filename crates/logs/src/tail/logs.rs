@@ -1,6 +1,6 @@
 //! Which text logs the settings name, and which names are those of their rotations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -34,6 +34,8 @@ pub struct Found {
     pub logs: BTreeMap<PathBuf, (TextLog, TextLogSetting)>,
     /// What is configured and cannot be collected.
     pub problems: Vec<String>,
+    /// The device and inode of each log, so that a file with several names is one log.
+    files: HashSet<(u64, u64)>,
 }
 
 /// The logs of packages and those of the settings.
@@ -107,6 +109,7 @@ impl Found {
             Ok(metadata) if !metadata.is_file() => "is not a regular file",
             // The state file has the path as text.
             Ok(_) if path.to_str().is_none() => "has a name that is not UTF-8",
+            Ok(metadata) if !self.files.insert((metadata.dev(), metadata.ino())) => return,
             Ok(_) => {
                 let package = package.map(|name| name.to_string_lossy().into_owned());
                 let log = self.logs.entry(path.clone());
