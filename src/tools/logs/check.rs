@@ -1,16 +1,20 @@
 //! `clog --check`, and the warnings of a search about hosts whose logs are incomplete.
 
+use std::time::{Duration, Instant};
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::failed;
 use super::selection::Selection;
 use dsau_base::diag::{Exit, Fail, Out, plain, stderr_line};
-use dsau_logs::query::check::{HostStatus, host_status, server_problems};
+use dsau_logs::query::check::{HostStatus, Problem, host_status, server_problems};
 use dsau_logs::store::Store;
 
 /// Hosts that a search warns about one by one.
 const MAX_WARNINGS: usize = 5;
+/// How long the check waits for logins that are under way, as after a restart of clogd.
+const LOGIN_TIME: Duration = Duration::from_secs(5);
 
 fn statuses(store: &Store, is_selected: impl Fn(&str) -> bool) -> Result<Vec<HostStatus>, dsau_logs::Error> {
     let (mut hosts, is_collecting) = (store.hosts()?, store.is_collecting());
@@ -39,7 +43,15 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     let store = &Store::open(store.dir()).map_err(failed)?;
     let listed = store.hosts().map_err(failed)?;
     let exit = selection.check(&listed.iter().map(|host| host.name.as_str()).collect::<Vec<_>>())?;
-    let hosts = statuses(store, |name| selection.contains(name)).map_err(failed)?;
+    let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(Problem::NotConnected));
+    let deadline = Instant::now() + LOGIN_TIME;
+    let hosts = loop {
+        let hosts = statuses(store, |name| selection.contains(name)).map_err(failed)?;
+        if !hosts.iter().any(is_logging_in) || !store.is_collecting() || Instant::now() > deadline {
+            break hosts;
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    };
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
     let mut out = Out::stdout();
     if !json {
