@@ -22,8 +22,8 @@ const CHUNK_LINES: usize = 4096;
 const LINGER: Duration = Duration::from_secs(300);
 /// The same for a deleted file, whose space is not free until it is closed.
 const LINGER_DELETED: Duration = Duration::from_secs(10);
-/// How long it counts that a file had no new lines.
-const QUIET: Duration = Duration::from_secs(5);
+/// A watched file that is overwritten after this time without new lines is taken to have lost none.
+const QUIET: Duration = Duration::from_secs(10);
 
 /// Size and modification time.
 pub type Stamp = (u64, i64, i64);
@@ -139,7 +139,7 @@ impl Followed {
         if self.content.take_if(is_replaced).is_none() {
             return false;
         }
-        self.progress.complete = self.is_idle && self.caught_up.elapsed() < QUIET;
+        self.progress.complete = self.is_idle && self.caught_up.elapsed() < QUIET && self.changed.elapsed() > QUIET;
         (self.progress.inode, self.changed) = (0, Instant::now());
         true
     }

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::content::{Content, packer};
+use super::content::{Content, Mark, packer};
 use super::file::{Followed, mount_depth, put_line, stamp};
 use super::logs::{Found, TextLog, former_names, unreadable};
 use crate::spool::put_loss;
@@ -85,7 +85,7 @@ impl Scan<'_> {
         }
         let open = self.files.iter().filter_map(Followed::metadata);
         self.claimed.extend(open.map(|metadata| identity(&metadata)));
-        let mut lost = Vec::new();
+        let (mut lost, mut result) = (Vec::new(), Ok(()));
         for index in 0..self.files.len() {
             let progress = &mut self.files[index].progress;
             let same_inode = by_inode.get(&progress.inode).map_or(&[][..], Vec::as_slice);
@@ -99,10 +99,15 @@ impl Scan<'_> {
             if !is_wanted {
                 // It continues here when it is configured again.
                 self.files[index].content = None;
-            } else if is_listed && !self.locate(index, same_inode)? {
-                lost.push(index);
+            } else if is_listed {
+                match self.locate(index, same_inode) {
+                    Ok(true) => {}
+                    Ok(false) => lost.push(index),
+                    Err(changed) => result = Err(changed),
+                }
             }
         }
+        result?;
         let mut gone = Vec::new();
         for index in lost {
             if !self.find_content(index, &entries)? {
@@ -231,7 +236,7 @@ impl Scan<'_> {
         for entry in entries.iter().filter(|_| progress.mark.offset > 0) {
             let may_have_it = match &deleted_end {
                 _ if entry.path == progress.log.path => !progress.rotated,
-                Some(_) => false,
+                Some(_) => entry.is_rotation_of(&progress.log),
                 None if entry.log.is_none() => !progress.rotated || packer(&entry.path).is_some(),
                 None => entry.is_rotation_of(&progress.log) || (entry.is_current() && !progress.rotated),
             };
@@ -239,12 +244,24 @@ impl Scan<'_> {
                 continue;
             }
             let Some(mut content) = self.open(entry)? else { continue };
+            if let Some(end) = &deleted_end {
+                // The deleted file can still get lines, so a mere copy does not take its place.
+                let is_longer = |end: &Mark| {
+                    let view = content.view(end.offset, 1).ok().filter(|view| view.has(end));
+                    view.is_some_and(|view| entry.is_current() || view.after(end.offset) != Some(&[]))
+                };
+                let is_successor = end.as_ref().is_ok_and(is_longer);
+                let Some(again) = self.open(entry)?.filter(|_| is_successor) else {
+                    continue;
+                };
+                content = again;
+            }
             if content.ends_at(&progress.mark) {
                 self.claimed.insert(identity(&entry.metadata));
                 self.files[index].finish_at(&entry.metadata);
                 return Ok(true);
             }
-            if content.has(&progress.mark) && deleted_end.iter().flatten().all(|end| content.has(end)) {
+            if content.has(&progress.mark) {
                 self.attach(index, entry, content);
                 return Ok(true);
             }
@@ -280,11 +297,9 @@ impl Scan<'_> {
                     self.claimed.insert(identity(&entry.metadata));
                     return Ok(());
                 }
-            } else if (is_prefix && !shorter.start.is_empty())
-                || (start.is_empty() && !is_complete && shorter.start.starts_with(&mark.head))
-            {
+            } else if is_prefix && !shorter.start.is_empty() {
                 // The file got more lines after it was copied, and they have been read.
-                is_complete |= is_prefix && self.files[index].progress.stamp.is_some();
+                is_complete |= self.files[index].progress.stamp.is_some();
                 copy = Some((entry, content));
                 break;
             }

@@ -127,6 +127,7 @@ proptest! {
             if matches!(step, Step::Overwrite | Step::Delete) {
                 // Nothing can tell of a file that came and went unseen, so this one is seen; its last line is not.
                 let was_running = host.tailer.is_some();
+                host.append("app.log", &format!("seen {number}\n"));
                 host.collect();
                 host.tailer.take_if(|_| !was_running);
                 host.append("app.log", &format!("risky {number}\n"));
@@ -169,7 +170,7 @@ proptest! {
         prop_assert!(risky.iter().all(|line| count(line) == 1));
         prop_assert!(risky.len() + host.losses >= at_risk, "unreported loss: {:?}", &host.lines);
         prop_assert!(host.losses <= at_risk, "false alarm");
-        let is_whole = |line: &String| line.starts_with("line ") || line.starts_with("risky ") || line == banner.trim();
+        let is_whole = |line: &String| ["line ", "risky ", "seen "].iter().any(|word| line.starts_with(word)) || line == banner.trim();
         prop_assert!(host.lines.iter().all(is_whole));
     }
 }
@@ -197,6 +198,20 @@ fn log_that_is_rewritten_with_more_lines_continues() {
         host.collect();
     }
     assert_eq!((host.lines.join(" "), host.losses), ("one two three".into(), 0));
+}
+
+#[test]
+fn overwritten_log_is_reported_only_if_it_was_busy() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\n");
+    host.collect();
+    host.wait();
+    for (text, losses) in [("two\n", 0), ("three\n", 1)] {
+        fs::write(host.path("app.log"), text).unwrap();
+        host.collect();
+        assert_eq!(host.losses, losses);
+    }
+    assert_eq!(host.lines.join(" "), "one two three");
 }
 
 #[test]
