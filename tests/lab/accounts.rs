@@ -23,7 +23,7 @@ Match User nokeys
   PubkeyAuthentication no
 Match User blank
   AuthorizedKeysFile \".ssh/my keys\"
-Match User command,idle,silent
+Match User command,idle,silent,broken
   AuthorizedKeysCommand /usr/bin/grep -hs -e ssh- /etc/ssh/command/%u
   AuthorizedKeysCommandUser nobody
 ";
@@ -42,7 +42,10 @@ const WITHOUT_PAM: &[Case] = &[
     ("shared", "put /etc/ssh/keys/all", "", "old new", "shared file /etc/ssh/keys/all"),
     ("command", "put /etc/ssh/command/$U", "", "old new", "AuthorizedKeysCommand"),
     ("idle", "install -D -m 644 /root/new.pub /etc/ssh/command/$U", "", "new", ""),
-    ("silent", "", "", "new", ""),
+    ("silent", "install -D -m 644 /dev/null /etc/ssh/command/$U", "", "new", ""),
+    ("broken", "", "", "new", "AuthorizedKeysCommand"),
+    ("lost", "cat /root/new.pub >>$K", "home=/srv/lost", "new", "/srv/lost"),
+    ("full", "mount -t tmpfs -o size=4k,mode=755 none $H; put $K", "", "", "No space left"),
     ("blank", "mv $K \"$H/.ssh/my keys\"", "", "new", ""),
     ("reverse", "mv $K ${K}2; ln -s authorized_keys2 $K", "", "", "is a symbolic link"),
     ("nofile", "", "", "", "AuthorizedKeysFile"),
@@ -72,6 +75,7 @@ const WITHOUT_PAM: &[Case] = &[
 const WITH_PAM: &[Case] = &[
     ("aged", "chage -M 60 -d 100 $U", "", "new", ""),
     ("forced", "chage -d 0 $U", "", "new", ""),
+    ("empty", "passwd -d $U; chage -d 0 $U", "", "", "password has expired"),
     ("stale", "usermod -p '$6$a$b' $U; chage -M 60 -d 100 $U", "", "", "password has expired"),
 ];
 

@@ -62,7 +62,7 @@ impl AccountRule<'_> {
             return Some("state= differs".into());
         }
         if self.is("state", "absent") {
-            return None;
+            return (self.is_on("deletehome") != other.is_on("deletehome")).then(|| "deletehome= differs".into());
         }
         for name in ["uid", "group", "shell", "home", "comment", "password", "passwordfile"] {
             if self.value(name).zip(other.value(name)).is_some_and(|(a, b)| a != b) {

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use bstr::{BString, ByteSlice};
 
-use super::database::{self, Account, Database, LOCKED_EXPIRY};
+use super::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
@@ -86,7 +86,11 @@ impl User<'_, '_> {
     fn delete(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
         let mut edit = Edit::default();
         let home = account.home_below(self.run.query.paths);
-        if self.run.query.flag(self.job, "deletehome", false) && home.exists() {
+        let is_disputed = self
+            .errors
+            .iter()
+            .any(|error| matches!(error, UserError::Conflict { .. }));
+        if self.run.query.flag(self.job, "deletehome", false) && home.exists() && !is_disputed {
             if let Some(other) = database.other_home_within(account, self.run.query.paths) {
                 let home = account.home.clone();
                 return Err(UserError::SharedHome { home, other });
@@ -226,8 +230,8 @@ impl User<'_, '_> {
             return Ok(());
         }
         if self.changes() {
-            let is_locked =
-                old.is_some_and(|old| old.is_locked() || old.has_password() && old.password.starts_with(b"!"));
+            let is_barred = |old: &Login| old.password == "!*" || old.has_password() && old.password.starts_with(b"!");
+            let is_locked = old.is_some_and(|old| old.is_locked() || is_barred(old));
             self.chpasswd(if is_locked { "!" } else { "" }, hash)?;
             if !has_hash(&self.reread()?.1.login()?.password) {
                 return Err(UserError::NotApplied);
@@ -271,7 +275,8 @@ impl User<'_, '_> {
         let usable = account
             .login()
             .ok()
-            .filter(|login| !login.has_password() && !login.has_locked_expiry());
+            // An empty password is one: its forced change must stay.
+            .filter(|login| !login.has_password() && !login.password.is_empty() && !login.has_locked_expiry());
         let Some(login) = usable else { return Ok(()) };
         let edit = |options: &[&str], detail: &str| Edit {
             options: options.iter().copied().map(BString::from).collect(),

@@ -37,7 +37,7 @@ impl Keys {
     }
 
     pub fn of(run: &Run<'_>, job: &Job) -> Result<Keys, UserError> {
-        let parse = |line: &[u8], place: String| Key::parse(line).map_err(|why| UserError::Key { place, why });
+        let parse = |line: &[u8], place: String| Key::parse_named(line).map_err(|why| UserError::Key { place, why });
         let mut keys = Vec::new();
         for line in run.query.values(job, "sshkey") {
             keys.push(parse(&line, "sshkey".into())?);
@@ -101,11 +101,17 @@ impl Keys {
         let mut lines: Vec<&[u8]> = Vec::new();
         for line in old.lines() {
             let is_listed = self.named.iter().chain(&self.spared).any(|key| key.line == line.trim());
-            let is_outdated = || Key::parse(line).is_ok_and(|old| self.named.iter().any(|key| key.is_same(&old)));
-            if is_comment(line) || is_listed || !(self.purge || is_outdated()) {
+            let old = Key::parse(line).ok();
+            let newer = old.and_then(|old| self.named.iter().find(|key| key.is_same(&old)));
+            if is_comment(line) || is_listed || !(self.purge || newer.is_some()) {
                 lines.push(line);
             } else {
                 merged.removed += 1;
+                // Nothing is added later, and a named key must not be lost.
+                if let Some(key) = newer.filter(|key| !adds && !lines.contains(&key.line.as_slice())) {
+                    lines.push(&key.line);
+                    merged.added += 1;
+                }
             }
         }
         for key in &self.named {
@@ -128,6 +134,17 @@ impl Keys {
 mod tests {
     use super::super::key::tests::sample;
     use super::*;
+
+    #[test]
+    fn a_named_key_survives_a_rule_that_grants_nothing() {
+        let named = [1, 2].map(|fill| Key::parse(format!("{} new", sample(fill)).as_bytes()).unwrap());
+        let keys = Keys {
+            named: named.to_vec(),
+            ..Keys::none()
+        };
+        let merged = keys.merge(format!("{} old\n{}\n", sample(1), sample(3)).as_bytes(), false);
+        assert_eq!(merged.content.as_bstr(), format!("{} new\n", sample(1)));
+    }
 
     #[test]
     fn merging_converges_and_keeps_other_lines() {

@@ -5,6 +5,7 @@ use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
@@ -208,6 +209,23 @@ impl Database {
         let home = resolved(account);
         let other = self.others(account).find(|other| resolved(other).starts_with(&home));
         other.map(|other| other.name)
+    }
+
+    /// Whether another account has the same home directory, and `account` is not the first one with the owner's user ID.
+    pub fn is_guest_in_home(&self, account: &Account, paths: &Paths) -> bool {
+        let identity = |account: &Account| {
+            let meta = fs::metadata(account.home_below(paths)).ok()?;
+            Some((meta.dev(), meta.ino(), meta.uid()))
+        };
+        let Some(home @ (_, _, uid)) = identity(account) else {
+            return false;
+        };
+        let mut accounts = entries(&self.passwd).filter_map(|fields| self.local_account(&fields));
+        let owner = accounts.find(|owner| owner.uid == uid && identity(owner) == Some(home));
+        match owner {
+            Some(owner) => owner.name != account.name,
+            None => account.uid != uid && self.others(account).any(|other| identity(&other) == Some(home)),
+        }
     }
 
     fn local_groups(&self) -> impl Iterator<Item = Group> {

@@ -1,6 +1,7 @@
 //! One file of authorized keys. A user may own the directories on its path, so only links that root controls are followed.
 
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -188,8 +189,32 @@ impl<'a> KeyFile<'a> {
         };
         let name = self.name.as_bstr();
         run.effects.sweep(&dir);
-        run.effects.with_undo((&dir, name, &self.path), || {
+        let written = run.effects.with_undo((&dir, name, &self.path), || {
             fsx::write_whole(&dir, name, content, &wanted, None).map(drop)
-        })
+        });
+        if let (Err(error), Some(old)) = (&written, old)
+            && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        {
+            self.comment_out(old, content)?;
+        }
+        written
+    }
+
+    /// Revokes the keys that `content` lacks, in place: that needs no free space.
+    fn comment_out(&self, old: &Existing, content: &[u8]) -> io::Result<()> {
+        let file = old.dir.open_or_create(self.name.as_bstr(), 0o600)?;
+        let now = at::file_meta(&file)?;
+        if !now.is_same_file(&old.meta) {
+            return Err(io::Error::other("the file was replaced"));
+        }
+        let kept: Vec<Key> = content.lines().filter_map(|line| Key::parse(line).ok()).collect();
+        let mut offset = 0;
+        for line in old.content.lines_with_terminator() {
+            if Key::parse(line).is_ok_and(|key| !kept.iter().any(|other| other.is_same(&key))) {
+                file.write_all_at(b"#", offset)?;
+            }
+            offset += line.len() as u64;
+        }
+        file.sync_data()
     }
 }

@@ -56,7 +56,15 @@ impl User<'_, '_> {
                     let settings = self.settings(database, &other);
                     settings.variants("authorizedkeysfile").concat().contains(&pattern)
                 });
-            let list = if is_shared { &mut files.shared } else { &mut files.own };
+            let is_borrowed = pattern.find("%u").is_none()
+                && path.starts_with(account.home_below(paths))
+                && (!pattern.starts_with(b"/") || pattern.contains_str("%h"))
+                && database.is_guest_in_home(account, paths);
+            let list = if is_shared || is_borrowed {
+                &mut files.shared
+            } else {
+                &mut files.own
+            };
             if !list.contains(&path) {
                 list.push(path);
             }
@@ -219,6 +227,10 @@ fn command_keys(
     let runner = runner.ok_or("AuthorizedKeysCommandUser does not exist")?;
     let mut command = Command::new(Argv::Direct(words));
     (command.uid, command.gid, command.timeout) = (Some(runner.uid), Some(runner.gid), Some(sshd::TIMEOUT));
-    // Such commands commonly fail for a user without keys.
-    sshd::output(&command).map(|(_, lines)| lines)
+    // Status 1 without a message is how grep and many such commands say "no keys".
+    match sshd::output(&command)? {
+        (0, lines) => Ok(lines),
+        (1, lines) if lines.is_empty() => Ok(lines),
+        (status, _) => Err(format!("status {status}")),
+    }
 }

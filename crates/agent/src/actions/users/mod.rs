@@ -185,6 +185,7 @@ impl User<'_, '_> {
             None => self.shared.directory.confirm_missing(("passwd", name))?,
         }
         let state = self.attempt(State::of(&self.run.query, self.job));
+        self.attempt(rule::check_switches(&self.run.query, self.job));
         let others = self.other_rules();
         let is_agreed = self.check_conflicts(&others) && state.is_some();
         let state = state.flatten();
@@ -214,6 +215,9 @@ impl User<'_, '_> {
         let Some(keys) = keys.filter(|_| is_agreed) else {
             return Ok(());
         };
+        if let Some(account) = account.as_ref().filter(|_| moves && !keys.named.is_empty()) {
+            self.check_new_home(&database, account, &wanted)?;
+        }
         let is_new = account.is_none();
         let account = match account {
             Some(account) => Some(self.modify(account, &wanted, state)?),
@@ -245,6 +249,21 @@ impl User<'_, '_> {
             return Ok(());
         }
         self.keep_usable(&database, &account, &wanted, &keys)
+    }
+
+    /// usermod(8) accepts a home directory that does not exist, and the keys could not follow.
+    fn check_new_home(&mut self, database: &Database, account: &Account, wanted: &Attributes) -> Result<(), UserError> {
+        let paths = self.run.query.paths;
+        let files = self.key_files(database, account).own;
+        let is_needed = files
+            .first()
+            .is_some_and(|file| file.starts_with(account.home_below(paths)));
+        match wanted.home.as_ref().map(|home| database::below(paths, home)) {
+            Some(home) if is_needed && !home.exists() && !self.run.effects.is_planned(&home) => {
+                Err(UserError::file(&home)(std::io::ErrorKind::NotFound.into()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The home directory may outlive the account, so `purgekeys=` empties its key files.

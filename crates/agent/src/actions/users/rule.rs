@@ -51,6 +51,15 @@ fn parsed<T>(
     parsed.transpose()
 }
 
+/// A variable can give these attributes any value, which must not pass for "false".
+pub(super) fn check_switches(query: &Query<'_>, job: &Job) -> Result<(), UserError> {
+    for attribute in ["purgekeys", "purgegroups", "deletehome", "system"] {
+        let is_boolean = query.flag(job, attribute, true) == query.flag(job, attribute, false);
+        parsed(query, job, attribute, |_| is_boolean.then_some(()))?;
+    }
+    Ok(())
+}
+
 /// `password=` or `passwordfile=`
 fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
     let file = parsed(&run.query, job, "passwordfile", |value| {
