@@ -18,7 +18,7 @@ fn systemd_accepts_the_units() {
         let file = units.join(path.file_name().unwrap());
         let text = text
             .replace("=/opt/dsau/sbin/", "=/bin/true /opt/dsau/sbin/")
-            .replace("=+/opt/dsau/sbin/", "=+/bin/true /opt/dsau/sbin/")
+            .replace("=+/opt/dsau/", "=+/bin/true /opt/dsau/")
             .replace("/usr/sbin/init.d/", "/bin/true /usr/sbin/init.d/");
         std::fs::write(&file, text).unwrap();
         files.push(file);
