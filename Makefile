@@ -27,7 +27,7 @@ SPELLINGS := pdsh pdcp rpdcp dshbak clush clubak nodeset cluset
 OPT := $(DESTDIR)/opt/dsau
 VAR := $(DESTDIR)/var/opt/dsau
 
-.PHONY: dist debug test test-tools test-packages test-lab test-lint lint demo demo-ha lab lab-root bench install deb rpm depot
+.PHONY: dist debug test test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install deb rpm depot
 
 dist:
 	$(CARGO) build --locked --profile dist --package dsau --bin dsau --bin cfservd
@@ -35,10 +35,9 @@ dist:
 debug:
 	$(CARGO) build --locked --bin dsau --bin cfservd
 
-# With a directory of its own, Clippy does not hold the lock that the tests need.
 lint:
 	$(CARGO) fmt --check
-	$(CARGO) clippy --locked --all-targets --target-dir $(TARGET)/lint -- -D warnings
+	$(CARGO) clippy --locked --all-targets -- -D warnings
 	tests/lint
 
 # Tests that skip write their names and reasons there, see tests/kit.
@@ -47,8 +46,9 @@ test: export PATH := $(PATH):/usr/sbin:/sbin
 test:
 	@tests/setup
 	@mkdir -p $(TARGET) && : >$(DSAU_SKIP_LOG)
+	@$(MAKE) --no-print-directory lint
 	$(CARGO) test --locked --no-run
-	@$(MAKE) --no-print-directory --jobs=3 test-tools test-lab test-lint
+	@$(MAKE) --no-print-directory --jobs=2 test-tools test-lab
 	@sort -u $(DSAU_SKIP_LOG) | cut -f 2 | sort | uniq -c | awk '{ print; n += $$1 } END { print n + 0, "tests skipped" }'
 	@[ $$(id -u) = 0 ] || echo 'Run "make test" as root to install missing programs and to run all tests.'
 
@@ -66,10 +66,6 @@ test-packages:
 
 test-lab: test-packages
 	$(CARGO) test --locked --test lab
-
-# The lab tests leave processor time.
-test-lint: test-packages
-	@nice $(MAKE) --no-print-directory lint >$(TARGET)/lint.log 2>&1; status=$$?; cat $(TARGET)/lint.log; exit $$status
 
 lab-root: debug
 	@rm -rf $(LABROOT)
