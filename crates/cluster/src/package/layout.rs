@@ -19,6 +19,10 @@ pub(super) fn file_systems(parts: &[Part]) -> impl Iterator<Item = &FileSystem> 
     })
 }
 
+pub(super) fn is_mounted(point: &Path, table: &[Mount]) -> bool {
+    table.iter().any(|mount| Path::new(&mount.point) == point)
+}
+
 /// A directory as the mount table has it: without symbolic links.
 pub(super) fn resolve(directory: &str, table: &[Mount]) -> PathBuf {
     // Resolving the mount point of a network file system may block, so it is avoided where possible.
@@ -59,9 +63,8 @@ pub fn is_shared_mount(paths: &Paths, package: &str, directory: &str) -> bool {
 /// directory below the mount point of another package's disk.
 pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Option<String> {
     let table = mounts::table();
-    let is_mounted = |point: &Path| table.iter().any(|mount| Path::new(&mount.point) == point);
     let hides = |fs: &FileSystem| {
-        let point = Some(resolve(&fs.directory, &table)).filter(|point| !is_mounted(point))?;
+        let point = Some(resolve(&fs.directory, &table)).filter(|point| !is_mounted(point, &table))?;
         StartRecord::of_others(paths, package)
             .iter()
             .find_map(|(other, record)| {
@@ -83,7 +86,7 @@ pub(super) fn conflict(paths: &Paths, package: &str, own: &[FileSystem]) -> Opti
             let disks = configured(other).into_iter().filter(FileSystem::is_disk);
             let mut points = disks.map(|disk| resolve(&disk.directory, &table));
             let is_own = |point: &PathBuf| own.iter().any(|fs| resolve(&fs.directory, &table) == *point);
-            points.find(|point| source.starts_with(point) && !is_mounted(point) && !is_own(point))?;
+            points.find(|point| source.starts_with(point) && !is_mounted(point, &table) && !is_own(point))?;
             Some(format!(
                 "{} is on a disk of package {}, which is not mounted on this node",
                 fs.name, other.name

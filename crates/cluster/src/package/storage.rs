@@ -50,8 +50,7 @@ pub(super) fn hidden(record: &StartRecord) -> Option<String> {
 pub(super) fn user(fs: &FileSystem) -> Option<String> {
     let table = mounts::table();
     let point = layout::resolve(&fs.directory, &table);
-    let is_mounted = table.iter().any(|mount| Path::new(&mount.point) == point);
-    let users = mounts::users(point.to_str().filter(|_| !is_mounted)?);
+    let users = mounts::users(point.to_str().filter(|_| !layout::is_mounted(&point, &table))?);
     Some(format!(
         "process {} is using {}",
         mounts::describe(*users.first()?),
@@ -113,8 +112,7 @@ pub(super) fn foreign_writer(parts: &[Part], log: &Path) -> Option<String> {
     // Several packages may share a bind mount or a network file system.
     let point = |fs: &FileSystem| {
         let point = layout::resolve(&fs.directory, &table);
-        let is_mounted = table.iter().any(|mount| Path::new(&mount.point) == point);
-        (fs.is_disk() || !is_mounted).then_some(point)
+        (fs.is_disk() || !layout::is_mounted(&point, &table)).then_some(point)
     };
     let points: Vec<PathBuf> = layout::file_systems(parts).filter_map(point).collect();
     let log = fs::canonicalize(log).unwrap_or_else(|_| log.to_path_buf());
