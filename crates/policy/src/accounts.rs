@@ -8,9 +8,18 @@ use crate::{Context, Rule, check};
 
 /// Whether a value has the form `$ID$...` of crypt(5). This keeps a plain password out of shadow(5).
 pub fn is_password_hash(value: &[u8]) -> bool {
+    let last = value.rsplit_str("$").next().unwrap_or_default().len();
+    // A hash that was cut off matches no password.
+    let is_whole = match value.split_str("$").nth(1).unwrap_or_default() {
+        b"1" => last == 22,
+        b"2a" | b"2b" | b"2y" => last == 53,
+        b"5" | b"7" | b"y" | b"gy" => last == 43,
+        b"6" => last == 86,
+        _ => last > 0,
+    };
     value.starts_with(b"$")
         && value.split_str("$").count() >= 4
-        && !value.ends_with(b"$")
+        && is_whole
         && value
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || b"$./=,+-".contains(byte))
@@ -85,16 +94,18 @@ mod tests {
 
     #[test]
     fn plain_passwords_are_not_hashes() {
-        for hash in ["$6$rounds=9000$salt$a./Z", "$y$j9T$salt$hash"] {
+        for (start, length) in [("$6$rounds=9000$salt$a./Z", 82), ("$y$j9T$salt$", 43)] {
+            let hash = format!("{start}{}", "x".repeat(length));
             assert!(is_password_hash(hash.as_bytes()), "{hash}");
+            assert!(!is_password_hash(&hash.as_bytes()[..hash.len() - 1]), "{hash}");
         }
         for text in [
             "",
             "secret",
             "$ecret",
             "$6$salt$",
-            "$6$a$b:c",
-            "$6$a$b\nroot",
+            "$9$a$b:c",
+            "$9$a$b\nroot",
             "$(a)$(b)$(c)",
         ] {
             assert!(!is_password_hash(text.as_bytes()), "{text}");

@@ -83,6 +83,11 @@ pub(super) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
                 );
             }
         }
+        // `anna state = absent` would keep anna, and create the accounts `state` and `absent`.
+        Section::Users if rule.promiser == "=" => {
+            let hint = "an attribute must be written as name=value, without spaces";
+            report(rule.pos.clone(), "'=' is not a user name".into(), Some(hint));
+        }
         Section::Strategies => strategy(rule, report),
         Section::Filters => filters::check(rule, report),
         Section::EditFiles => lists_in_groups(rule, context, report),
@@ -128,7 +133,7 @@ pub(super) fn warn_about_rule(rule: &Rule, context: &Context, report: &mut dyn F
         let hint = "permissions without u, g, o or a have no effect; 'a+x' applies to all";
         report(pos, "mode string is incomplete", Some(hint));
     }
-    if rule.promiser == "=" {
+    if rule.promiser == "=" && rule.section != Section::Users {
         let hint = "an attribute must be written as name=value, without spaces";
         report(
             rule.pos.clone(),

@@ -6,6 +6,11 @@ use super::*;
 static ROWS: &[(Phase, &str, &str)] = &[
     (
         Phase::Main,
+        "users:\n  anna state = absent\n",
+        "2:14: '=' is not a user name",
+    ),
+    (
+        Phase::Main,
         "control:\n  x y\n",
         "2:3: syntax error: 'x' is not an assignment",
     ),
