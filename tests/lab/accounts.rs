@@ -21,6 +21,10 @@ Match User nofile
   AuthorizedKeysFile none
 Match User nokeys
   PubkeyAuthentication no
+Match User jailed
+  ChrootDirectory %h
+Match User twofold
+  AuthenticationMethods publickey,password
 Match User blank
   AuthorizedKeysFile \".ssh/my keys\"
 Match User command,idle,silent,broken
@@ -50,6 +54,12 @@ const WITHOUT_PAM: &[Case] = &[
     ("reverse", "mv $K ${K}2; ln -s authorized_keys2 $K", "", "", "is a symbolic link"),
     ("nofile", "", "", "", "AuthorizedKeysFile"),
     ("nokeys", "", "", "", "PubkeyAuthentication"),
+    ("jailed", "", "", "", "ChrootDirectory"),
+    ("twofold", "", "", "", "requires a password"),
+    ("lapsed", "ssh-keygen -q -t ed25519 -N '' -f $H/k; sed -i 's/^/expiry-time=\"20200101\" /' $H/k.pub", "sshkeyfile=/home/lapsed/k.pub", "new", "expiry-time"),
+    ("guest", "usermod -d /home/second $U", "", "", "no key file of this user alone"),
+    ("vague", "", "action=$(undefined)", "old", "invalid value for action"),
+    ("cut", "openssl passwd -6 x | cut -c -80 >$H/hash", "passwordfile=/home/cut/hash", "new", "invalid password hash"),
     ("denied", "", "", "", "DenyUsers"),
     ("member", "", "groups=banned", "", "DenyGroups"),
     ("open", "cp /root/new.pub $K; chmod 666 $K; chmod 777 $H/.ssh", "", "new", ""),
@@ -174,6 +184,60 @@ fn keys_are_revoked_while_other_steps_fail() {
 }
 
 #[test]
+fn groups_are_revoked_while_other_attributes_fail() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "usermod -G adm,users $U");
+    prepare(&lab, "bert", "usermod -G adm,users $U");
+    let rules = "anna groups=users purgegroups=true shell=/bin/typo\nbert groups=$(undefined) purgegroups=true";
+    assert_ne!(agent(&lab, "", rules).code, 0);
+    assert_eq!(
+        lab.ok("host", "id -Gn anna; id -Gn bert").trim(),
+        "anna users\nbert adm users"
+    );
+}
+
+#[test]
+fn key_sources_that_sshd_has_not_read_fail_the_rule() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    let rule = format!("anna {EXCHANGE}");
+    for setting in ["AuthorizedKeysFile /etc/ssh/keys/%u\n", "# the default\n"] {
+        lab.write("host", "/etc/ssh/accounts.conf", setting);
+        let ran = agent(&lab, "", &rule);
+        assert!(ran.code != 0 && ran.all().contains("reload sshd"), "{}", ran.all());
+        lab.reload_sshd("host");
+        assert_eq!((agent(&lab, "", &rule).code, logins(&lab, "anna").as_str()), (0, "new"));
+        lab.ok("host", "echo 'MaxAuthTries 9' >>/etc/ssh/accounts.conf");
+        assert_eq!(agent(&lab, "", &rule).code, 0);
+    }
+}
+
+#[test]
+fn conflicting_rules_take_nothing_from_each_other() {
+    let Some(lab) = host("") else { return };
+    for user in ["anna", "bert", "carl"] {
+        prepare(&lab, user, "");
+    }
+    let policy = format!(
+        "control: actionsequence = ( users.first users.second )
+        users:
+          first:: anna {EXCHANGE}
+            bert {EXCHANGE}
+            bert sshkeyfile=/root/missing.pub
+            carl state=absent deletehome=true
+            carl state=absent
+          second:: anna sshkeyfile=/root/old.pub\n"
+    );
+    lab.write("host", "/root/p.cf", policy);
+    let said = lab.sh("host", "cfagent -K -f /root/p.cf").all();
+    for user in ["anna", "bert", "carl"] {
+        assert!(said.contains(&format!("user {user}: conflicts")), "{said}");
+    }
+    assert!(logins(&lab, "bert").contains("old"), "{said}");
+    lab.ok("host", "! id carl && test -d /home/carl");
+}
+
+#[test]
 fn password_hash_logs_in_and_is_not_shown() {
     let Some(lab) = host("") else { return };
     lab.write("host", "/root/anna.hash", format!("{HASH}\n"));
@@ -189,6 +253,9 @@ fn password_hash_logs_in_and_is_not_shown() {
         &format!("chmod +x /root/askpass; {ssh} anna@127.0.0.1 true && {ssh} bert@127.0.0.1 true"),
     );
     assert_eq!(agent(&lab, "", &rules).all(), "");
+    lab.ok("host", "usermod -p '!$6$a$b' anna");
+    agent(&lab, "", &rules);
+    lab.ok("host", &format!("grep -F 'anna:!{HASH}:' /etc/shadow"));
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub struct Effects<'a> {
     /// Destinations that `SingleCopy` protects from a second copy.
     pub written: HashSet<PathBuf>,
     pub(crate) conflicts: Conflicts,
+    /// Accounts that were changed, each with the address of the rule.
+    pub(crate) changed_accounts: HashSet<(BString, usize)>,
     /// The file system, in a dry run with what earlier rules would have done.
     pub files: Planned,
     /// The output goes to the master: diffs of private files stay out of it.

@@ -1,5 +1,6 @@
 //! Changes of accounts and groups, with the tools of the shadow suite.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
@@ -186,6 +187,41 @@ impl User<'_, '_> {
         }
         crate::owner::forget();
         self.verified(wanted)
+    }
+
+    /// For `purgegroups=` in a rule that has failed: leaves the groups that no rule names.
+    pub(super) fn revoke_groups(&mut self) -> Result<(), UserError> {
+        let (query, name) = (&self.run.query, &self.job.object);
+        if !self.changes()
+            || !query.flag(self.job, "purgegroups", false)
+            || rule::check_action(query, self.job).is_err()
+        {
+            return Ok(());
+        }
+        let database = self.database()?;
+        let mut kept = BTreeSet::new();
+        for job in self.other_rules().iter().chain([self.job]) {
+            for group in rule::groups(query, job) {
+                match database.group(&group)? {
+                    Some(found) => kept.insert(found.name),
+                    None if rule::is_name(&group) => continue,
+                    // An undefined variable may stand for any group.
+                    None => return Ok(()),
+                };
+            }
+        }
+        let (kept, extra): (Vec<_>, Vec<_>) = database
+            .groups_of(name)
+            .into_iter()
+            .partition(|group| kept.contains(group));
+        if !extra.is_empty() && database.account(name)?.is_some_and(|account| account.is_local()) {
+            let edit = Edit {
+                options: vec!["--groups".into(), bstr::join(",", kept).into()],
+                details: vec![format!("removed from {}", bstr::join(",", extra).as_bstr())],
+            };
+            self.apply("usermod", CHANGE, &edit)?;
+        }
+        Ok(())
     }
 
     /// Creates the missing groups of a rule. Returns a database that has them, also if nothing is changed.

@@ -78,6 +78,13 @@ impl Keys {
         self.purge || !self.named.is_empty()
     }
 
+    /// Whether this rule names a key that the other one does not.
+    pub fn exceeds(&self, other: &Keys) -> bool {
+        self.named
+            .iter()
+            .any(|own| !other.named.iter().any(|key| key.is_same(own)))
+    }
+
     /// Leaves the keys of another rule alone. Returns why the two rules conflict, if they do.
     pub fn spare(&mut self, other: Keys) -> Option<&'static str> {
         let mut why = None;

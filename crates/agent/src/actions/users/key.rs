@@ -1,6 +1,8 @@
 //! Lines of an authorized_keys file, see sshd(8).
 
 use bstr::{BString, ByteSlice};
+use jiff::Zoned;
+use jiff::tz::TimeZone;
 
 /// No message quotes the line, which may be a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -9,7 +11,7 @@ pub(super) enum KeyError {
     Syntax,
     #[error("invalid public key: the key data is truncated or does not match the key type")]
     Data,
-    #[error("invalid public key: unknown option, or a value without double quotes; see sshd(8)")]
+    #[error("invalid public key: unknown option, invalid time, or a value without double quotes; see sshd(8)")]
     Options,
     #[error("invalid public key: the comment contains another key; put each key on its own line")]
     Joined,
@@ -45,9 +47,8 @@ impl Key {
     /// For a line of a rule, which sshd must also accept.
     pub fn parse_named(line: &[u8]) -> Result<Key, KeyError> {
         let key = Key::parse(line)?;
-        let line = key.line.as_slice();
-        let rest = if is_type(line) { line } else { after_options(line) };
-        if !are_options(&line[..line.len() - rest.len()]) {
+        let (options, rest) = key.parts();
+        if !are_options(options) {
             return Err(KeyError::Options);
         }
         // The data of every key begins with these letters.
@@ -59,6 +60,32 @@ impl Key {
             return Err(KeyError::Joined);
         }
         Ok(key)
+    }
+
+    /// The options, and the rest of the line.
+    fn parts(&self) -> (&[u8], &[u8]) {
+        let line = self.line.as_slice();
+        let rest = if is_type(line) { line } else { after_options(line) };
+        line.split_at(line.len() - rest.len())
+    }
+
+    /// Whether the option `expiry-time` has passed.
+    pub fn has_expired(&self, now: &Zoned) -> bool {
+        split_options(self.parts().0).iter().any(|option| {
+            let time = option
+                .strip_prefix(b"expiry-time=\"")
+                .and_then(|time| time.strip_suffix(b"\""));
+            time.and_then(|time| expiry(time, now.time_zone().clone()))
+                .is_some_and(|time| time < *now)
+        })
+    }
+
+    /// The size of the modulus of an RSA key, which is the third string of the data.
+    pub fn rsa_bits(&self) -> Option<usize> {
+        let strings = strings(&self.data).filter(|_| self.kind() == b"ssh-rsa")?;
+        let modulus = strings.get(2)?;
+        let zeros = modulus.iter().take_while(|byte| **byte == 0).count();
+        Some((modulus.len() - zeros) * 8 - modulus.get(zeros)?.leading_zeros() as usize)
     }
 
     /// The key type, which is the first string of the data.
@@ -89,8 +116,26 @@ fn are_options(text: &[u8]) -> bool {
     const FLAGS: &str = "agent-forwarding port-forwarding pty user-rc x11-forwarding touch-required verify-required";
     const VALUES: &str = "command environment expiry-time from permitlisten permitopen principals tunnel";
     let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
+    split_options(text)
+        .iter()
+        .all(|option| match option.split_once_str("=") {
+            Some((name, value)) => {
+                let inner = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
+                is_in(VALUES, name)
+                    && inner.is_some_and(|inner| {
+                        !inner.replace("\\\"", "").contains(&b'"')
+                            && (name != b"expiry-time" || expiry(inner, TimeZone::UTC).is_some())
+                    })
+            }
+            None => {
+                is_in("restrict cert-authority", option) || is_in(FLAGS, option.strip_prefix(b"no-").unwrap_or(option))
+            }
+        })
+}
+
+/// The options in lower case.
+fn split_options(text: &[u8]) -> Vec<Vec<u8>> {
     let (mut quoted, mut previous) = (false, 0);
-    let text = text.to_ascii_lowercase();
     let options = text.split(|byte| {
         quoted ^= *byte == b'"' && previous != b'\\';
         previous = *byte;
@@ -98,15 +143,20 @@ fn are_options(text: &[u8]) -> bool {
     });
     options
         .filter(|option| !option.is_empty())
-        .all(|option| match option.split_once_str("=") {
-            Some((name, value)) => {
-                let inner = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
-                is_in(VALUES, name) && inner.is_some_and(|inner| !inner.replace("\\\"", "").contains(&b'"'))
-            }
-            None => {
-                is_in("restrict cert-authority", option) || is_in(FLAGS, option.strip_prefix(b"no-").unwrap_or(option))
-            }
-        })
+        .map(<[u8]>::to_ascii_lowercase)
+        .collect()
+}
+
+/// `YYYYMMDD[HHMM[SS]]`, in UTC if `z` or `utc` follows.
+fn expiry(text: &[u8], local: TimeZone) -> Option<Zoned> {
+    let utc = text.strip_suffix(b"z").or_else(|| text.strip_suffix(b"utc"));
+    let digits = utc
+        .unwrap_or(text)
+        .to_str()
+        .ok()
+        .filter(|digits| [8, 12, 14].contains(&digits.len()))?;
+    let time = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", format!("{digits:0<14}")).ok()?;
+    time.to_zoned(utc.map_or(local, |_| TimeZone::UTC)).ok()
 }
 
 /// The options end at the first blank outside of double quotes.
@@ -121,16 +171,18 @@ fn after_options(line: &[u8]) -> &[u8] {
 }
 
 /// A key is a sequence of strings, each with its length in front; the first one is the type (RFC 4253, section 6.6).
-fn is_complete(kind: &[u8], mut data: &[u8]) -> bool {
+fn strings(mut data: &[u8]) -> Option<Vec<&[u8]>> {
     let mut strings = Vec::new();
     while let Some((length, rest)) = data.split_first_chunk() {
-        let Some((string, rest)) = rest.split_at_checked(u32::from_be_bytes(*length) as usize) else {
-            return false;
-        };
+        let (string, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         strings.push(string);
         data = rest;
     }
-    data.is_empty() && strings.len() > 1 && strings[0] == kind
+    data.is_empty().then_some(strings)
+}
+
+fn is_complete(kind: &[u8], data: &[u8]) -> bool {
+    strings(data).is_some_and(|strings| strings.len() > 1 && strings[0] == kind)
 }
 
 #[cfg(test)]
@@ -161,6 +213,7 @@ pub(super) mod tests {
             format!("{good}\u{a0}me"),
             format!("no-ptty {good}"),
             format!("from=192.0.2.1 {good}"),
+            format!("expiry-time=\"2030-01-01\" {good}"),
             format!("alice: {good}"),
             format!("{good} me{}", sample(2)),
         ] {

@@ -30,8 +30,7 @@ pub(super) struct Files {
 
 impl User<'_, '_> {
     fn sshd(&mut self) -> &mut Sshd {
-        let (paths, is_dry) = (self.run.query.paths, self.run.effects.dry);
-        self.shared.sshd.get_or_insert_with(|| Sshd::new(paths, is_dry))
+        self.shared.sshd.get_or_insert_with(|| Sshd::new(self.run))
     }
 
     pub(super) fn settings(&mut self, database: &Database, account: &Account) -> Rc<Settings> {
@@ -85,6 +84,8 @@ impl User<'_, '_> {
         let settings = self.settings(database, account);
         if let Some(why) = &settings.failure {
             self.fail(UserError::Sshd(why.clone()));
+        } else if self.sshd().needs_reload {
+            self.fail(UserError::SshdNotReloaded);
         }
         let files = self.key_files(database, account);
         let mut done = Vec::new();

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{Account, Database, Login};
 use super::key::Key;
-use super::sshd::Settings;
+use super::sshd::{self, Settings};
 use super::sshd_config::Identity;
 use crate::BytesPath;
 use dsau_base::text::wildcard;
@@ -34,9 +34,52 @@ pub(super) fn check_password(login: &Login, settings: &Settings, today: i64) -> 
     refuse_if(settings.is("usepam", "no") && login.password.starts_with(b"!"), || {
         "the password is locked, so sshd without PAM refuses keys too; run 'usermod -U', or add state=locked".into()
     })?;
+    let methods = settings.fixed("authenticationmethods");
+    let needs_password = !methods.is_empty() && methods.iter().all(|list| list.contains_str("password"));
+    // PAM may take the password from elsewhere.
+    let lacks_password = !login.has_password() && (settings.is("usepam", "no") || !has_other_passwords());
+    refuse_if(needs_password && lacks_password, || {
+        "AuthenticationMethods of sshd also requires a password; set passwordfile=".into()
+    })?;
     refuse_if(settings.is("usepam", "yes") && login.has_aged(today), || {
         "the password has expired, so sshd refuses keys too; set a new one, or run 'chage -M -1'".into()
     })
+}
+
+/// Whether the PAM modules of sshd may authenticate with other passwords than those of shadow(5).
+fn has_other_passwords() -> bool {
+    const LOCAL: &str = "unix env deny permit cap faildelay faillock succeed_if localuser usertype sepermit nologin";
+    let files = ["sshd", "common-auth", "password-auth"].map(|name| fs::read_to_string(format!("/etc/pam.d/{name}")));
+    let lines = files.iter().flatten().flat_map(|text| text.lines());
+    let words = lines
+        .filter(|line| line.trim_start_matches('-').starts_with("auth"))
+        .flat_map(str::split_whitespace);
+    let mut modules = words.filter_map(|word| word.rsplit_once("pam_")?.1.strip_suffix(".so"));
+    modules.any(|module| !LOCAL.split(' ').any(|local| local == module))
+}
+
+pub(super) fn check_keys(keys: &[Key], now: &jiff::Zoned) -> Checked {
+    refuse_if(keys.iter().any(|key| key.has_expired(now)), || {
+        "the expiry-time of a named key has passed; change it, or remove the key".into()
+    })
+}
+
+/// sshd ends the session unless only root can write to the directory and its parents.
+pub(super) fn check_chroot(settings: &Settings, account: &Account) -> Checked {
+    let pattern = settings.fixed("chrootdirectory").first().filter(|dir| *dir != "none");
+    let Some(dir) = pattern.and_then(|pattern| sshd::expand(pattern, account)) else {
+        return Ok(());
+    };
+    for path in dir.as_path().ancestors() {
+        let is_roots = fs::metadata(path).is_ok_and(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0);
+        refuse_if(!is_roots, || {
+            format!(
+                "{} must exist and be writable only by root; see ChrootDirectory in sshd_config",
+                path.display()
+            )
+        })?;
+    }
+    Ok(())
 }
 
 /// `is_named`: the rule asks for this shell.
@@ -86,6 +129,12 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     let refuses_root = is("permitrootlogin", "no") || is("permitrootlogin", "forced-commands-only") && is_unforced();
     refuse("PermitRootLogin", account.uid == 0 && refuses_root)?;
     for key in keys {
+        let least = settings.fixed("requiredrsasize").first();
+        let least = least.and_then(|bits| bits.to_str().ok()?.parse::<usize>().ok());
+        refuse(
+            "RequiredRSASize",
+            key.rsa_bits().zip(least).is_some_and(|(bits, least)| bits < least),
+        )?;
         let kind = key.kind();
         let signs = |name: &[u8]| name == kind || kind == b"ssh-rsa" && name.starts_with(b"rsa-sha2-");
         let accepts = |list: &BString| list.split_str(",").any(signs);

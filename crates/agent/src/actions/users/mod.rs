@@ -3,14 +3,17 @@
 //! | file | owns |
 //! |---|---|
 //! | `rule`, `authorized_keys`, `key` | what a rule asks for |
+//! | `conflict` | other rules for the same account |
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
 //! | `account` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
+//! | `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
 //! | `login` | what else keeps a key from logging in |
 
 mod account;
 mod authorized_keys;
+mod conflict;
 mod database;
 mod directory;
 mod error;
@@ -21,6 +24,7 @@ mod login;
 mod rule;
 mod sshd;
 mod sshd_config;
+mod sshd_reload;
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -144,7 +148,16 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     if let Err(error) = user.converge() {
         user.fail(error);
     }
+    if !user.errors.is_empty() {
+        let revoked = user.revoke_groups();
+        user.attempt(revoked);
+    }
     let User { differs, errors, .. } = user;
+    if differs && !warns && !run.effects.dry {
+        run.effects
+            .changed_accounts
+            .insert((job.object.clone(), Rc::as_ptr(&job.rule).addr()));
+    }
     let object = format!("user {}", job.object);
     let Some(first) = errors.first() else {
         return match (differs, warns) {
@@ -174,6 +187,7 @@ impl User<'_, '_> {
         if !rule::is_name(name) {
             return Err(UserError::Name);
         }
+        rule::check_action(&self.run.query, self.job)?;
         let database = self.database()?;
         let account = database.account(name)?;
         match &account {
@@ -260,7 +274,7 @@ impl User<'_, '_> {
             .is_some_and(|file| file.starts_with(account.home_below(paths)));
         match wanted.home.as_ref().map(|home| database::below(paths, home)) {
             Some(home) if is_needed && !home.exists() && !self.run.effects.is_planned(&home) => {
-                Err(UserError::file(&home)(std::io::ErrorKind::NotFound.into()))
+                Err(UserError::file(&home)(nix::errno::Errno::ENOENT.into()))
             }
             _ => Ok(()),
         }
@@ -318,9 +332,11 @@ impl User<'_, '_> {
                     "sshd reads no key file of this user alone; see AuthorizedKeysFile in sshd_config".into(),
                 )));
             }
+            checks.push(Some(login::check_keys(&keys.named, &self.run.query.now)));
             if settings.is_observed {
                 checks.extend([
                     shadow.map(|shadow| login::check_password(shadow, settings, today)),
+                    Some(login::check_chroot(settings, account)),
                     Some(login::check_shell(&account.shell, wanted.shell.is_some(), settings)),
                     Some(login::check_settings(
                         settings,
@@ -338,51 +354,6 @@ impl User<'_, '_> {
             self.fail(UserError::Blocked(why));
         }
         Ok(())
-    }
-
-    /// The other rules that change this account now.
-    fn other_rules(&self) -> Vec<Job> {
-        let rules = self.shared.rules.get(&self.job.object).into_iter().flatten();
-        let others = rules.filter(|rule| !Rc::ptr_eq(rule, &self.job.rule) && self.run.query.holds(&rule.class));
-        let jobs = others.map(|rule| Job {
-            rule: Rc::clone(rule),
-            ..self.job.clone()
-        });
-        jobs.filter(|job| !self.warns && !warns(self.run, job)).collect()
-    }
-
-    fn is_locking(&self, job: &Job) -> bool {
-        matches!(State::of(&self.run.query, job), Ok(Some(State::Locked)))
-    }
-
-    /// False if another rule contradicts this one.
-    fn check_conflicts(&mut self, others: &[Job]) -> bool {
-        let before = self.errors.len();
-        for other in others {
-            let context = &self.run.query.context();
-            let account = |rule| dsau_policy::AccountRule { rule, context };
-            if let Some(why) = account(&self.job.rule).conflict(&account(&other.rule)) {
-                let place = other.rule.pos.to_string();
-                self.errors.push(UserError::Conflict { place, why });
-            }
-        }
-        self.errors.len() == before
-    }
-
-    /// The keys of the rule, or `None` if they are unknown. Keys that another rule names are reported, and not purged.
-    fn keys(&mut self, others: &[Job]) -> Option<Keys> {
-        let mut keys = self.attempt(Keys::of(self.run, self.job))?;
-        for other in others {
-            // The other rule reports its own errors.
-            let Ok(theirs) = Keys::of(self.run, other) else {
-                continue;
-            };
-            if let Some(why) = keys.spare(theirs) {
-                let (place, why) = (other.rule.pos.to_string(), why.into());
-                self.fail(UserError::Conflict { place, why });
-            }
-        }
-        Some(keys)
     }
 
     fn fail(&mut self, error: UserError) {

@@ -60,6 +60,20 @@ pub(super) fn check_switches(query: &Query<'_>, job: &Job) -> Result<(), UserErr
     Ok(())
 }
 
+/// An unknown value must not pass for `fix`.
+pub(super) fn check_action(query: &Query<'_>, job: &Job) -> Result<(), UserError> {
+    let is_known = |value: &BString| value.eq_ignore_ascii_case(b"fix") || value.eq_ignore_ascii_case(b"warn");
+    parsed(query, job, "action", |value| is_known(value).then_some(())).map(drop)
+}
+
+/// The names of `groups=`.
+pub(super) fn groups(query: &Query<'_>, job: &Job) -> Vec<BString> {
+    let lists = query.values(job, "groups");
+    let is_separator = |byte: &u8| b",: ".contains(byte) || *byte == query.split();
+    let groups = lists.iter().flat_map(|list| list.split(is_separator));
+    groups.filter(|name| !name.is_empty()).map(BString::from).collect()
+}
+
 /// `password=` or `passwordfile=`
 fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
     let file = parsed(&run.query, job, "passwordfile", |value| {
@@ -116,13 +130,10 @@ impl Attributes {
             (fits && !value.contains_str("$(") && !value.contains_str("${")).then(|| value.clone())
         };
         let path = |value: &BString| field(value).filter(|value| value.starts_with(b"/"));
-        let lists = query.values(job, "groups");
-        let is_separator = |byte: &u8| b",: ".contains(byte) || *byte == query.split();
-        let groups = lists.iter().flat_map(|list| list.split(is_separator));
         Ok(Attributes {
             uid: parsed(query, job, "uid", |value| value.to_str().ok()?.parse().ok())?,
             group: query.value(job, "group"),
-            groups: groups.filter(|name| !name.is_empty()).map(BString::from).collect(),
+            groups: groups(query, job),
             purge_groups: query.flag(job, "purgegroups", false),
             shell: parsed(query, job, "shell", path)?,
             home: parsed(query, job, "home", path)?,

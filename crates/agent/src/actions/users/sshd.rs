@@ -11,11 +11,12 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{self, Account};
 use super::sshd_config::{self, Config, Identity, Line};
-use dsau_base::sys::Paths;
+use crate::Run;
 use dsau_base::sys::process::{self, Argv, Command};
 
 const PROGRAMS: [&str; 3] = ["/usr/sbin/sshd", "/usr/bin/sshd", "/usr/local/sbin/sshd"];
 pub(super) const CONFIG: &str = "/etc/ssh/sshd_config";
+pub(super) const PID_FILE: &str = "/run/sshd.pid";
 /// Debian creates it only when the service starts, and `sshd -T` fails without it.
 const PRIVSEP_DIR: &str = "/run/sshd";
 /// The rest of the connection that `-C` requires. No connection is made.
@@ -65,20 +66,26 @@ pub(super) struct Sshd {
     /// Accounts to which the same lines apply share one answer.
     answers: HashMap<Vec<bool>, Rc<Settings>>,
     is_dry: bool,
+    /// The running daemon may read keys from other places than its configuration names.
+    pub needs_reload: bool,
 }
 
 impl Sshd {
-    pub fn new(paths: &Paths, is_dry: bool) -> Sshd {
+    pub fn new(run: &Run<'_>) -> Sshd {
+        let paths = run.query.paths;
         let is_usable = database::prefix(paths).is_none() && nix::unistd::geteuid().is_root();
         let program = PROGRAMS.into_iter().find(|path| is_usable && Path::new(path).is_file());
-        let options = program.and_then(|_| running_options()).unwrap_or_default();
+        let running = program.and_then(|_| running_options());
+        let options = running.clone().unwrap_or_default();
         let file = options.iter().rev().find_map(|option| option.strip_prefix(b"-f"));
+        let config = Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into());
         Sshd {
-            config: Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into()),
+            needs_reload: running.is_some() && super::sshd_reload::is_needed(run, &config),
+            config,
             program,
             options,
             answers: HashMap::new(),
-            is_dry,
+            is_dry: run.effects.dry,
         }
     }
 
@@ -177,7 +184,7 @@ fn answer_of(command: &Command) -> Result<Vec<BString>, String> {
 
 /// The options `-f` and `-o` of the running daemon.
 fn running_options() -> Option<Vec<BString>> {
-    let pid: u32 = fs::read_to_string("/run/sshd.pid").ok()?.trim().parse().ok()?;
+    let pid: u32 = fs::read_to_string(PID_FILE).ok()?.trim().parse().ok()?;
     let is_sshd = fs::read(format!("/proc/{pid}/comm")).ok()? == b"sshd\n";
     let title = fs::read(format!("/proc/{pid}/cmdline")).ok().filter(|_| is_sshd)?;
     Some(options_of(&title))

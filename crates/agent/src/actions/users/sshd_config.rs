@@ -1,9 +1,11 @@
 //! What `sshd -T` does not show of sshd_config(5): which `Match` blocks exist, and what they set.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
+use jiff::Timestamp;
 
 use super::database::below;
 use dsau_base::sys::Paths;
@@ -19,7 +21,7 @@ pub(super) struct Identity {
 }
 
 /// The criteria of a `Match` line.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Criteria {
     users: Vec<BString>,
     groups: Vec<BString>,
@@ -62,6 +64,8 @@ pub(super) struct Line {
     pub keyword: BString,
     pub words: Vec<BString>,
     pub block: Criteria,
+    /// When its file was changed.
+    pub changed: Timestamp,
 }
 
 #[derive(Default)]
@@ -69,6 +73,8 @@ pub(super) struct Config {
     pub lines: Vec<Line>,
     /// A part was not read, so there may be further blocks.
     pub is_partial: bool,
+    /// The last change of a file, or of a directory from which files are included.
+    pub changed: Timestamp,
 }
 
 impl Config {
@@ -83,6 +89,8 @@ impl Config {
             self.is_partial = true;
             return;
         };
+        let changed = change_time(file).unwrap_or_default();
+        self.changed = self.changed.max(changed);
         for (keyword, words) in text.lines().filter_map(split) {
             if keyword == "match" {
                 block = Criteria::parse(&words);
@@ -92,7 +100,12 @@ impl Config {
                 }
             } else {
                 let block = block.clone();
-                self.lines.push(Line { keyword, words, block });
+                self.lines.push(Line {
+                    keyword,
+                    words,
+                    block,
+                    changed,
+                });
             }
         }
     }
@@ -104,6 +117,7 @@ impl Config {
             return;
         };
         self.is_partial |= dir.as_os_str().as_encoded_bytes().find_byteset("*?[").is_some();
+        self.changed = self.changed.max(change_time(dir).unwrap_or_default());
         let mut files: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
         files.retain(|file| wildcard::matches(name.as_encoded_bytes(), file.file_name().as_encoded_bytes()));
         files.sort_by_key(fs::DirEntry::file_name);
@@ -111,6 +125,12 @@ impl Config {
             self.add(paths, &file.path(), block.clone(), depth + 1);
         }
     }
+}
+
+/// Unlike the modification time, this also moves when an older file is put in place.
+pub(super) fn change_time(file: &Path) -> Option<Timestamp> {
+    let meta = fs::metadata(file).ok()?;
+    Timestamp::new(meta.ctime(), meta.ctime_nsec().try_into().ok()?).ok()
 }
 
 /// The keyword of a line and its arguments.
