@@ -228,6 +228,52 @@ fn owed_reload_survives_a_failure() {
 }
 
 #[test]
+fn failing_check_does_not_reload_in_every_run() {
+    let client = client(&format!(
+        "{COPY}\nservices: any:: app watch=W/etc settle=0 healthtimeout=0 health=\"/bin/test -e W/backend\""
+    ));
+    let backend = client.file("backend", "", 0o644);
+    assert_ran(&run(&client), 0, "");
+    fs::remove_file(backend).unwrap();
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&run(&client), 1, "also fails with its previous files");
+    calls(&client);
+    assert_eq!((run(&client).status, calls(&client).as_str()), (1, ""));
+    client.file("backend", "", 0o644);
+    run(&client);
+    assert_eq!((run(&client).status, client.read("loaded").as_str()), (0, "new\n"));
+}
+
+#[test]
+fn change_for_two_services_is_judged_after_both_have_it() {
+    let client = client(&format!(
+        "{COPY}\nservices: any::
+         app watch=W/etc settle=0 healthtimeout=0 health=\"/bin/cmp W/loaded W/backend\" define=done
+         backend watch=W/etc settle=0
+         shellcommands: done:: \"/bin/echo followed\""
+    ));
+    let script = "#!/bin/sh\ncd $DSAU_ROOT/W\n[ $1 = status ] || grep -v only etc/a.conf >backend\n";
+    support::write_program(client.root().join("etc/init.d/backend"), script);
+    client.file("backend", "old\n", 0o644);
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&run(&client), 0, "followed");
+    assert_eq!([calls(&client), client.read("loaded")], ["reload", "new\n"]);
+    client.file("golden/a.conf", "new\nonly app\n", 0o644);
+    assert_ran(&run(&client), 1, "Service app: reverted");
+    assert_eq!([client.read("loaded"), client.read("backend")], ["new\n"; 2]);
+}
+
+#[test]
+fn files_of_a_stopped_service_may_be_removed() {
+    let client = client(
+        "disable: any:: W/etc/a.conf
+         services: any:: app state=stopped watch=W/etc/a.conf validate=\"/bin/test -e W/etc/a.conf\"",
+    );
+    assert_ran(&run(&client), 0, "Stopped service app");
+    assert!(!client.w().join("etc/a.conf").exists());
+}
+
+#[test]
 fn watched_file_stays_if_it_cannot_be_saved() {
     let client = client(&format!(
         "control: UndoDays = ( 0 )\n{COPY}\neditfiles: any:: {{ W/etc/a.conf AppendIfNoSuchLine \"x\" }}\n{SERVICE}"

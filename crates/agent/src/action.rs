@@ -50,6 +50,9 @@ pub trait Promises {
     /// As [`Promises::begin`], without looking at the lock.
     fn begin_unlocked(&mut self, run: &mut Run<'_>, job: &Job) -> bool;
 
+    /// Continues a promise after [`crate::Effects::park`], so that changes and findings belong to it again.
+    fn resume(&mut self, run: &mut Run<'_>, job: &Job);
+
     /// Ends a promise: sets its lock and reports it.
     fn end(&mut self, run: &mut Run<'_>, job: &Job);
 

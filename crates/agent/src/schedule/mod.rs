@@ -204,7 +204,12 @@ impl Schedule {
         } else if self.pass == 1 || !action.once || self.has_released(run, action) {
             let before =
                 changes_files(action.section).then(|| (run.effects.report.tally.repaired, run.query.classes()));
+            let tally = run.effects.report.tally;
             self.visit(run, action);
+            let may_install = matches!(action.section, Section::Packages | Section::ShellCommands);
+            if may_install && !run.effects.dry && run.effects.report.tally.repaired != tally.repaired {
+                (self.actions.watch)(run);
+            }
             if let Some((repaired, classes)) = before
                 && run.effects.report.tally.repaired != repaired
                 && let Some(commands) = self.actions.find(b"shellcommands")

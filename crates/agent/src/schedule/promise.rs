@@ -46,6 +46,10 @@ impl Promises for ActionPromises<'_> {
         self.schedule.begin_unlocked(run, self.action, job)
     }
 
+    fn resume(&mut self, run: &mut Run<'_>, job: &Job) {
+        enter(run, self.action, job);
+    }
+
     fn end(&mut self, run: &mut Run<'_>, job: &Job) {
         self.schedule.end(run, job);
     }
@@ -96,19 +100,12 @@ impl Schedule {
         if !run.query.holds(&job.rule.class) || !self.done.insert(job.id) {
             return false;
         }
-        run.enter(job);
-        let effects = &mut run.effects;
-        let key = || RunState::key(run.query.phase, action.name, job);
-        effects.state.undo().set_cause(key);
-        effects.state.trial.begin_promise(key, is_routine(job));
-        effects.report.forget_heard();
-        effects.report.take_errors();
-        effects.report.doing(&RunState::shown(action.operator, job));
+        enter(run, action, job);
         let begun = OpenPromise {
             is_reversible: action.is_reversible,
             ..OpenPromise::new(action.name)
         };
-        effects.begun.insert(job.id, begun);
+        run.effects.begun.insert(job.id, begun);
         true
     }
 
@@ -161,6 +158,18 @@ impl Schedule {
             .or_else(|| query.get("IfElapsed").and_then(minutes))
             .unwrap_or(1)
     }
+}
+
+/// What the run does from now on belongs to this promise.
+fn enter(run: &mut Run<'_>, action: &Action, job: &Job) {
+    run.enter(job);
+    let effects = &mut run.effects;
+    let key = || RunState::key(run.query.phase, action.name, job);
+    effects.state.undo().set_cause(key);
+    effects.state.trial.begin_promise(key, is_routine(job));
+    effects.report.forget_heard();
+    effects.report.take_errors();
+    effects.report.doing(&RunState::shown(action.operator, job));
 }
 
 /// Under staging no lock skips a copy from a server: policy and files must come from the same revision.

@@ -37,6 +37,9 @@ pub enum Failure {
     /// It keeps ending, and its manager has restarted it this often; with its log.
     Restarts(u64, Vec<String>),
     Blocked(Step, Obstacle),
+    /// Of a part that was down before the change. The other parts run with the new files.
+    Part(Box<Failure>),
+    Dependents(Failed),
 }
 
 impl Failure {
@@ -44,8 +47,17 @@ impl Failure {
     pub fn blames_files(&self) -> bool {
         !matches!(
             self,
-            Failure::NotInstalled | Failure::Blocked(..) | Failure::Step(Step::Enable | Step::Disable | Step::Stop, _)
+            Failure::NotInstalled
+                | Failure::Blocked(..)
+                | Failure::Part(_)
+                | Failure::Dependents(_)
+                | Failure::Step(Step::Enable | Step::Disable | Step::Stop, _)
         )
+    }
+
+    /// Whether a reload is still owed after this failure.
+    pub fn leaves_reload(&self) -> bool {
+        self.blames_files() && !matches!(self, Failure::Health(_))
     }
 
     /// Without the output of any program.
@@ -59,6 +71,8 @@ impl Failure {
             Failure::Health(failed) => format!("health check failed ({})", failed.exit),
             Failure::Down(_) => "it has ended while it was checked".into(),
             Failure::Restarts(count, _) => format!("it does not stay running ({})", restarted(*count)),
+            Failure::Part(failure) => failure.cause(),
+            Failure::Dependents(failed) => format!("units that need it do not start again ({})", failed.exit),
             Failure::Blocked(step, obstacle) => {
                 let why = match obstacle {
                     Obstacle::Masked => "the unit is masked; run 'systemctl unmask', or set state=stopped",
@@ -79,7 +93,9 @@ impl Failure {
         match self {
             Failure::NotInstalled | Failure::Blocked(..) => &[],
             Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) => log,
+            Failure::Part(failure) => failure.output(),
             Failure::Status(failed)
+            | Failure::Dependents(failed)
             | Failure::Validate(failed)
             | Failure::Step(_, failed)
             | Failure::Health(failed) => &failed.output,
@@ -160,7 +176,8 @@ pub fn activate(
 ) -> Result<Activated, Failure> {
     let mut manager = manager_of(spec, paths);
     let mut status = manager.status().map_err(Failure::Status)?;
-    if change == Some(Change::Unit) || status.is_stale && !plan(spec, status, change).is_empty() {
+    let has_new_units = change == Some(Change::Unit) || change.is_some() && status.has_parts;
+    if has_new_units || status.is_stale && !plan(spec, status, change).is_empty() {
         manager.reload_units().map_err(Failure::Status)?;
         status = manager.status().map_err(Failure::Status)?;
     }
@@ -179,7 +196,39 @@ pub fn activate(
             Ok(Activated::default())
         };
     }
+    let Some(partial) = status_of_running_parts(spec, manager.as_mut(), change)? else {
+        return take_steps(spec, (manager.as_mut(), status), (change, has_new_files), begin, done);
+    };
+    take_steps(spec, (manager.as_mut(), partial), (change, has_new_files), begin, done)?;
+    let activated =
+        activate(spec, paths, (None, false), begin, done).map_err(|failure| Failure::Part(failure.into()))?;
+    if !done.contains(&Step::Start) {
+        done.push(Step::Start);
+    }
+    Ok(activated)
+}
+
+/// A part of a group that is down already neither judges a change nor causes a restart of the others. `None` without such a part.
+pub fn status_of_running_parts(
+    spec: &Spec,
+    manager: &mut dyn Manager,
+    change: Option<Change>,
+) -> Result<Option<Status>, Failure> {
+    let is_partial = change.is_some() && spec.running && manager.excuse_stopped_parts();
+    is_partial
+        .then(|| manager.status().map_err(Failure::Status))
+        .transpose()
+}
+
+fn take_steps(
+    spec: &Spec,
+    (manager, status): (&mut dyn Manager, Status),
+    (change, has_new_files): (Option<Change>, bool),
+    begin: &mut dyn FnMut(Status),
+    done: &mut Vec<Step>,
+) -> Result<Activated, Failure> {
     let steps = plan(spec, status, change);
+    let mut dependents = Ok(());
     // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
     if has_new_files || (change.is_some() && status.is_up) {
         if !spec.validate.is_empty() {
@@ -203,26 +252,30 @@ pub fn activate(
         match manager.obstacle(step) {
             // An empty unit file masks its unit: that is a bad change, and the step shows it.
             Some(Obstacle::Masked) if has_new_unit && !status.stopped => {}
-            Some(obstacle) => return Err(blocked(manager.as_mut(), step, obstacle, status)),
+            Some(obstacle) => return Err(blocked(manager, step, obstacle, status)),
             None => {}
         }
-        let result = perform(spec, manager.as_mut(), step, status, probation);
+        let result = perform(spec, manager, step, status, probation);
+        // After a failed health check it has loaded its files all the same.
+        if matches!(result, Ok(()) | Err(Failure::Health(_))) {
+            done.push(step);
+            if step.loads() {
+                dependents = manager.start_dependents();
+            }
+        }
         if step.loads() {
-            remember(
-                manager.as_mut(),
-                result.as_ref().map_or(Finding::Failed, |()| Finding::Loaded),
-            );
+            remember(manager, result.as_ref().map_or(Finding::Failed, |()| Finding::Loaded));
         }
         result?;
-        done.push(step);
     }
+    dependents.map_err(Failure::Dependents)?;
     let has_loaded = steps.iter().any(|step| step.loads());
     let is_left_running = !has_loaded && spec.running && status.is_up;
     if is_left_running {
-        verify::running(spec, manager.as_mut(), status)?;
-        remember(manager.as_mut(), Finding::Running);
+        verify::running(spec, manager, status)?;
+        remember(manager, Finding::Running);
     } else if !has_loaded {
-        remember(manager.as_mut(), Finding::Stopped);
+        remember(manager, Finding::Stopped);
     }
     let is_healthy = has_loaded || is_left_running;
     Ok(Activated {

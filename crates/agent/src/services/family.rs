@@ -34,7 +34,7 @@ pub fn systemctl(verb: &str, units: &[&str], timeout: Duration) -> Result<Vec<St
 }
 
 /// [`check::program`] keeps too little of the output for this.
-fn show(names: &[String], timeout: Duration) -> Result<Vec<Unit>, Failed> {
+pub fn show(names: &[String], timeout: Duration) -> Result<Vec<Unit>, Failed> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
@@ -139,6 +139,28 @@ impl Family {
     pub fn needs(&self, part: &Unit) -> bool {
         let is_wanted = self.main.pulls_in(part) || part.is_enabled() || part.state() != State::Inactive;
         is_wanted && !part.is_masked() && !part.is_skipped() && !part.is_clustered()
+    }
+
+    /// The running units outside of the family that a stop of the service would stop.
+    pub fn dependents(&self, timeout: Duration) -> Result<BTreeSet<String>, Failed> {
+        let mut seen: BTreeSet<String> = self.all().map(|unit| unit.id().into()).collect();
+        let (mut found, mut level) = (BTreeSet::new(), self.stoppable().cloned().collect::<Vec<_>>());
+        while !level.is_empty() {
+            let names = level
+                .iter()
+                .flat_map(|unit| unit.names(&["RequiredBy", "BoundBy", "ConsistsOf"]));
+            let names: Vec<String> = names.filter(|name| seen.insert(name.clone())).collect();
+            level = show(&names, timeout)?;
+            level.retain(|unit| unit.is_active() && !unit.is_clustered());
+            found.extend(level.iter().map(|unit| unit.id().to_string()));
+        }
+        Ok(found)
+    }
+
+    /// The parts that the start of the group starts.
+    pub fn wanted_parts(&self) -> BTreeSet<String> {
+        let wanted = self.parts.iter().filter(|part| self.main.pulls_in(part));
+        wanted.map(|part| part.id().into()).collect()
     }
 
     /// Whether a reload reaches every running process.

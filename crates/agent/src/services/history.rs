@@ -28,6 +28,9 @@ pub struct History {
     pub outdated: Option<String>,
     /// The parts of a group that ran before a step which has not succeeded.
     pub parts: BTreeSet<String>,
+    /// The units that need it, and that ran before a restart which has not succeeded.
+    #[serde(default)]
+    pub dependents: BTreeSet<String>,
 }
 
 /// The restart counter of a unit when it was last started or found stable.

@@ -25,6 +25,8 @@ pub struct Status {
     pub is_outdated: bool,
     /// The status is that of a socket, which starts the service on demand.
     pub is_on_demand: bool,
+    /// It has parts, which a generator may derive from its files.
+    pub has_parts: bool,
     /// It belongs to a cluster package, which alone starts and stops it.
     pub is_clustered: bool,
     /// Rises with each automatic restart.
@@ -127,6 +129,17 @@ pub trait Manager {
 
     /// Records the last [`Manager::status`] for later runs.
     fn remember(&mut self, _finding: Finding) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// If some parts of a group run and others do not, leaves the latter out of the status from now on. A step still tries
+    /// to start them. Returns whether there are any.
+    fn excuse_stopped_parts(&mut self) -> bool {
+        false
+    }
+
+    /// Starts the units that a failed restart has left stopped, because they need this one.
+    fn start_dependents(&mut self) -> Result<(), Failed> {
         Ok(())
     }
 

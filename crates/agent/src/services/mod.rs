@@ -28,7 +28,7 @@ mod unit;
 mod verify;
 mod watch;
 
-pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predict};
+pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predict, status_of_running_parts};
 pub use checks::{AcceptedChecks, Passed};
 pub use manager::{Status, Step};
 pub use rejection::{Intent, PromiseId};

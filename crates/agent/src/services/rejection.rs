@@ -79,6 +79,12 @@ pub struct Rejection {
     /// Paths that change only in consequence of other changes. No promise asks for them while those are held.
     #[serde(default)]
     pub dependents: BTreeSet<String>,
+    /// The environment files of the rejected units, which the reverted ones may not name.
+    #[serde(default)]
+    pub environment: Vec<PathBuf>,
+    /// The service has failed with its old files too, so the cause may lie elsewhere.
+    #[serde(default)]
+    pub is_doubtful: bool,
 }
 
 impl Rejection {
@@ -91,6 +97,8 @@ impl Rejection {
             baseline: String::new(),
             intents: BTreeMap::new(),
             dependents: BTreeSet::new(),
+            environment: Vec::new(),
+            is_doubtful: false,
         }
     }
 
@@ -197,13 +205,14 @@ fn state_of(path: &Path) -> String {
 }
 
 /// See [`Rejection::baseline`]. `rules` is a digest of the rules that change the watched files.
-pub(super) fn baseline(spec: &Spec, rules: &str) -> String {
+pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
     let mut queue: BTreeSet<PathBuf> = spec
         .watch
         .iter()
+        .chain(environment)
         .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
         .collect();
     for _ in 0..MAX_BASELINE {

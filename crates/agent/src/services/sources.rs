@@ -37,8 +37,15 @@ impl Sources {
         // A linked unit has its file elsewhere.
         let linked = family.all().filter(|unit| unit.exists() && !unit.is_masked());
         let linked = linked.map(|unit| PathBuf::from(unit.text("FragmentPath")));
+        // systemd generates a unit from a start script.
+        let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
+        let scripts = spec.names().into_iter().filter(|_| is_generated);
+        let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
         Sources {
-            units: in_dirs.chain(linked.filter(|path| path.is_absolute())).collect(),
+            units: in_dirs
+                .chain(scripts)
+                .chain(linked.filter(|path| path.is_absolute()))
+                .collect(),
             environment: family.all().flat_map(Unit::environment_files).collect(),
         }
     }

@@ -127,6 +127,10 @@ impl Spec {
                 .any(|path| !reload.contains(path) || restart.contains(path))
     }
 
+    pub fn environment_files(&self, paths: &Paths) -> Vec<PathBuf> {
+        Sources::of(self, paths).environment
+    }
+
     pub fn scope(&self, paths: &Paths) -> Scope {
         let Sources { units, environment } = Sources::of(self, paths);
         Scope::below(self.watch.iter().cloned().chain(units).chain(environment))

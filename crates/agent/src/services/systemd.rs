@@ -33,6 +33,10 @@ pub struct Systemd {
     restarted: BTreeSet<String>,
     /// The parts that were needed before the last step, without those that only the history names.
     own_parts: BTreeSet<String>,
+    /// See [`Manager::excuse_stopped_parts`].
+    excused: BTreeSet<String>,
+    /// The parts that the group no longer wants since the unit files were read again.
+    retired: BTreeSet<String>,
 }
 
 /// The test of sd_booted(3).
@@ -58,6 +62,8 @@ impl Systemd {
             before_reload: None,
             restarted: BTreeSet::new(),
             own_parts: BTreeSet::new(),
+            excused: BTreeSet::new(),
+            retired: BTreeSet::new(),
         }
     }
 
@@ -88,8 +94,31 @@ impl Systemd {
 
     /// The parts of a group that have to run.
     fn needed_parts(&self) -> impl Iterator<Item = &Unit> {
-        let parts = self.family.parts.iter();
+        let parts = self.family.parts.iter().filter(|part| self.counts(part));
         parts.filter(|part| self.family.needs(part) || self.history.parts.contains(part.id()))
+    }
+
+    fn counts(&self, part: &Unit) -> bool {
+        !self.excused.contains(part.id()) && !self.retired.contains(part.id())
+    }
+
+    /// After a step: tries the excused parts, and clears up retired ones that have not survived it.
+    fn tend_other_parts(&mut self) -> Result<(), Failed> {
+        if self.excused.is_empty() && self.retired.is_empty() {
+            return Ok(());
+        }
+        self.status()?;
+        for part in self.family.parts.iter().filter(|part| !part.is_active()) {
+            // The next status shows what is still wrong.
+            if self.excused.contains(part.id()) {
+                let _ = self.start("start", part);
+            } else if self.retired.contains(part.id()) {
+                let _ = self
+                    .systemctl("stop", [part])
+                    .and(self.systemctl("reset-failed", [part]));
+            }
+        }
+        Ok(())
     }
 
     /// The units whose processes are the service.
@@ -274,6 +303,7 @@ impl Manager for Systemd {
             can_reload: family.can_reload() && !(self.is_sshd() && has_socket),
             is_stale: family.all().any(|unit| unit.flag("NeedDaemonReload")),
             is_outdated: !main.is_stopped() && self.history.outdated.as_deref() == Some(self.invocation()),
+            has_parts: main.kind() == Kind::Group && !family.parts.is_empty(),
             is_on_demand: family.activating_socket().is_some(),
             is_clustered: main.is_clustered() || family.leader().is_clustered(),
             restart_counter: daemons().map(Unit::restarts).sum(),
@@ -306,7 +336,11 @@ impl Manager for Systemd {
 
     fn perform(&mut self, step: Step) -> Result<(), Failed> {
         if step.loads() {
-            let needed = self.family.parts.iter().filter(|part| self.family.needs(part));
+            let needed = self
+                .family
+                .parts
+                .iter()
+                .filter(|part| self.family.needs(part) && self.counts(part));
             self.own_parts = needed.map(|part| part.id().into()).collect();
             // New unit files may have removed a part.
             if self.before_reload.is_some() {
@@ -315,8 +349,11 @@ impl Manager for Systemd {
             self.history.parts.extend(self.own_parts.iter().cloned());
             self.history.has_run = Some(false);
         }
+        if step == Step::Restart {
+            self.history.dependents.extend(self.family.dependents(self.timeout)?);
+        }
         let family = &self.family;
-        match (step, family.activating_socket()) {
+        let result = match (step, family.activating_socket()) {
             (Step::Start | Step::Restart, Some(socket)) => self.load_on_demand(step, socket),
             (Step::Start | Step::Restart, None) if family.main.kind() == Kind::Trigger => self.load_trigger(step),
             (Step::Start | Step::Restart, None) => self.load(step),
@@ -330,7 +367,27 @@ impl Manager for Systemd {
             ),
             // The socket would start the service again.
             (Step::Disable, _) => self.systemctl("disable", family.socket.iter().chain([&family.main])),
+        };
+        result.and_then(|()| self.tend_other_parts())
+    }
+
+    fn excuse_stopped_parts(&mut self) -> bool {
+        let (running, stopped): (Vec<_>, Vec<_>) = self.needed_parts().partition(|part| part.is_active());
+        if running.is_empty() || !self.family.main.is_active() || self.has_lost_part() {
+            return false;
         }
+        self.excused = stopped.iter().map(|part| part.id().into()).collect();
+        !self.excused.is_empty()
+    }
+
+    fn start_dependents(&mut self) -> Result<(), Failed> {
+        let names = Vec::from_iter(std::mem::take(&mut self.history.dependents));
+        let mut units = family::show(&names, self.timeout)?;
+        units.retain(|unit| unit.is_stopped() && unit.exists() && !unit.is_masked());
+        self.systemctl("start", &units).map_err(|mut failed| {
+            failed.output.insert(0, ids(&units).join(" "));
+            failed
+        })
     }
 
     fn has_failed(&self) -> bool {
@@ -377,7 +434,12 @@ impl Manager for Systemd {
 
     fn reload_units(&mut self) -> Result<(), Failed> {
         self.before_reload = Some(self.family.socket.clone().unwrap_or_default());
-        self.daemon_reload()
+        let wanted = self.family.wanted_parts();
+        self.daemon_reload()?;
+        if !wanted.is_empty() {
+            self.retired = &wanted - &Family::load(&self.candidates, self.timeout)?.wanted_parts();
+        }
+        Ok(())
     }
 
     /// `sshd -t` fails without /run/sshd, which exists only while the service runs. At the start systemd sets owner and mode.

@@ -10,7 +10,7 @@ pub const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitF
     FragmentPath,SourcePath,DropInPaths,EnvironmentFiles,RuntimeDirectory,\
     Type,RemainAfterExit,PIDFile,MainPID,NRestarts,Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
-    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo";
+    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,RequiredBy,BoundBy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

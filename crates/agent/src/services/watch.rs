@@ -105,7 +105,8 @@ impl Watch {
     pub fn hold_rejected(&mut self, spec: &Spec, rules: impl FnOnce() -> String) {
         if !self.journal.is_touched() && !self.has_held() {
             let rejection = self.record.rejection.as_ref();
-            self.is_holding = rejection.is_some_and(|rejection| rejection.baseline == baseline(spec, &rules()));
+            self.is_holding = rejection
+                .is_some_and(|rejection| rejection.baseline == baseline(spec, &rejection.environment, &rules()));
         }
     }
 
@@ -159,8 +160,14 @@ impl Watch {
     }
 
     /// Records the changes as they are now as rejected. [`Watch::note_baseline`] completes that after the revert.
-    pub fn reject(&mut self, failure: Failure, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
+    pub fn reject(
+        &mut self,
+        failure: Failure,
+        changed: &BTreeSet<PathBuf>,
+        environment: Vec<PathBuf>,
+    ) -> io::Result<()> {
         let mut rejection = Rejection::of(failure, changed, self.journal.causes());
+        rejection.environment = environment;
         // They have changed only after the release.
         rejection.dependents = std::mem::take(&mut self.missed);
         if let Some(earlier) = self
@@ -195,7 +202,7 @@ impl Watch {
     pub fn note_baseline(&mut self, spec: &Spec, rules: &str) -> io::Result<()> {
         self.update(|record| {
             if let Some(rejection) = &mut record.rejection {
-                rejection.baseline = baseline(spec, rules);
+                rejection.baseline = baseline(spec, &rejection.environment, rules);
             }
         })
     }

@@ -4,13 +4,16 @@
 mod rules;
 mod settle;
 
+use std::collections::VecDeque;
 use std::io;
 
 use bstr::ByteSlice;
 
+use crate::report::RuleSwitches;
 use crate::services::{Spec, Watch, Watches, key_of_name};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
+use settle::{Settled, Turn};
 
 pub static ACTION: Action = Action {
     name: "services",
@@ -23,7 +26,7 @@ pub static ACTION: Action = Action {
 };
 
 /// Attaches the journals of the watched paths. Called before the first change of a phase, and again after a module, which may
-/// have set classes and variables.
+/// have set classes and variables, and after packages and commands, which may have installed units.
 pub fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     for (key, spec) in rules::candidates(&run.query) {
@@ -80,21 +83,57 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     Watches::forget_others(&run.query.paths.state(), |key| !jobs_of(key).is_empty())
 }
 
-/// The rules of one service are carried out together, in the place of the first.
+/// The rules of one service. They are carried out together, in the place of the first.
+struct Service {
+    spec: Spec,
+    /// `action=warn`
+    warns: bool,
+    jobs: Vec<Job>,
+    /// The first job has begun, and is parked.
+    again: Option<Turn>,
+}
+
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
-    let mut services: Vec<(Spec, bool, Vec<Job>)> = Vec::new();
+    let mut queue = due_services(run, promises);
+    let candidates = rules::candidates(&run.query);
+    while let Some(mut service) = queue.pop_front() {
+        let watches = &run.effects.state.services.by_key;
+        let has_changes = |other: &Service| {
+            let watch = watches.get(other.spec.key()).filter(|_| !other.warns);
+            watch.is_some_and(|watch| watch.journal.is_touched())
+        };
+        let first = if queue.iter().any(has_changes) {
+            Turn::Early
+        } else {
+            Turn::Alone
+        };
+        let turn = service.again.unwrap_or(first);
+        service.again = keep(run, promises, &service, (candidates.get(service.spec.key()), turn));
+        if service.again.is_some() {
+            queue.push_back(service);
+        }
+    }
+}
+
+fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Service> {
+    let mut services: VecDeque<Service> = VecDeque::new();
     for job in promises.due(run) {
         let warns = rules::only_warns(&run.query, &job);
         match rules::spec(&run.query, &job) {
             Ok(spec) => match services
                 .iter_mut()
-                .find(|(other, warned, _)| other.key() == spec.key() && *warned == warns)
+                .find(|other| other.spec.key() == spec.key() && other.warns == warns)
             {
-                Some((earlier, _, jobs)) => {
-                    earlier.merge(spec);
-                    jobs.push(job);
+                Some(earlier) => {
+                    earlier.spec.merge(spec);
+                    earlier.jobs.push(job);
                 }
-                None => services.push((spec, warns, vec![job])),
+                None => services.push_back(Service {
+                    spec,
+                    warns,
+                    jobs: vec![job],
+                    again: None,
+                }),
             },
             Err(bad) if promises.begin_unlocked(run, &job) => {
                 run.effects.bad_attr(&job, &bad);
@@ -104,48 +143,69 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             Err(_) => {}
         }
     }
-    let candidates = rules::candidates(&run.query);
-    for (spec, warns, jobs) in services {
-        let key = spec.key().to_string();
-        let watch = if warns {
-            None
-        } else {
-            run.effects.state.services.by_key.remove(&key)
-        };
-        let mut watch =
-            watch.unwrap_or_else(|| Watch::open(&run.query.paths.state(), &key, spec.scope(run.query.paths)));
-        let is_pending = !warns && watch.is_pending();
-        if !warns {
-            run.effects.state.trial.note_service(&spec);
-        }
-        let mut result = None;
-        for job in &jobs {
-            // `IfElapsed` must not delay a reload, or hide a failure.
-            if !(if is_pending {
-                promises.begin_unlocked(run, job)
-            } else {
-                promises.begin(run, job)
-            }) {
-                continue;
-            }
-            run.effects.report.rule = run.rule_switches(job);
-            let outcome = *result.get_or_insert_with(|| {
-                if warns {
-                    settle::warn(run, &spec)
-                } else {
-                    settle::settle(run, &spec, candidates.get(&key).unwrap_or(&spec), &mut watch)
-                }
-            });
-            match outcome {
-                Some(outcome) => run.record(job, outcome),
-                None => run.effects.left(job),
-            }
-            run.effects.report.rule = Default::default();
-            promises.end(run, job);
-        }
-        if !warns {
-            watch.promises = jobs.iter().map(|job| job.id).collect();
-            run.effects.state.services.by_key.insert(key, watch);
-        }
+    services
+}
+
+/// Returns the next turn of a service that is postponed.
+fn keep(
+    run: &mut Run<'_>,
+    promises: &mut dyn Promises,
+    Service {
+        spec,
+        warns,
+        jobs,
+        again,
+    }: &Service,
+    (watched, turn): (Option<&Spec>, Turn),
+) -> Option<Turn> {
+    let (key, paths) = (spec.key(), run.query.paths);
+    let watch = (!warns)
+        .then(|| run.effects.state.services.by_key.remove(key))
+        .flatten();
+    let mut watch = watch.unwrap_or_else(|| Watch::open(&paths.state(), key, spec.scope(paths)));
+    let is_pending = !warns && watch.is_pending();
+    if !warns {
+        run.effects.state.trial.note_service(spec);
     }
+    let (mut result, mut next) = (None, None);
+    for (index, job) in jobs.iter().enumerate() {
+        let has_begun = if index == 0 && again.is_some() {
+            promises.resume(run, job);
+            true
+        } else if is_pending {
+            // `IfElapsed` must not delay a reload, or hide a failure.
+            promises.begin_unlocked(run, job)
+        } else {
+            promises.begin(run, job)
+        };
+        if !has_begun {
+            continue;
+        }
+        run.effects.report.rule = run.rule_switches(job);
+        let settled = match result {
+            Some(outcome) => Settled::Done(outcome),
+            None if *warns => Settled::Done(settle::warn(run, spec)),
+            None => {
+                let turn = if index == 0 { turn } else { Turn::Alone };
+                settle::settle(run, spec, watched.unwrap_or(spec), &mut watch, turn)
+            }
+        };
+        match settled {
+            Settled::Done(Some(outcome)) => run.record(job, outcome),
+            Settled::Done(None) => run.effects.left(job),
+            Settled::Postponed { has_loaded } => next = Some(Turn::Again { has_loaded }),
+        }
+        run.effects.report.rule = RuleSwitches::default();
+        let Settled::Done(outcome) = settled else {
+            run.effects.park(job);
+            break;
+        };
+        result = Some(outcome);
+        promises.end(run, job);
+    }
+    if !warns {
+        watch.promises = jobs.iter().map(|job| job.id).collect();
+        run.effects.state.services.by_key.insert(key.into(), watch);
+    }
+    next
 }

@@ -10,33 +10,54 @@ use std::path::PathBuf;
 use super::rules;
 use crate::event::ChangeKind;
 use crate::services::{
-    self, AcceptedChecks, Activated, Attempt, Change, Failure, Passed, PromiseId, Spec, Step, Watch,
+    self, AcceptedChecks, Activated, Attempt, Change, Failure, Passed, PromiseId, Spec, Status, Step, Watch,
 };
 use crate::{Level, Outcome, Run, owed_commands};
 
 /// Changed paths that a message names.
 const NAMED_PATHS: usize = 3;
 
-/// `None`: the promise is skipped. `watched` is the spec that [`Watch::hold_rejected`] gets in the next run.
-pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch) -> Option<Outcome> {
+/// How far the promise of a service has come.
+pub enum Settled {
+    /// `None`: the promise is skipped.
+    Done(Option<Outcome>),
+    /// It has failed with its new files, which stay until the other services have loaded theirs.
+    Postponed { has_loaded: bool },
+}
+
+/// The place of a service among others whose files change in the same run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    Alone,
+    /// It may need the new files of another one.
+    Early,
+    /// After [`Settled::Postponed`].
+    Again {
+        has_loaded: bool,
+    },
+}
+
+/// `watched` is the spec that [`Watch::hold_rejected`] gets in the next run.
+pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch, turn: Turn) -> Settled {
     let mut promise = Promise {
         run,
         spec,
         restart: spec.restart,
         watched,
         watch,
+        was_stopped: false,
     };
     let result = if promise.run.effects.dry {
-        promise.preview()
+        promise.preview().map(Settled::Done)
     } else {
-        promise.carry_out()
+        promise.carry_out(turn)
     };
     result.unwrap_or_else(|error| {
         let (name, dir) = (&spec.name, watch.journal.dir().display());
         let cause = format!("cannot update its state in {dir}: {error}");
         run.effects.report.error(format_args!("Service {name}: {cause}"));
         run.effects.failed(name, cause, &[] as &[&str]);
-        Some(Outcome::Failed)
+        Settled::Done(Some(Outcome::Failed))
     })
 }
 
@@ -105,6 +126,8 @@ struct Promise<'p, 'r> {
     restart: bool,
     watched: &'p Spec,
     watch: &'p mut Watch,
+    /// Before the last step.
+    was_stopped: bool,
 }
 
 impl Promise<'_, '_> {
@@ -164,7 +187,9 @@ impl Promise<'_, '_> {
                 return Ok(fail(self.run, self.spec, &Failure::NotInstalled));
             }
         }
-        let steps = services::plan(&self.new_spec(), status, change);
+        let partial = services::status_of_running_parts(self.spec, manager.as_mut(), change).unwrap_or_default();
+        let mut steps = services::plan(&self.new_spec(), partial.unwrap_or(status), change);
+        steps.extend(partial.map(|_| Step::Start));
         // A dry run cannot see what new unit files would allow.
         if change != Some(Change::Unit)
             && let Some(failure) = services::predict(self.spec, manager.as_ref(), status, &steps)
@@ -174,7 +199,7 @@ impl Promise<'_, '_> {
         Ok(Some(self.report_steps(&steps)))
     }
 
-    fn carry_out(&mut self) -> io::Result<Option<Outcome>> {
+    fn carry_out(&mut self, turn: Turn) -> io::Result<Settled> {
         if self.watch.is_pending() {
             self.watch.lock()?;
         }
@@ -186,29 +211,35 @@ impl Promise<'_, '_> {
             if !changed.is_empty() {
                 self.note_intents();
             }
-            let was_failing = self.watch.record.owed.is_some();
+            let was_failing = self.is_doubtful();
             self.recover(owed)?;
             // The old files had failed too, and work again: the cause lay elsewhere, so the change gets another try.
-            if was_failing && self.watch.record.owed.is_none() {
+            if was_failing && !self.is_doubtful() {
                 self.watch.dismiss()?;
             }
-            return Ok(outcome);
+            return Ok(Settled::Done(outcome));
         }
         let change = self.change_of(&changed).max(owed);
         // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
         let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
-        let spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
-        let failure = match self.activate(&spec, change, !changed.is_empty()) {
+        let mut spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
+        // The files of a service that is stopped may be removed.
+        if !spec.running && changed.iter().any(|path| !path.exists()) {
+            spec.validate.clear();
+        }
+        let has_loaded = turn == Turn::Again { has_loaded: true };
+        let to_load = change.filter(|_| !has_loaded);
+        let failure = match self.activate(&spec, to_load, !changed.is_empty() && !has_loaded) {
             Err(failure) if failure.blames_files() => failure,
             // The files wait for the service.
             Err(Failure::NotInstalled) if !self.spec.optional && change != Some(Change::Unit) => {
                 self.watch.journal.take_touched();
-                return Ok(fail(self.run, self.spec, &Failure::NotInstalled));
+                return Ok(Settled::Done(fail(self.run, self.spec, &Failure::NotInstalled)));
             }
             result => {
                 self.watch.journal.clear()?;
                 self.watch.update(|record| *record = Default::default())?;
-                return Ok(match result {
+                return Ok(Settled::Done(match result {
                     Ok((steps, activated)) => {
                         let passed = Passed {
                             validate: !changed.is_empty(),
@@ -219,14 +250,34 @@ impl Promise<'_, '_> {
                             let text = format_args!("Service {}: {warning}", spec.name);
                             self.run.effects.report.say(Level::Silent, text);
                         }
-                        Some(outcome_of(&steps))
+                        Some(if has_loaded {
+                            Outcome::Repaired
+                        } else {
+                            outcome_of(&steps)
+                        })
                     }
                     Err(failure) => fail(self.run, self.spec, &failure),
-                });
+                }));
             }
         };
+        // A service that the change has brought down does not wait.
+        let has_loaded = matches!(failure, Failure::Health(_));
+        if turn == Turn::Early && !changed.is_empty() && (has_loaded || self.was_stopped) {
+            return Ok(Settled::Postponed { has_loaded });
+        }
+        self.reject(failure, &changed, (change, owed)).map(Settled::Done)
+    }
+
+    /// Reports a failure for which the files may be to blame, and reverts those that have changed.
+    fn reject(
+        &mut self,
+        failure: Failure,
+        changed: &BTreeSet<PathBuf>,
+        (change, owed): (Option<Change>, Option<Change>),
+    ) -> io::Result<Option<Outcome>> {
         let outcome = fail(self.run, self.spec, &failure);
         if changed.is_empty() {
+            let owed = owed.filter(|_| failure.leaves_reload());
             self.watch
                 .update(|record| (record.owed, record.rejection) = (owed, None))?;
             self.watch.journal.clear()?;
@@ -236,12 +287,20 @@ impl Promise<'_, '_> {
         // After a failed validation the service still runs with its old files.
         let is_untouched = matches!(failure, Failure::Validate(_))
             && owed != Some(Change::Unit)
-            && !self.spec.needs_daemon_reload(self.run.query.paths, &changed);
+            && !self.spec.needs_daemon_reload(self.run.query.paths, changed);
         // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
-        let _ = self.watch.reject(failure, &changed);
+        let _ = self
+            .watch
+            .reject(failure, changed, self.spec.environment_files(self.run.query.paths));
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         Ok(outcome)
+    }
+
+    /// Whether the service has failed with its old files too. Version 0.3.0 records only the owed reload.
+    fn is_doubtful(&self) -> bool {
+        let record = &self.watch.record;
+        record.owed.is_some() || record.rejection.as_ref().is_some_and(|rejection| rejection.is_doubtful)
     }
 
     /// The spec for the files that the service had before. Without known checks it only has to run.
@@ -292,6 +351,10 @@ impl Promise<'_, '_> {
         if let Err(failure) = &result {
             let text = format_args!("Service {name} also fails with its previous files: {failure}");
             self.run.effects.report.error(text);
+            if *failure != Failure::NotInstalled {
+                let cause = format_args!("also with its previous files: {}", failure.cause());
+                self.run.effects.failed(name, cause, failure.output());
+            }
         }
         self.watch.journal.take_touched();
         recorded?;
@@ -302,9 +365,14 @@ impl Promise<'_, '_> {
                 self.watch.note_baseline(self.watched, &rules)?;
             }
         }
-        if !result.is_err_and(|failure| failure.blames_files()) {
-            self.watch.update(|record| record.owed = None)?;
-        }
+        let failure = result.err();
+        self.watch.update(|record| {
+            record.owed = owed.filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload));
+            if let Some(rejection) = &mut record.rejection {
+                rejection.is_doubtful = owed.is_some() || rejection.is_doubtful;
+                rejection.is_doubtful &= failure.as_ref().is_some_and(Failure::blames_files);
+            }
+        })?;
         self.report_owed();
         Ok(())
     }
@@ -333,8 +401,9 @@ impl Promise<'_, '_> {
         change: Option<Change>,
         has_new_files: bool,
     ) -> Result<(Vec<Step>, Activated), Failure> {
-        let effects = &mut self.run.effects;
-        let mut begin = |status| {
+        let (effects, was_stopped) = (&mut self.run.effects, &mut self.was_stopped);
+        let mut begin = |status: Status| {
+            *was_stopped = status.stopped;
             if let Err(error) = effects.state.trial.note_status(spec, status) {
                 effects.report.error(error);
             }
