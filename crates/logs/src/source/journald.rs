@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use dsau_base::sys::Paths;
 use dsau_base::text::error_text;
@@ -33,10 +35,25 @@ pub fn machine_id(paths: &Paths) -> String {
     text.trim().to_string()
 }
 
+/// Changes when the directory of the journal is replaced or becomes readable, which a running journalctl does not notice.
+pub fn place(paths: &Paths) -> Option<(u64, u64, Option<SystemTime>)> {
+    let dir = paths.at(PERSISTENT).join(machine_id(paths));
+    // The file is missing for a moment during a rotation.
+    optional(File::open(dir.join("system.journal"))).ok()?;
+    let dir = fs::metadata(dir).ok()?;
+    Some((dir.dev(), dir.ino(), dir.created().ok()))
+}
+
 impl Journals {
     pub fn inspect(paths: &Paths) -> Self {
         let (mut journals, id) = (Journals::default(), machine_id(paths));
         journals.check_settings(paths, None);
+        for path in [PERSISTENT, VOLATILE].map(|dir| paths.at(dir).join(&id).join("system.journal")) {
+            if let Err(error) = optional(File::open(&path)) {
+                let (path, cause) = (path.display(), error_text(&error));
+                (journals.problems).push(format!("cannot read {path}: {cause}; run 'systemd-tmpfiles --create'"));
+            }
+        }
         let mut namespaces = BTreeSet::new();
         // With Storage=none a namespace has only the directory of its sockets.
         for (dir, prefix) in [(PERSISTENT, &*id), (VOLATILE, &id), ("/run/systemd", "journal")] {

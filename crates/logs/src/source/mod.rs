@@ -115,6 +115,7 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
 impl<W: Write + AsFd> Source<'_, W> {
     fn run(&mut self) -> io::Result<()> {
         let (mut next_report, mut noted) = (Instant::now(), None);
+        let place = journald::place(self.paths);
         loop {
             let (mut result, mut has_new_lines) = (Ok(()), false);
             if self.lines.is_empty() {
@@ -125,6 +126,10 @@ impl<W: Write + AsFd> Source<'_, W> {
             let has_problems = self.report.as_ref().is_some_and(|report| !report.problems.is_empty());
             if Instant::now() >= next_report || (has_new_lines && has_problems) {
                 self.inspect()?;
+                if journald::place(self.paths).is_some_and(|now| place != Some(now)) {
+                    // The server logs in again.
+                    return Ok(());
+                }
                 next_report = Instant::now() + REPORT_INTERVAL;
             }
             let has_more = self.send_some()?;

@@ -15,6 +15,9 @@ use crate::report::Report;
 /// The key of a host's own log in [`State::logs`]; other keys are devices.
 pub const OWN_LOG: &str = "";
 
+/// A copy of [`State::namespaces`], which a server of version 0.3.0 drops from the state.
+const NAMESPACES: &str = ".namespaces";
+
 /// A place in a log. Offsets count uncompressed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
@@ -68,7 +71,12 @@ impl State {
         let path = dir.join("state");
         let bytes = optional(fs::read(&path)).map_err(Error::io("read", &path))?;
         let state = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
-        state.map_err(|source| Error::State { path, source })
+        let mut state: Option<State> = state.map_err(|source| Error::State { path, source })?;
+        if let Some(state) = state.as_mut().filter(|state| state.namespaces.is_empty()) {
+            let copy = fs::read(dir.join(NAMESPACES)).unwrap_or_default();
+            state.namespaces = serde_json::from_slice(&copy).unwrap_or_default();
+        }
+        Ok(state)
     }
 
     /// The directory is not synced: an earlier state is consistent too, and the entries since then are fetched again.
@@ -78,7 +86,12 @@ impl State {
             let mut file = File::create(&new)?;
             file.write_all(&serde_json::to_vec(self)?)?;
             file.sync_data()?;
-            fs::rename(&new, &path)
+            fs::rename(&new, &path)?;
+            if self.namespaces.is_empty() {
+                return Ok(());
+            }
+            fs::write(&new, serde_json::to_vec(&self.namespaces)?)?;
+            fs::rename(&new, dir.join(NAMESPACES))
         };
         save().map_err(Error::io("write", &path))
     }

@@ -2,8 +2,9 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use dsau_base::digest::{Blake3, hex};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Bytes at the start of a file, and before the offset, that identify it.
 const WINDOW: u64 = 32 << 10;
 /// Bytes at the start that are saved as they are.
-const HEAD: usize = 256;
+pub const HEAD: usize = 256;
 /// The extensions of compressed files and their programs.
 const PACKERS: [(&str, &str); 5] = [
     ("gz", "gzip"),
@@ -124,6 +125,15 @@ impl Content {
 
     pub fn metadata(&self) -> io::Result<Metadata> {
         self.file.metadata()
+    }
+
+    /// The directory that it is in now, without links.
+    pub fn directory(&self) -> Option<PathBuf> {
+        let path = std::fs::read_link(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()?;
+        // The state file has the path as text.
+        path.parent()
+            .filter(|dir| dir.to_str().is_some())
+            .map(Path::to_path_buf)
     }
 
     pub fn is_packed(&self) -> bool {

@@ -4,14 +4,14 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use bstr::ByteSlice;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::content::{Content, Mark};
+use super::content::{Content, HEAD, Mark};
 use super::logs::TextLog;
 use crate::export::{Field, MAX_MESSAGE, put};
 
@@ -25,11 +25,23 @@ const LINGER_DELETED: Duration = Duration::from_secs(10);
 /// A watched file that is overwritten after this time without new lines is taken to have lost none.
 const QUIET: Duration = Duration::from_secs(10);
 
+/// After this time the kernel has written a line to the disk.
+const WRITEBACK: Duration = Duration::from_secs(60);
+
 /// Size and modification time.
 pub type Stamp = (u64, i64, i64);
 
 pub fn stamp(metadata: &Metadata) -> Stamp {
     (metadata.len(), metadata.mtime(), metadata.mtime_nsec())
+}
+
+/// Device and inode.
+pub fn identity(metadata: &Metadata) -> (u64, u64) {
+    (metadata.dev(), metadata.ino())
+}
+
+pub fn parent_identity(path: &Path) -> Option<(u64, u64)> {
+    Some(identity(&fs::metadata(path.parent()?).ok()?))
 }
 
 /// The number of components of the mount point that `path` is on, or would be on.
@@ -60,6 +72,12 @@ pub struct Progress {
     pub complete: bool,
     /// The [`mount_depth`] of the log. If that changes, the file is not gone but unmounted.
     pub mount: Option<usize>,
+    /// Where it was last seen, without links. It is looked for there as well as beside its log.
+    #[serde(default)]
+    pub directory: Option<PathBuf>,
+    /// An earlier mark, which a power cut does not take from the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durable: Option<Mark>,
     /// Only in the state of 0.3.0: the ID of its lines in the journal, and the time after which rotations are unread.
     #[serde(skip_serializing)]
     pub id: Option<String>,
@@ -78,6 +96,10 @@ pub struct Followed {
     pub changed: Instant,
     /// When it was opened or its end was last reached.
     pub caught_up: Instant,
+    /// The [`parent_identity`] of the log when the file was opened.
+    pub parent: Option<(u64, u64)>,
+    /// The next [`Progress::durable`], and when it was reached.
+    checkpoint: Option<(Mark, Instant)>,
     /// The last read found nothing new.
     is_idle: bool,
 }
@@ -91,6 +113,8 @@ impl Followed {
             unfinished: Vec::new(),
             changed: Instant::now(),
             caught_up: Instant::now(),
+            parent: None,
+            checkpoint: None,
             is_idle: false,
         }
     }
@@ -105,6 +129,8 @@ impl Followed {
             rotated: false,
             complete: false,
             mount: None,
+            directory: None,
+            durable: None,
             id: None,
             since: None,
         })
@@ -115,6 +141,7 @@ impl Followed {
         let progress = &mut self.progress;
         (progress.inode, progress.stamp, progress.complete) = (metadata.ino(), None, false);
         progress.mount = Some(mount_depth(&progress.log.path));
+        (progress.directory, self.parent) = (content.directory(), parent_identity(&progress.log.path));
         (self.content, self.is_idle) = (Some(content), false);
         (self.changed, self.caught_up) = (Instant::now(), Instant::now());
     }
@@ -123,12 +150,28 @@ impl Followed {
     pub fn finish_at(&mut self, metadata: &Metadata) {
         let progress = &mut self.progress;
         (progress.inode, progress.stamp) = (metadata.ino(), Some(stamp(metadata)));
-        (progress.rotated, progress.complete) = (true, true);
+        (progress.rotated, progress.complete, progress.durable) = (true, true, None);
         (self.content, self.start, self.unfinished) = (None, Vec::new(), Vec::new());
     }
 
     pub fn metadata(&self) -> Option<Metadata> {
         self.content.as_ref()?.metadata().ok()
+    }
+
+    /// Whether it is open, and has not changed since its end was reached.
+    pub fn is_read(&self) -> bool {
+        self.metadata()
+            .is_some_and(|file| self.progress.stamp == Some(stamp(&file)))
+    }
+
+    /// Saves the first bytes of a file that has to wait, so that it is known which rotation has them.
+    pub fn note_head(&mut self) {
+        if self.progress.mark.head.is_empty()
+            && !self.is_read()
+            && let Some(Ok(view)) = self.content.as_mut().map(|content| content.view(0, 0))
+        {
+            self.progress.mark.head = view.start[..view.start.len().min(HEAD)].to_vec();
+        }
     }
 
     /// Closes the file if it was truncated or overwritten. Returns whether it was.
@@ -148,7 +191,7 @@ impl Followed {
     pub fn close_if_idle(&mut self, out: &mut Vec<u8>) {
         let Some(metadata) = self.metadata() else { return };
         let is_deleted = metadata.nlink() == 0;
-        let is_read = self.progress.stamp == Some(stamp(&metadata));
+        let is_read = self.is_read();
         let idle = self.changed.elapsed();
         if (is_deleted && idle > LINGER_DELETED) || (self.progress.rotated && is_read && idle > LINGER) {
             if is_read {
@@ -190,7 +233,8 @@ impl Followed {
             }
             if rest.len() < bytes.len() {
                 let mark = view.mark(progress.mark.offset + (bytes.len() - rest.len()) as u64);
-                progress.mark = mark.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let old = std::mem::replace(&mut progress.mark, mark.ok_or(io::ErrorKind::UnexpectedEof)?);
+                checkpoint(progress, &mut self.checkpoint, old, self.changed);
                 self.changed = Instant::now();
             }
             self.start.clone_from(&view.start);
@@ -206,6 +250,24 @@ impl Followed {
             self.finish_at(&metadata);
         }
         Ok(false)
+    }
+}
+
+/// Moves [`Progress::durable`] on. `old`: the mark before the last read, which was reached at `since`.
+fn checkpoint(progress: &mut Progress, next: &mut Option<(Mark, Instant)>, old: Mark, since: Instant) {
+    let durable = match next.take() {
+        _ if progress.durable.is_none() || since.elapsed() > WRITEBACK => Some(old),
+        Some((mark, time)) if time.elapsed() > WRITEBACK => Some(mark),
+        pending => {
+            *next = pending;
+            None
+        }
+    };
+    next.get_or_insert_with(|| (progress.mark.clone(), Instant::now()));
+    if let Some(mut mark) = durable {
+        // The digest covers it.
+        mark.head.clear();
+        progress.durable = Some(mark);
     }
 }
 

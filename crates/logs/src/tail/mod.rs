@@ -12,7 +12,7 @@ pub mod status;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use dsau_base::sys::Paths;
 
@@ -20,9 +20,9 @@ use crate::Error;
 use crate::report::Report;
 use crate::settings::Settings;
 use crate::spool;
-use file::Followed;
+use file::{Followed, Stamp};
 use scan::Scan;
-use state::State;
+use state::{State, StateFile};
 
 pub use logs::Found;
 
@@ -37,8 +37,11 @@ pub struct Tailer {
     spool: spool::Writer,
     /// Rotations come before current files.
     files: Vec<Followed>,
-    /// The settings that a scan has seen.
-    settings: BTreeSet<PathBuf>,
+    /// See [`State`] for these three.
+    settings: BTreeMap<PathBuf, SystemTime>,
+    copies: BTreeSet<(u64, Stamp)>,
+    upgraded: Option<SystemTime>,
+    state_file: StateFile,
     /// The state was damaged, and no scan has completed since.
     is_state_lost: bool,
     saved: State,
@@ -52,9 +55,9 @@ pub struct Tailer {
 
 impl Tailer {
     pub fn new(paths: &Paths) -> Result<Self, Error> {
-        let (dir, state_file) = (paths.at(spool::DIR), paths.at(STATE_FILE));
+        let (dir, mut state_file) = (paths.at(spool::DIR), StateFile::new(paths.at(STATE_FILE)));
         let published = spool::Writer::published(&dir).map_err(Error::io("read", &dir))?;
-        let loaded = State::load(&state_file, published)?;
+        let loaded = state_file.load(published)?;
         let is_state_lost = loaded.is_none();
         let state = loaded.unwrap_or_default();
         let mut spool = spool::Writer::open(&dir, state.spool).map_err(Error::io("write to", &dir))?;
@@ -62,7 +65,7 @@ impl Tailer {
         if is_state_lost {
             let cause = format!(
                 "{} was damaged, so all logs continue at their ends",
-                state_file.display()
+                paths.at(STATE_FILE).display()
             );
             spool::put_loss(
                 &format!("lines of text logs may be missing: {cause}"),
@@ -74,6 +77,9 @@ impl Tailer {
             spool,
             files: state.files.into_iter().map(Followed::new).collect(),
             settings: state.settings,
+            copies: state.copies,
+            upgraded: state.upgraded,
+            state_file,
             is_state_lost,
             saved: State::default(),
             committed: None,
@@ -89,12 +95,15 @@ impl Tailer {
         let dir = self.paths.at(spool::DIR);
         let room = self.spool.make_room(settings.spool_size);
         room.map_err(Error::io("write to", &dir))?;
+        // File times come from a clock that lags by up to a tick.
+        let now = SystemTime::now() - Duration::from_millis(50);
         let mut found = logs::find(&self.paths, &settings.text_logs);
         let mut problems = std::mem::take(&mut found.problems);
         // The second scan follows up on what the first one found changed.
         if (0..3).any(|_| self.scan(&found, &mut problems)) {
             let configured = settings.text_logs.iter().map(|setting| setting.path.clone());
-            self.settings = configured.chain([logs::PACKAGES.into()]).collect();
+            let began = |path: PathBuf| (path.clone(), self.settings.get(&path).copied().unwrap_or(now));
+            self.settings = configured.chain([logs::PACKAGES.into()]).map(began).collect();
             (self.is_state_lost, self.scanned) = (false, Instant::now());
         } else if self.scanned.elapsed() > MAX_DELAY {
             problems.push("the files of text logs change too fast to be followed".to_string());
@@ -123,6 +132,9 @@ impl Tailer {
             files: &mut self.files,
             found,
             known: &self.settings,
+            copies: &mut self.copies,
+            unread: HashSet::new(),
+            upgraded: self.upgraded,
             skip_all: self.is_state_lost,
             out: &mut self.spool.pending,
             problems,
@@ -169,9 +181,11 @@ impl Tailer {
             spool: Some(self.spool.sync().map_err(Error::io("write to", &dir))?),
             files: self.files.iter().map(|file| file.progress.clone()).collect(),
             settings: self.settings.clone(),
+            copies: self.copies.clone(),
+            upgraded: None,
         };
         if state != self.saved {
-            state.save(&self.paths.at(STATE_FILE))?;
+            self.state_file.save(&state)?;
             self.spool.publish().map_err(Error::io("write to", &dir))?;
             (self.saved, self.committed) = (state, Some(Instant::now()));
         }

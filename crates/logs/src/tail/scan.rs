@@ -2,6 +2,8 @@
 //!
 //! Known content is looked for by its inode, and then in the other files of its directory. What remains of a log's files is new.
 
+mod adopt;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
@@ -9,8 +11,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::content::{Content, Mark, packer};
-use super::file::{Followed, mount_depth, put_line, stamp};
+use super::content::{Content, HEAD, Mark, packer};
+use super::file::{Followed, Progress, Stamp, identity, mount_depth, put_line, stamp};
 use super::logs::{Found, TextLog, former_names, unreadable};
 use crate::spool::put_loss;
 
@@ -35,18 +37,20 @@ impl Entry {
     }
 }
 
-fn identity(metadata: &Metadata) -> (u64, u64) {
-    (metadata.dev(), metadata.ino())
-}
-
 /// Files were renamed or truncated during the scan; the next one continues.
 pub struct Changed;
 
 pub struct Scan<'a> {
     pub files: &'a mut Vec<Followed>,
     pub found: &'a Found,
-    /// The settings of earlier scans. The rotations that exist when a setting is new are not read.
-    pub known: &'a BTreeSet<PathBuf>,
+    /// The settings of earlier scans, and when each was new. The rotations that existed then are not read.
+    pub known: &'a BTreeMap<PathBuf, SystemTime>,
+    /// See [`super::state::State::copies`].
+    pub copies: &'a mut BTreeSet<(u64, Stamp)>,
+    /// The logs of which this scan has given up a file that was not read at all.
+    pub unread: HashSet<PathBuf>,
+    /// See [`super::state::State::upgraded`].
+    pub upgraded: Option<SystemTime>,
     /// The state is lost: all logs start at their ends.
     pub skip_all: bool,
     pub out: &'a mut Vec<u8>,
@@ -60,6 +64,7 @@ impl Scan<'_> {
         // Before the listing, so that it has the copy of a file that is found truncated.
         for file in self.files.iter_mut() {
             file.close_if_replaced();
+            file.note_head();
         }
         let known = self.files.iter().map(|file| &file.progress.log);
         let missing = known.filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists());
@@ -122,6 +127,11 @@ impl Scan<'_> {
                 self.adopt(entry, log, since.get(&log.path).copied())?;
             }
         }
+        let free = entries
+            .iter()
+            .filter(|entry| !self.claimed.contains(&identity(&entry.metadata)));
+        let free: HashSet<u64> = free.map(|entry| entry.metadata.ino()).collect();
+        self.copies.retain(|(inode, _)| free.contains(inode));
         self.files.sort_by_key(|file| !file.progress.rotated);
         Ok(())
     }
@@ -133,7 +143,19 @@ impl Scan<'_> {
             let named = entries.iter().filter(|entry| entry.log.is_some());
             named.map(|entry| (entry.path.clone(), entry.metadata.ino())).collect()
         };
-        for dir in logs.keys().filter_map(|log| log.parent()).collect::<BTreeSet<_>>() {
+        let mut dirs: BTreeSet<PathBuf> = logs.keys().filter_map(|log| Some(log.parent()?.into())).collect();
+        let real: HashSet<PathBuf> = dirs.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
+        let wanted = self
+            .files
+            .iter()
+            .filter(|file| logs.contains_key(&file.progress.log.path));
+        dirs.extend(
+            wanted
+                .filter_map(|file| file.progress.directory.as_ref())
+                .filter(|dir| !real.contains(*dir))
+                .cloned(),
+        );
+        for dir in &dirs {
             // A listing can miss a file that is renamed meanwhile.
             match list(dir, logs).and_then(|first| Ok((first, list(dir, logs)?))) {
                 Ok((first, second)) if named(&first) == named(&second) => entries.extend(second),
@@ -141,7 +163,7 @@ impl Scan<'_> {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => {
                     self.problems.push(unreadable(dir, &error));
-                    unlisted.insert(dir.to_path_buf());
+                    unlisted.insert(dir.clone());
                 }
             }
         }
@@ -192,6 +214,9 @@ impl Scan<'_> {
             let is_name = |entry: &&&Entry| identity(&entry.metadata) == identity(&metadata) && entry.is_current();
             let name = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
             file.progress.rotated = name.is_none();
+            if file.progress.rotated {
+                file.progress.directory = file.content.as_ref().and_then(Content::directory);
+            }
             // It has the name of another log now, such as `app-1.log`. The lines from before are still those of its old one.
             if let Some(log) = name.filter(|_| file.progress.stamp == Some(stamp(&metadata))) {
                 file.progress.log.clone_from(log);
@@ -238,6 +263,8 @@ impl Scan<'_> {
                 _ if entry.path == progress.log.path => !progress.rotated,
                 Some(_) => entry.is_rotation_of(&progress.log),
                 None if entry.log.is_none() => !progress.rotated || packer(&entry.path).is_some(),
+                // A rotation such as `app.1.log` may have become a log of its own.
+                None if packer(&entry.path).is_some() => true,
                 None => entry.is_rotation_of(&progress.log) || (entry.is_current() && !progress.rotated),
             };
             if !may_have_it || !self.is_free(entry) || entry.path.parent() != progress.log.path.parent() {
@@ -281,12 +308,22 @@ impl Scan<'_> {
             if !self.is_free(entry) {
                 continue;
             }
+            let Some(mut content) = self.open(entry)? else { continue };
             if mark.offset == 0 {
                 // Whatever it got is in a rotation that is read from its start.
-                is_complete |= !entry.is_current();
+                is_complete |= !entry.is_current() && content.has(mark);
+                self.unread.extend((!progress.complete).then(|| log.path.clone()));
                 continue;
             }
-            let Some(mut content) = self.open(entry)? else { continue };
+            if let Some(mark) = start
+                .is_empty()
+                .then(|| self.after_power_cut(&progress, entry, &mut content))
+                .flatten()
+            {
+                self.files[index].progress.mark = mark;
+                self.attach(index, entry, content);
+                return Ok(());
+            }
             let view = content.view(mark.offset, 0).ok();
             let Some(shorter) = view.filter(|view| view.after(mark.offset).is_none()) else {
                 continue;
@@ -317,6 +354,33 @@ impl Scan<'_> {
         Ok(())
     }
 
+    /// Where to continue in a log that has lost its end, because that was read before it was on the disk.
+    fn after_power_cut(&mut self, progress: &Progress, entry: &Entry, content: &mut Content) -> Option<Mark> {
+        let start = content.view(0, 0).ok()?.start;
+        if !entry.is_current() || progress.rotated {
+            return None;
+        }
+        let (size, seconds, nanoseconds) = stamp(&entry.metadata);
+        let is_unwritten = progress
+            .stamp
+            .is_some_and(|old| (seconds, nanoseconds) < (old.1, old.2));
+        let begins_alike = !start.is_empty() && start.iter().zip(&progress.mark.head).all(|(one, two)| one == two);
+        if size < progress.mark.offset && is_unwritten && begins_alike {
+            return content.end(false).ok();
+        }
+        let mut mark = progress
+            .durable
+            .clone()
+            .filter(|mark| mark.offset > 0 && content.has(mark))?;
+        mark.head = start[..start.len().min(HEAD).min(mark.offset as usize)].to_vec();
+        let (path, cause) = (entry.path.display(), "its end has changed, as after a power cut");
+        put_loss(
+            &format!("lines of {path} may be missing or repeated: {cause}"),
+            self.out,
+        );
+        Some(mark)
+    }
+
     /// Takes a rotation as read. The mark of a plain one recognizes it when it is compressed.
     fn skip(&mut self, entry: &Entry, log: &TextLog, content: Option<Content>) {
         let mut file = Followed::unread(log);
@@ -326,54 +390,6 @@ impl Scan<'_> {
         file.finish_at(&entry.metadata);
         self.claimed.insert(identity(&entry.metadata));
         self.files.push(file);
-    }
-
-    /// Begins with a file whose content is not known. `since`: see [`super::file::Progress::since`].
-    fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
-        let setting = self.found.logs.get(&log.path).map(|(_, setting)| setting);
-        let new_setting = setting.filter(|setting| !self.known.contains(&setting.path));
-        let is_packed = packer(&entry.path).is_some();
-        if is_packed && entry.path.with_extension("").exists() && entry.path.with_extension("") != log.path {
-            // It is still being compressed.
-            return Ok(());
-        }
-        let is_old = new_setting.is_some() && since.is_none_or(|since| entry.metadata.modified().ok() < Some(since));
-        if is_old && is_packed {
-            self.skip(entry, log, None);
-            return Ok(());
-        }
-        let Some(mut content) = self.open(entry)? else {
-            return Ok(());
-        };
-        let mut file = Followed::unread(log);
-        if entry.is_current() {
-            if new_setting.is_some_and(|setting| setting.from_end || self.skip_all) {
-                file.progress.mark = content.end(true).map_err(|_| Changed)?;
-            }
-        } else if self.is_copy(&mut content, log)? {
-            return Ok(());
-        } else if is_old {
-            self.skip(entry, log, Some(content));
-            return Ok(());
-        }
-        self.files.push(file);
-        self.attach(self.files.len() - 1, entry, content);
-        Ok(())
-    }
-
-    /// Whether a rotation is so far a copy of an open file, as between the two steps of copytruncate.
-    fn is_copy(&mut self, content: &mut Content, log: &TextLog) -> Result<bool, Changed> {
-        let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
-        let mut is_copy = start.is_empty() && !content.is_packed();
-        for file in self.files.iter_mut().filter(|file| file.progress.log == *log) {
-            let original = file.content.as_mut().filter(|original| !original.is_packed());
-            let original = original.and_then(|original| original.view(0, 0).ok());
-            is_copy |= !start.is_empty() && original.is_some_and(|original| original.start.starts_with(&start));
-            if file.close_if_replaced() {
-                return Err(Changed);
-            }
-        }
-        Ok(is_copy)
     }
 }
 

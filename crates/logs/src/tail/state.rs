@@ -1,51 +1,167 @@
 //! The state file of clog_tail: the progress in each file and the end of the spool that belongs to it, replaced in one rename.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::SystemTime;
 
 use bstr::ByteSlice;
+use dsau_base::digest::{blake3, hex};
 use serde::{Deserialize, Serialize};
 
-use super::file::Progress;
+use super::file::{Progress, Stamp};
 use crate::Error;
 use crate::error::optional;
 use crate::spool::{self, Position};
 
+/// Up to this many files are saved in full each time.
+const FEW_FILES: usize = 16;
+/// The base is replaced when the entries that differ from it have cost this many times its size.
+const REBASE_COST: usize = 4;
+
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
+    #[serde(skip)]
     pub files: Vec<Progress>,
-    pub settings: BTreeSet<PathBuf>,
+    /// When each setting was new.
+    pub settings: BTreeMap<PathBuf, SystemTime>,
+    /// Inode and stamp of files that only repeat what has been read in another one.
+    pub copies: BTreeSet<(u64, Stamp)>,
     pub spool: Option<Position>,
+    /// When version 0.3.0 saved this state.
+    #[serde(skip)]
+    pub upgraded: Option<SystemTime>,
 }
 
-impl State {
+/// The form on the disk. Most files do not change between two commits, so they are in a second file, the base.
+#[derive(Serialize, Deserialize)]
+struct Stored<S> {
+    #[serde(flatten)]
+    state: S,
+    base: Option<BaseName>,
+    files: Vec<Part>,
+}
+
+/// Which of two files has the base, and its digest. The next base goes to the other one.
+#[derive(Clone, Serialize, Deserialize)]
+struct BaseName(bool, String);
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Part {
+    /// A range of the base.
+    Unchanged(usize, usize),
+    Changed(Box<Progress>),
+}
+
+pub struct StateFile {
+    path: PathBuf,
+    name: Option<BaseName>,
+    base: Vec<Progress>,
+    /// The changed entries that were written since the base.
+    cost: usize,
+}
+
+impl StateFile {
+    pub fn new(path: PathBuf) -> Self {
+        StateFile {
+            path,
+            name: None,
+            base: Vec::new(),
+            cost: 0,
+        }
+    }
+
+    fn base_path(&self, is_second: bool) -> PathBuf {
+        self.path.with_extension(if is_second { "base2" } else { "base1" })
+    }
+
     /// `None`: the file is damaged, and its copy does not belong to the spool's `published` end.
-    pub fn load(path: &Path, published: Option<Position>) -> Result<Option<State>, Error> {
-        let Some(bytes) = optional(fs::read(path)).map_err(Error::io("read", path))? else {
+    pub fn load(&mut self, published: Option<Position>) -> Result<Option<State>, Error> {
+        let Some(bytes) = optional(fs::read(&self.path)).map_err(Error::io("read", &self.path))? else {
             return Ok(Some(State::default()));
         };
         if let Ok(mut files) = serde_json::from_slice::<Vec<Progress>>(&bytes) {
             for file in &mut files {
                 file.mark.offset = file.id.as_deref().and_then(journal_offset).unwrap_or(file.mark.offset);
             }
+            let upgraded = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
             return Ok(Some(State {
                 files,
+                upgraded,
                 ..State::default()
             }));
         }
-        let copy = || serde_json::from_slice::<State>(&fs::read(path.with_extension("copy")).ok()?).ok();
-        let state = serde_json::from_slice(&bytes).ok();
-        Ok(state.or_else(|| copy().filter(|copy| copy.spool == published)))
+        Ok(self.parse(&bytes).or_else(|| {
+            let copy = fs::read(self.path.with_extension("copy")).ok()?;
+            self.parse(&copy).filter(|copy| copy.spool == published)
+        }))
     }
 
-    pub fn save(&self, path: &Path) -> Result<(), Error> {
-        let bytes = serde_json::to_vec(self).map_err(Error::io("write", path))?;
-        dsau_base::sys::replace(path, &bytes, 0o600).map_err(Error::io("write", path))?;
-        let copy = path.with_extension("copy");
+    fn parse(&mut self, bytes: &[u8]) -> Option<State> {
+        let Stored::<State> { mut state, base, files } = serde_json::from_slice(bytes).ok()?;
+        if let Some(BaseName(is_second, digest)) = &base {
+            let bytes = fs::read(self.base_path(*is_second)).ok();
+            self.base = serde_json::from_slice(&bytes.filter(|bytes| hex(&blake3(bytes)) == *digest)?).ok()?;
+            self.name = base;
+        }
+        for part in files {
+            match part {
+                Part::Unchanged(start, end) => state.files.extend_from_slice(self.base.get(start..end)?),
+                Part::Changed(file) => state.files.push(*file),
+            }
+        }
+        Some(state)
+    }
+
+    fn parts(&self, files: &[Progress]) -> Vec<Part> {
+        let indices = self.base.iter().enumerate();
+        let indices: HashMap<_, _> = indices
+            .map(|(index, file)| ((&file.log.path, file.inode), index))
+            .collect();
+        let mut parts = Vec::new();
+        for file in files {
+            let index = indices
+                .get(&(&file.log.path, file.inode))
+                .filter(|index| self.base[**index] == *file);
+            match (index, parts.last_mut()) {
+                (Some(index), Some(Part::Unchanged(_, end))) if end == index => *end += 1,
+                (Some(index), _) => parts.push(Part::Unchanged(*index, index + 1)),
+                (None, _) => parts.push(Part::Changed(Box::new(file.clone()))),
+            }
+        }
+        parts
+    }
+
+    pub fn save(&mut self, state: &State) -> Result<(), Error> {
+        let mut files = self.parts(&state.files);
+        let changed = files.iter().filter(|part| matches!(part, Part::Changed(_))).count();
+        self.cost += changed;
+        if changed > FEW_FILES && self.cost > REBASE_COST * self.base.len() {
+            let is_second = self.name.as_ref().is_some_and(|name| !name.0);
+            let bytes = write(&self.base_path(is_second), &state.files)?;
+            (self.name, self.cost) = (Some(BaseName(is_second, hex(&blake3(&bytes)))), 0);
+            self.base.clone_from(&state.files);
+            files = self.parts(&state.files);
+        }
+        let bytes = write(
+            &self.path,
+            &Stored {
+                state,
+                base: self.name.clone(),
+                files,
+            },
+        )?;
+        let copy = self.path.with_extension("copy");
         spool::publish(&copy, &bytes, 0o600).map_err(Error::io("write", &copy))
     }
+}
+
+fn write(path: &Path, value: &impl Serialize) -> Result<Vec<u8>, Error> {
+    let bytes = serde_json::to_vec(value).map_err(Error::io("write", path))?;
+    dsau_base::sys::replace(path, &bytes, 0o600).map_err(Error::io("write", path))?;
+    Ok(bytes)
 }
 
 /// Version 0.3.0 wrote the lines to the journal, which is ahead of the state if that version was killed.

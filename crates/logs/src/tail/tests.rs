@@ -231,6 +231,92 @@ fn old_rotations_are_not_read_but_late_lines_are() {
     assert_eq!((host.lines.join(" "), host.losses), ("one two late".into(), 0));
 }
 
+/// A host that has collected the line `one` of app.log.
+fn started() -> Host {
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\n");
+    host.collect();
+    host
+}
+
+impl Host {
+    /// Runs a shell line in the log directory, and collects. `old FILE` dates a file back.
+    fn after(&mut self, line: &str) {
+        let line = format!("set -e; old() {{ touch -d '1 hour ago' $1; }}; {line}");
+        let status = std::process::Command::new("sh")
+            .args(["-c", &line])
+            .current_dir(self.path(""))
+            .status();
+        assert!(status.unwrap().success(), "{line}");
+        self.collect();
+    }
+}
+
+#[test]
+fn content_is_read_once_wherever_it_turns_up() {
+    for steps in [
+        "cp app.log app.log.2026 | echo two >>app.log | mv app.log app.log.1; gzip app.log.1; touch app.log | wait",
+        "mv app.log app.log.1; gzip app.log.1; echo two >app.log | wait | gunzip -k app.log.1.gz",
+        "cp app.log app-2026.log | echo two >app.log",
+        "mv app.log app.1.log; echo two >app.log | : | mv app.1.log app.2.log; gzip app.2.log | wait",
+        "mv app.log app.log.1; gzip <app.log.1 >app.log.1.gz; truncate -s -9 app.log.1.gz; echo two >app.log | : | stop \
+         | mv app.log.1.gz app.log.2.gz; rm app.log.1",
+        "echo zero >web.log.1; old web.log.1; echo two >web.log",
+        "mkdir old; mv app.log old; touch app.log | : | stop | : | mv old/app.log old/app.log.2; echo two >>old/app.log.2",
+        "cd ..; cp -a logs new; mv logs old; ln -s new logs; echo two >>logs/app.log",
+        "cd ..; mv logs r1; mkdir r2; ln -s r2 logs; touch r2/app.log | : | stop | : | cd ..; ln -sfn r1 logs; echo two >>r1/app.log",
+        "echo two >>app.log | echo lost >>app.log | forget | stop | truncate -s -5 app.log; old app.log",
+    ] {
+        let mut host = started();
+        for step in steps.split('|').map(str::trim) {
+            match step {
+                "wait" => host.wait(),
+                "stop" => host.tailer = None,
+                "forget" => drop(host.lines.pop()),
+                line => host.after(line),
+            }
+        }
+        host.wait();
+        assert_eq!((host.lines.join(" "), host.losses), ("one two".into(), 0), "{steps}");
+    }
+}
+
+#[test]
+fn equal_lines_of_a_new_log_are_read() {
+    let mut host = started();
+    host.after("mv app.log app.log.1; echo one >app.log");
+    host.after("mkdir old; mv app.log old; echo one >app.log; echo one >web.log");
+    assert_eq!(host.lines, ["one"; 4]);
+}
+
+#[test]
+fn log_that_has_grown_again_after_a_power_cut_repeats_only_its_end() {
+    let mut host = Host::new("logs");
+    host.settings.text_logs[0].from_end = true;
+    host.after("echo skipped >app.log");
+    host.after("echo one >>app.log; echo lost >>app.log");
+    host.tailer = None;
+    host.after("truncate -s -5 app.log; echo two, later >>app.log");
+    assert_eq!(
+        (host.lines.join(" "), host.losses),
+        ("one lost one two, later".into(), 1)
+    );
+}
+
+#[test]
+fn commit_writes_only_the_files_that_have_changed() {
+    let mut host = started();
+    host.after("for n in $(seq 100); do echo x >site${n}a.log; done");
+    host.after("echo two >>app.log");
+    let state = Paths::under(host.root.path()).at(STATE_FILE);
+    assert!(fs::metadata(state).unwrap().len() < 2000);
+    for _ in 0..7 {
+        host.tailer = None;
+        host.after("for log in site*; do echo x >>$log; done");
+    }
+    assert_eq!((host.lines.len(), host.losses), (802, 0));
+}
+
 #[test]
 fn deleted_file_is_released() {
     let mut host = Host::new("logs");

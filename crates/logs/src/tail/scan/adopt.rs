@@ -1,0 +1,120 @@
+//! Decides where a file begins that is not one of the followed ones: it may be new, older than its setting, or a copy.
+
+use std::os::unix::fs::MetadataExt;
+use std::time::SystemTime;
+
+use super::{Changed, Entry, Scan};
+use crate::tail::content::{Content, Mark, packer};
+use crate::tail::file::{Followed, parent_identity, stamp};
+use crate::tail::logs::{TextLog, former_names};
+
+impl Scan<'_> {
+    /// `since`: see [`crate::tail::file::Progress::since`].
+    pub(super) fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
+        let setting = self.found.logs.get(&log.path).map(|(_, setting)| setting);
+        let began = setting.and_then(|setting| self.known.get(&setting.path));
+        let new_setting = setting.filter(|_| began.is_none());
+        let (is_packed, plain) = (packer(&entry.path).is_some(), entry.path.with_extension(""));
+        let key = (entry.metadata.ino(), stamp(&entry.metadata));
+        if let Some(plain) = plain.metadata().ok().filter(|_| is_packed && plain != log.path) {
+            // It is still being compressed, or that was interrupted.
+            let is_read =
+                |file: &Followed| file.progress.inode == plain.ino() && file.progress.stamp == Some(stamp(&plain));
+            self.copies.extend(self.files.iter().any(is_read).then_some(key));
+            return Ok(());
+        }
+        let modified = entry.metadata.modified().ok();
+        let is_old = match began {
+            Some(began) => modified < Some(*began) && !self.unread.contains(&log.path),
+            None => {
+                // Version 0.3.0 read rotations before their compression.
+                let since = since.map(|since| {
+                    self.upgraded
+                        .filter(|_| is_packed)
+                        .map_or(since, |last| last.max(since))
+                });
+                new_setting.is_some() && since.is_none_or(|since| modified < Some(since))
+            }
+        };
+        if is_packed && is_old && began.is_none() {
+            self.skip(entry, log, None);
+            return Ok(());
+        }
+        let Some(mut content) = self.open(entry)? else {
+            return Ok(());
+        };
+        let is_log = |name| self.found.logs.contains_key(&name);
+        let may_be_copy =
+            !entry.is_current() || began.is_some() && former_names(&entry.path, true).into_iter().any(is_log);
+        if may_be_copy && let Some(is_read) = self.copy_of_open_file(&mut content, log)? {
+            self.copies.extend(is_read.then_some(key));
+            return Ok(());
+        }
+        if self.copies.contains(&key) || is_old && !entry.is_current() {
+            self.skip(entry, log, Some(content));
+            return Ok(());
+        }
+        let mut file = Followed::unread(log);
+        if entry.is_current() && new_setting.is_some_and(|setting| setting.from_end || self.skip_all) {
+            file.progress.mark = content.end(true).map_err(|_| Changed)?;
+        } else if let Some(mark) = self.known_start(entry, log)? {
+            file.progress.mark = mark;
+        }
+        self.files.push(file);
+        self.attach(self.files.len() - 1, entry, content);
+        Ok(())
+    }
+
+    /// How far the content has been read in another file. Equal content alone proves nothing, because a program may log the
+    /// same every day: a rotation must be no newer than that file, and a log must be in a directory that has replaced its own.
+    fn known_start(&mut self, entry: &Entry, log: &TextLog) -> Result<Option<Mark>, Changed> {
+        let parent = parent_identity(&entry.path);
+        let may_be_original = |file: &&Followed| {
+            if entry.is_current() {
+                file.content.is_some() && file.parent != parent
+            } else {
+                let time = stamp(&entry.metadata);
+                file.progress
+                    .stamp
+                    .is_some_and(|old| (time.1, time.2) <= (old.1, old.2))
+                    && file.progress.complete
+            }
+        };
+        let files = self
+            .files
+            .iter()
+            .filter(|file| file.progress.log == *log && file.progress.mark.offset > 0);
+        let marks: Vec<Mark> = files
+            .filter(may_be_original)
+            .map(|file| file.progress.mark.clone())
+            .collect();
+        for mark in marks {
+            if self.open(entry)?.is_some_and(|mut content| content.has(&mark)) {
+                return Ok(Some(mark));
+            }
+        }
+        Ok(None)
+    }
+
+    /// If a file is so far a copy of an open one, as between the two steps of copytruncate: whether that one is read to its end.
+    fn copy_of_open_file(&mut self, content: &mut Content, log: &TextLog) -> Result<Option<bool>, Changed> {
+        let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
+        let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
+        for file in self.files.iter_mut() {
+            let (other, head) = (&file.progress.log, &file.progress.mark.head);
+            let begins_alike = !head.is_empty() && head.iter().zip(&start).all(|(one, two)| one == two);
+            if other != log && !(other.path.parent() == log.path.parent() && begins_alike) {
+                continue;
+            }
+            let original = file.content.as_mut().filter(|original| !original.is_packed());
+            let original = original.and_then(|original| original.view(0, 0).ok());
+            if !start.is_empty() && original.is_some_and(|original| original.start.starts_with(&start)) {
+                found = Some(file.is_read() && found != Some(false));
+            }
+            if file.close_if_replaced() {
+                return Err(Changed);
+            }
+        }
+        Ok(found)
+    }
+}
