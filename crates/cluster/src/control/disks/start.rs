@@ -27,7 +27,7 @@ pub struct StartCheck {
 impl StartCheck {
     /// A sentence for each node that did not answer.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let warning = |node| format!("node {node} does not answer over ssh, so its use of the disks is not checked");
+        let warning = |node| format!("node {node} does not answer, so its use of the disks is not checked");
         self.unchecked.iter().map(warning)
     }
 }
