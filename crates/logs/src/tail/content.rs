@@ -185,6 +185,23 @@ impl Content {
         self.view(mark.offset, 0).is_ok_and(|view| view.has(mark))
     }
 
+    /// The mark at the end of any file. A compressed one is read up to there.
+    pub fn last_mark(&mut self) -> io::Result<Mark> {
+        const STEP: usize = 1 << 20;
+        if !self.is_packed() {
+            return self.end(false);
+        }
+        let mut offset = 0;
+        loop {
+            let view = self.view(offset, STEP)?;
+            let length = view.after(offset).map_or(0, <[u8]>::len);
+            offset += length as u64;
+            if length < STEP {
+                return view.mark(offset).ok_or_else(|| io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
     /// The mark at the end of a plain file, or with `whole_lines` after its last line feed.
     pub fn end(&mut self, whole_lines: bool) -> io::Result<Mark> {
         let mut offset = self.metadata()?.len();

@@ -32,6 +32,8 @@ pub struct TextLog {
 pub struct Found {
     /// Each log, and the first setting that names it.
     pub logs: BTreeMap<PathBuf, (TextLog, TextLogSetting)>,
+    /// The same for logs of which only compressed files are left.
+    pub(super) packed: BTreeMap<PathBuf, (TextLog, TextLogSetting)>,
     /// What is configured and cannot be collected.
     pub problems: Vec<String>,
     /// The device and inode of each log, so that a file with several names is one log.
@@ -54,13 +56,21 @@ pub fn find(paths: &Paths, settings: &[TextLogSetting]) -> Found {
         found.add(path.clone(), path.file_stem(), &packages);
     }
     found.add_settings(paths, settings);
+    for setting in settings {
+        found.add_packed(paths, setting);
+    }
     found
+}
+
+fn is_syslog(paths: &Paths, path: &Path) -> bool {
+    let is_named = |name: &OsStr| SYSLOG_FILES.split(' ').any(|known| name == known);
+    path.file_name().is_some_and(is_named) && path.parent() == Some(&paths.at("/var/log"))
 }
 
 impl Found {
     pub fn add_settings(&mut self, paths: &Paths, settings: &[TextLogSetting]) {
-        let (mut links, syslog_dir) = (Vec::new(), paths.at("/var/log"));
-        let is_syslog = |path: &Path| SYSLOG_FILES.split(' ').any(|name| path == syslog_dir.join(name));
+        let mut links = Vec::new();
+        let is_syslog = |path: &Path| is_syslog(paths, path);
         for setting in settings {
             let (before, mut files) = (self.problems.len(), Vec::new());
             for path in self.expand(&setting.path) {
@@ -99,6 +109,44 @@ impl Found {
             if !self.logs.keys().any(is_target) {
                 let link = link.display();
                 (self.problems).push(format!("{link} is a symbolic link (name its target instead)"));
+            }
+        }
+    }
+
+    /// A log with a date in its name can be created and compressed while clog_tail is stopped.
+    fn add_packed(&mut self, paths: &Paths, setting: &TextLogSetting) {
+        // The problems of these directories are reported already.
+        let mut search = Found::default();
+        let own = search.expand(&setting.path).into_iter().filter(|path| path.is_dir());
+        let mut places: Vec<_> = own.map(|dir| (dir, OsStr::new("*.log"))).collect();
+        if let Some((parent, name)) = setting
+            .path
+            .parent()
+            .zip(setting.path.file_name())
+            .filter(|_| !setting.path.is_dir())
+        {
+            places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
+        }
+        for (dir, pattern) in places {
+            for path in search
+                .list(&dir)
+                .into_iter()
+                .filter(|path| packer(path).is_some() && path.to_str().is_some())
+            {
+                let is_taken = |name: &PathBuf| self.logs.contains_key(name) || is_syslog(paths, name);
+                let is_match = |name: &PathBuf| {
+                    name.file_name()
+                        .is_some_and(|name| wildcard::matches(pattern.as_bytes(), name.as_bytes()))
+                };
+                if !former_names(&path, true).iter().any(is_taken)
+                    && let Some(path) = former_names(&path, false)
+                        .into_iter()
+                        .rfind(is_match)
+                        .filter(|path| !path.exists())
+                {
+                    self.packed
+                        .insert(path.clone(), (TextLog { path, package: None }, setting.clone()));
+                }
             }
         }
     }

@@ -111,6 +111,9 @@ impl Tailer {
         let has_more = self.read(&mut problems);
         for file in &mut self.files {
             file.close_if_idle(&mut self.spool.pending);
+            if self.spool.is_full() && file.content.is_some() && !file.is_read() {
+                (file.progress.stamp, file.progress.complete) = (None, false);
+            }
             if file.content.is_some() && file.caught_up.elapsed() > MAX_DELAY {
                 let (path, seconds) = (file.progress.log.path.display(), MAX_DELAY.as_secs());
                 problems.push(format!("{path} is more than {seconds} s behind"));

@@ -19,6 +19,9 @@ use crate::spool::put_loss;
 /// How long a truncated log may take to get its old content back, as when a longer copy is written over it.
 const REWRITE_TIME: Duration = Duration::from_secs(10);
 
+/// An older copy of a truncated log is not that of copytruncate.
+const COPY_SECONDS: i64 = 60;
+
 /// A regular file in a log directory.
 struct Entry {
     path: PathBuf,
@@ -68,7 +71,13 @@ impl Scan<'_> {
         }
         let known = self.files.iter().map(|file| &file.progress.log);
         let missing = known.filter(|log| !self.found.logs.contains_key(&log.path) && !log.path.exists());
-        let logs = missing.chain(self.found.logs.values().map(|(log, _)| log));
+        let logs = missing.chain(
+            self.found
+                .logs
+                .values()
+                .chain(self.found.packed.values())
+                .map(|(log, _)| log),
+        );
         let mut logs: BTreeMap<PathBuf, TextLog> = logs.map(|log| (log.path.clone(), log.clone())).collect();
         // While a log is missing, a wildcard matches its rotations as logs of their own.
         let is_missing = |name: &PathBuf| logs.contains_key(name) && !self.found.logs.contains_key(name);
@@ -304,14 +313,15 @@ impl Scan<'_> {
             return Ok(());
         }
         let (mut is_complete, mut copy) = (progress.complete, None);
-        for entry in entries.iter().filter(|entry| entry.log.as_ref() == Some(log)) {
-            if !self.is_free(entry) {
+        for entry in entries {
+            let is_renamed = || mark.offset == 0 && former_names(&entry.path, true).contains(&log.path);
+            if !self.is_free(entry) || entry.log.as_ref() != Some(log) && !is_renamed() {
                 continue;
             }
             let Some(mut content) = self.open(entry)? else { continue };
             if mark.offset == 0 {
                 // Whatever it got is in a rotation that is read from its start.
-                is_complete |= !entry.is_current() && content.has(mark);
+                is_complete |= entry.path != log.path && content.has(mark);
                 self.unread.extend((!progress.complete).then(|| log.path.clone()));
                 continue;
             }
@@ -336,7 +346,8 @@ impl Scan<'_> {
                 }
             } else if is_prefix && !shorter.start.is_empty() {
                 // The file got more lines after it was copied, and they have been read.
-                is_complete |= self.files[index].progress.stamp.is_some();
+                let is_recent = |last: Stamp| last.1 - entry.metadata.mtime() < COPY_SECONDS;
+                is_complete |= progress.stamp.is_some_and(is_recent);
                 copy = Some((entry, content));
                 break;
             }
@@ -365,13 +376,14 @@ impl Scan<'_> {
             .stamp
             .is_some_and(|old| (seconds, nanoseconds) < (old.1, old.2));
         let begins_alike = !start.is_empty() && start.iter().zip(&progress.mark.head).all(|(one, two)| one == two);
-        if size < progress.mark.offset && is_unwritten && begins_alike {
-            return content.end(false).ok();
-        }
-        let mut mark = progress
-            .durable
-            .clone()
-            .filter(|mark| mark.offset > 0 && content.has(mark))?;
+        let mut mark = if size < progress.mark.offset && is_unwritten && begins_alike {
+            content.end(false).ok()?
+        } else {
+            progress
+                .durable
+                .clone()
+                .filter(|mark| mark.offset > 0 && content.has(mark))?
+        };
         mark.head = start[..start.len().min(HEAD).min(mark.offset as usize)].to_vec();
         let (path, cause) = (entry.path.display(), "its end has changed, as after a power cut");
         put_loss(

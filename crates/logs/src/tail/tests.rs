@@ -265,14 +265,14 @@ fn content_is_read_once_wherever_it_turns_up() {
         "mkdir old; mv app.log old; touch app.log | : | stop | : | mv old/app.log old/app.log.2; echo two >>old/app.log.2",
         "cd ..; cp -a logs new; mv logs old; ln -s new logs; echo two >>logs/app.log",
         "cd ..; mv logs r1; mkdir r2; ln -s r2 logs; touch r2/app.log | : | stop | : | cd ..; ln -sfn r1 logs; echo two >>r1/app.log",
-        "echo two >>app.log | echo lost >>app.log | forget | stop | truncate -s -5 app.log; old app.log",
+        "stop | echo two >job-2026.log; gzip job-2026.log | : | stop",
+        "mv app.log app.log.1; touch app.log | : | stop | echo two >>app.log; mv app.log app-2026.log; touch app.log",
     ] {
         let mut host = started();
         for step in steps.split('|').map(str::trim) {
             match step {
                 "wait" => host.wait(),
                 "stop" => host.tailer = None,
-                "forget" => drop(host.lines.pop()),
                 line => host.after(line),
             }
         }
@@ -282,11 +282,44 @@ fn content_is_read_once_wherever_it_turns_up() {
 }
 
 #[test]
+fn rotations_that_begin_with_zero_bytes_are_no_copies() {
+    for compress in [":", "gzip"] {
+        let mut host = started();
+        let write = |size: u32, line: &str| format!("truncate -s {size} app.log; echo {line} >>app.log");
+        let rotate = |name: &str| format!("cp app.log {name}; {compress} {name}; : >app.log");
+        host.after(&rotate("app.log.1"));
+        host.tailer = None;
+        let (second, third) = (rotate("app.log.2"), rotate("app.log.3"));
+        let steps = [
+            write(40_000, "two"),
+            second,
+            write(50_000, "three"),
+            third,
+            write(60_000, "four"),
+        ];
+        host.after(&steps.join("; "));
+        host.wait();
+        assert_eq!((host.lines.join(" "), host.losses), ("one two three four".into(), 0));
+    }
+}
+
+#[test]
 fn equal_lines_of_a_new_log_are_read() {
     let mut host = started();
     host.after("mv app.log app.log.1; echo one >app.log");
     host.after("mkdir old; mv app.log old; echo one >app.log; echo one >web.log");
-    assert_eq!(host.lines, ["one"; 4]);
+    host.after("echo one >web-2.log; old web-2.log");
+    assert_eq!(host.lines, ["one"; 5]);
+}
+
+#[test]
+fn log_that_a_power_cut_has_shortened_is_not_read_again() {
+    let mut host = started();
+    host.after("echo lost >>app.log");
+    host.tailer = None;
+    host.after("truncate -s -5 app.log; old app.log");
+    host.after("echo two >>app.log");
+    assert_eq!((host.lines.join(" "), host.losses), ("one lost two".into(), 1));
 }
 
 #[test]

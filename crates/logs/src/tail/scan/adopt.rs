@@ -1,17 +1,25 @@
 //! Decides where a file begins that is not one of the followed ones: it may be new, older than its setting, or a copy.
 
 use std::os::unix::fs::MetadataExt;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::{Changed, Entry, Scan};
 use crate::tail::content::{Content, Mark, packer};
 use crate::tail::file::{Followed, parent_identity, stamp};
 use crate::tail::logs::{TextLog, former_names};
 
+/// How long after its copy a log may be truncated.
+const TRUNCATION_TIME: Duration = Duration::from_secs(5);
+
 impl Scan<'_> {
     /// `since`: see [`crate::tail::file::Progress::since`].
     pub(super) fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
-        let setting = self.found.logs.get(&log.path).map(|(_, setting)| setting);
+        let setting = self
+            .found
+            .logs
+            .get(&log.path)
+            .or(self.found.packed.get(&log.path))
+            .map(|(_, setting)| setting);
         let began = setting.and_then(|setting| self.known.get(&setting.path));
         let new_setting = setting.filter(|_| began.is_none());
         let (is_packed, plain) = (packer(&entry.path).is_some(), entry.path.with_extension(""));
@@ -44,10 +52,14 @@ impl Scan<'_> {
             return Ok(());
         };
         let is_log = |name| self.found.logs.contains_key(&name);
+        let is_new = modified
+            .and_then(|time| time.elapsed().ok())
+            .is_some_and(|age| age < TRUNCATION_TIME);
+        // A rotation such as `app-1.log` looks like a log of its own.
         let may_be_copy =
-            !entry.is_current() || began.is_some() && former_names(&entry.path, true).into_iter().any(is_log);
-        if may_be_copy && let Some(is_read) = self.copy_of_open_file(&mut content, log)? {
-            self.copies.extend(is_read.then_some(key));
+            !entry.is_current() || is_new && began.is_some() && former_names(&entry.path, true).into_iter().any(is_log);
+        if may_be_copy && let Some(is_read) = self.copy_of_open_file(entry, log)? {
+            self.copies.extend((is_read && !entry.is_current()).then_some(key));
             return Ok(());
         }
         if self.copies.contains(&key) || is_old && !entry.is_current() {
@@ -97,9 +109,15 @@ impl Scan<'_> {
     }
 
     /// If a file is so far a copy of an open one, as between the two steps of copytruncate: whether that one is read to its end.
-    fn copy_of_open_file(&mut self, content: &mut Content, log: &TextLog) -> Result<Option<bool>, Changed> {
+    fn copy_of_open_file(&mut self, entry: &Entry, log: &TextLog) -> Result<Option<bool>, Changed> {
+        let Some(mut content) = self.open(entry)? else {
+            return Ok(Some(false));
+        };
         let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
         let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
+        // After copytruncate, each file of a program that does not append begins with zero bytes.
+        let needs_end = !content.is_packed() || start.first() == Some(&0);
+        let end = needs_end.then(|| content.last_mark().ok()).flatten();
         for file in self.files.iter_mut() {
             let (other, head) = (&file.progress.log, &file.progress.mark.head);
             let begins_alike = !head.is_empty() && head.iter().zip(&start).all(|(one, two)| one == two);
@@ -107,8 +125,11 @@ impl Scan<'_> {
                 continue;
             }
             let original = file.content.as_mut().filter(|original| !original.is_packed());
-            let original = original.and_then(|original| original.view(0, 0).ok());
-            if !start.is_empty() && original.is_some_and(|original| original.start.starts_with(&start)) {
+            let has_it = |original: &mut Content| {
+                original.view(0, 0).is_ok_and(|view| view.start.starts_with(&start))
+                    && end.as_ref().is_none_or(|end| original.has(end))
+            };
+            if !start.is_empty() && original.is_some_and(has_it) {
                 found = Some(file.is_read() && found != Some(false));
             }
             if file.close_if_replaced() {
