@@ -261,6 +261,13 @@ fn change_for_two_services_is_judged_after_both_have_it() {
     client.file("golden/a.conf", "new\nonly app\n", 0o644);
     assert_ran(&run(&client), 1, "Service app: reverted");
     assert_eq!([client.read("loaded"), client.read("backend")], ["new\n"; 2]);
+
+    // The second service reverts the file while the first one waits with it.
+    let checks = r#"backend watch=W/etc settle=0 validate="/bin/sh -c '! grep sick W/etc/a.conf'""#;
+    policy(&client, &format!("{COPY}\n{SERVICE}\n{checks}"));
+    client.file("golden/a.conf", "sick\n", 0o644);
+    assert_ran(&run(&client), 1, "Service backend: reverted");
+    assert_eq!(client.read("loaded"), "new\n");
 }
 
 #[test]

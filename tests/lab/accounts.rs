@@ -213,6 +213,20 @@ fn key_sources_that_sshd_has_not_read_fail_the_rule() {
 }
 
 #[test]
+fn keys_follow_a_later_change_of_their_place() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    let policy = format!(
+        "control: actionsequence = ( users editfiles )\nusers: anna {EXCHANGE}
+        editfiles: {{ /etc/ssh/accounts.conf AppendIfNoSuchLine \"AuthorizedKeysFile /etc/ssh/keys/%u\" }}\n"
+    );
+    lab.write("host", "/root/p.cf", policy);
+    lab.ok("host", "cfagent --exit-status -f /root/p.cf");
+    lab.reload_sshd("host");
+    assert_eq!(logins(&lab, "anna"), "new");
+}
+
+#[test]
 fn conflicting_rules_take_nothing_from_each_other() {
     let Some(lab) = host("") else { return };
     for user in ["anna", "bert", "carl"] {

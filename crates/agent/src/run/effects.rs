@@ -43,8 +43,7 @@ pub struct Effects<'a> {
     /// Destinations that `SingleCopy` protects from a second copy.
     pub written: HashSet<PathBuf>,
     pub(crate) conflicts: Conflicts,
-    /// Accounts that were changed, each with the address of the rule.
-    pub(crate) changed_accounts: HashSet<(BString, usize)>,
+    pub(crate) accounts: AccountPasses,
     /// The file system, in a dry run with what earlier rules would have done.
     pub files: Planned,
     /// The output goes to the master: diffs of private files stay out of it.
@@ -66,6 +65,17 @@ pub struct Effects<'a> {
     pub(super) is_tentative: bool,
     /// In a dry run: a command or a package manager would have run by now.
     pub(super) has_unknown_effects: bool,
+}
+
+/// What the passes of `users:` tell each other.
+#[derive(Default)]
+pub(crate) struct AccountPasses {
+    /// Accounts that were changed, each with the address of the rule.
+    pub changed: HashSet<(BString, usize)>,
+    /// A digest of the places where sshd read keys in the first pass.
+    pub key_sources: Option<String>,
+    /// The next pass repeats the rules, whatever their locks say.
+    pub is_repeated: bool,
 }
 
 /// A promise that has begun.

@@ -92,7 +92,7 @@ impl<'a> Run<'a> {
             backups_made: BackupsMade::default(),
             written: HashSet::new(),
             conflicts: Conflicts::default(),
-            changed_accounts: HashSet::new(),
+            accounts: effects::AccountPasses::default(),
             files: parts.files,
             hides_private: parts.options.hide_private,
             sync: Sync::default(),

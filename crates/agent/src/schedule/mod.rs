@@ -66,6 +66,7 @@ impl Schedule {
         (self.actions.watch)(run);
         if self.passes(run, passes) {
             self.services(run);
+            self.repeat_users(run);
             self.visit(run, self.actions.alerts);
             self.pass_over_left_out(run);
         }
@@ -134,6 +135,15 @@ impl Schedule {
             }
             let unsettled = run.effects.state.services.unsettled();
             self.done.retain(|id| !unsettled.contains(id));
+        }
+    }
+
+    fn repeat_users(&mut self, run: &mut Run<'_>) {
+        let users = self.actions.find(b"users").filter(|_| run.effects.stop.is_none());
+        if let Some(action) = users.filter(|_| (self.actions.users_are_outdated)(run)) {
+            let rules = self.ordered(run, action);
+            self.done.retain(|(rule, _)| !rules.contains(rule));
+            self.visit(run, action);
         }
     }
 

@@ -85,6 +85,9 @@ pub struct Rejection {
     /// The service has failed with its old files too, so the cause may lie elsewhere.
     #[serde(default)]
     pub is_doubtful: bool,
+    /// These changes have had their second try for that reason.
+    #[serde(default)]
+    pub is_retried: bool,
 }
 
 impl Rejection {
@@ -99,6 +102,7 @@ impl Rejection {
             dependents: BTreeSet::new(),
             environment: Vec::new(),
             is_doubtful: false,
+            is_retried: false,
         }
     }
 

@@ -36,6 +36,9 @@ pub struct Spec {
     /// Not stored: a withdrawal restarts the service if any rule does.
     #[serde(skip)]
     pub onchange: PathRules,
+    /// The change of this run removes watched files.
+    #[serde(skip)]
+    pub has_removals: bool,
     /// The limit of the validator and of each call of the service manager.
     pub timeout: Duration,
     pub health_timeout: Duration,

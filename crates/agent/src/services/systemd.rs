@@ -37,6 +37,10 @@ pub struct Systemd {
     excused: BTreeSet<String>,
     /// The parts that the group no longer wants since the unit files were read again.
     retired: BTreeSet<String>,
+    /// Those that it wants only since then.
+    added: BTreeSet<String>,
+    /// See [`Spec::has_removals`].
+    has_removals: bool,
 }
 
 /// The test of sd_booted(3).
@@ -64,6 +68,8 @@ impl Systemd {
             own_parts: BTreeSet::new(),
             excused: BTreeSet::new(),
             retired: BTreeSet::new(),
+            added: BTreeSet::new(),
+            has_removals: spec.has_removals,
         }
     }
 
@@ -102,22 +108,24 @@ impl Systemd {
         !self.excused.contains(part.id()) && !self.retired.contains(part.id())
     }
 
-    /// After a step: tries the excused parts, and clears up retired ones that have not survived it.
+    /// After a step: tries the excused parts, and stops retired ones that have lost their files or their process.
     fn tend_other_parts(&mut self) -> Result<(), Failed> {
         if self.excused.is_empty() && self.retired.is_empty() {
             return Ok(());
         }
         self.status()?;
-        for part in self.family.parts.iter().filter(|part| !part.is_active()) {
+        for part in &self.family.parts {
             // The next status shows what is still wrong.
             if self.excused.contains(part.id()) {
                 let _ = self.start("start", part);
-            } else if self.retired.contains(part.id()) {
+            } else if self.retired.contains(part.id()) && (self.has_removals || !part.is_active()) {
                 let _ = self
                     .systemctl("stop", [part])
                     .and(self.systemctl("reset-failed", [part]));
             }
         }
+        // A new part judges the files that brought it.
+        self.excused = &self.excused - &self.added;
         Ok(())
     }
 
@@ -437,7 +445,8 @@ impl Manager for Systemd {
         let wanted = self.family.wanted_parts();
         self.daemon_reload()?;
         if !wanted.is_empty() {
-            self.retired = &wanted - &Family::load(&self.candidates, self.timeout)?.wanted_parts();
+            let now = Family::load(&self.candidates, self.timeout)?.wanted_parts();
+            (self.retired, self.added) = (&wanted - &now, &now - &wanted);
         }
         Ok(())
     }

@@ -38,6 +38,8 @@ pub struct Watch {
     pub record: Record,
     /// The promises of the service, once they have been carried out.
     pub promises: Vec<PromiseId>,
+    /// The changed files with which the service has failed in this run, while they are not reverted yet.
+    pub postponed: Option<(BTreeSet<PathBuf>, Failure)>,
     /// Whether the rejection keeps its changes from being tried in this run.
     is_holding: bool,
     held: Held,
@@ -62,6 +64,7 @@ impl Watch {
             journal: Journal::new(state.join(DIR).join(key), scope),
             record: Record::default(),
             promises: Vec::new(),
+            postponed: None,
             is_holding: false,
             held: Held::default(),
             missed: BTreeSet::new(),
@@ -177,6 +180,7 @@ impl Watch {
             .filter(|old| old.files == rejection.files)
         {
             rejection.dependents.extend(earlier.dependents.iter().cloned());
+            rejection.is_retried = earlier.is_retried;
         }
         self.update(|record| record.rejection = Some(rejection))
     }
@@ -195,6 +199,15 @@ impl Watch {
         self.update(|record| {
             if let Some(rejection) = &mut record.rejection {
                 rejection.baseline.clear();
+            }
+        })
+    }
+
+    /// As [`Watch::dismiss`], but only once for the same changes: each attempt interrupts the service.
+    pub fn retry_once(&mut self) -> io::Result<()> {
+        self.update(|record| {
+            if let Some(rejection) = record.rejection.as_mut().filter(|rejection| !rejection.is_retried) {
+                (rejection.baseline, rejection.is_retried) = (String::new(), true);
             }
         })
     }

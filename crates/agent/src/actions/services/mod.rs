@@ -89,27 +89,39 @@ struct Service {
     /// `action=warn`
     warns: bool,
     jobs: Vec<Job>,
-    /// The first job has begun, and is parked.
-    again: Option<Turn>,
+    /// It is postponed, with its first job parked: how many services had settled their changes by then.
+    failed_at: Option<usize>,
 }
 
+/// A service that fails with its new files waits for the others that have changes, and is tried again after each of them.
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let mut queue = due_services(run, promises);
     let candidates = rules::candidates(&run.query);
+    let mut settled = 0;
     while let Some(mut service) = queue.pop_front() {
         let watches = &run.effects.state.services.by_key;
         let has_changes = |other: &Service| {
             let watch = watches.get(other.spec.key()).filter(|_| !other.warns);
-            watch.is_some_and(|watch| watch.journal.is_touched())
+            watch.is_some_and(|watch| watch.journal.is_touched() || watch.postponed.is_some())
         };
-        let first = if queue.iter().any(has_changes) {
-            Turn::Early
+        let is_stuck = |other: &Service| other.failed_at == Some(settled);
+        let turn = if !is_stuck(&service) {
+            if queue.iter().any(has_changes) {
+                Turn::Early
+            } else {
+                Turn::Alone
+            }
+        } else if queue.iter().any(|other| has_changes(other) && !is_stuck(other)) {
+            queue.push_back(service);
+            continue;
         } else {
-            Turn::Alone
+            Turn::GiveUp
         };
-        let turn = service.again.unwrap_or(first);
-        service.again = keep(run, promises, &service, (candidates.get(service.spec.key()), turn));
-        if service.again.is_some() {
+        let counts = has_changes(&service);
+        if keep(run, promises, &service, (candidates.get(service.spec.key()), turn)) {
+            settled += usize::from(counts);
+        } else {
+            service.failed_at = Some(settled);
             queue.push_back(service);
         }
     }
@@ -132,7 +144,7 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
                     spec,
                     warns,
                     jobs: vec![job],
-                    again: None,
+                    failed_at: None,
                 }),
             },
             Err(bad) if promises.begin_unlocked(run, &job) => {
@@ -146,7 +158,7 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
     services
 }
 
-/// Returns the next turn of a service that is postponed.
+/// False: the service is postponed.
 fn keep(
     run: &mut Run<'_>,
     promises: &mut dyn Promises,
@@ -154,10 +166,10 @@ fn keep(
         spec,
         warns,
         jobs,
-        again,
+        failed_at,
     }: &Service,
     (watched, turn): (Option<&Spec>, Turn),
-) -> Option<Turn> {
+) -> bool {
     let (key, paths) = (spec.key(), run.query.paths);
     let watch = (!warns)
         .then(|| run.effects.state.services.by_key.remove(key))
@@ -167,9 +179,9 @@ fn keep(
     if !warns {
         run.effects.state.trial.note_service(spec);
     }
-    let (mut result, mut next) = (None, None);
+    let (mut result, mut is_done) = (None, true);
     for (index, job) in jobs.iter().enumerate() {
-        let has_begun = if index == 0 && again.is_some() {
+        let has_begun = if index == 0 && failed_at.is_some() {
             promises.resume(run, job);
             true
         } else if is_pending {
@@ -193,7 +205,7 @@ fn keep(
         match settled {
             Settled::Done(Some(outcome)) => run.record(job, outcome),
             Settled::Done(None) => run.effects.left(job),
-            Settled::Postponed { has_loaded } => next = Some(Turn::Again { has_loaded }),
+            Settled::Postponed => is_done = false,
         }
         run.effects.report.rule = RuleSwitches::default();
         let Settled::Done(outcome) = settled else {
@@ -207,5 +219,5 @@ fn keep(
         watch.promises = jobs.iter().map(|job| job.id).collect();
         run.effects.state.services.by_key.insert(key.into(), watch);
     }
-    next
+    is_done
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use super::rules;
 use crate::event::ChangeKind;
 use crate::services::{
-    self, AcceptedChecks, Activated, Attempt, Change, Failure, Passed, PromiseId, Spec, Status, Step, Watch,
+    self, AcceptedChecks, Activated, Attempt, Change, Failure, Passed, PromiseId, Spec, Step, Watch,
 };
 use crate::{Level, Outcome, Run, owed_commands};
 
@@ -22,7 +22,7 @@ pub enum Settled {
     /// `None`: the promise is skipped.
     Done(Option<Outcome>),
     /// It has failed with its new files, which stay until the other services have loaded theirs.
-    Postponed { has_loaded: bool },
+    Postponed,
 }
 
 /// The place of a service among others whose files change in the same run.
@@ -31,10 +31,8 @@ pub enum Turn {
     Alone,
     /// It may need the new files of another one.
     Early,
-    /// After [`Settled::Postponed`].
-    Again {
-        has_loaded: bool,
-    },
+    /// After [`Settled::Postponed`], if no other service has made progress since.
+    GiveUp,
 }
 
 /// `watched` is the spec that [`Watch::hold_rejected`] gets in the next run.
@@ -45,7 +43,6 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
         restart: spec.restart,
         watched,
         watch,
-        was_stopped: false,
     };
     let result = if promise.run.effects.dry {
         promise.preview().map(Settled::Done)
@@ -126,8 +123,6 @@ struct Promise<'p, 'r> {
     restart: bool,
     watched: &'p Spec,
     watch: &'p mut Watch,
-    /// Before the last step.
-    was_stopped: bool,
 }
 
 impl Promise<'_, '_> {
@@ -215,7 +210,7 @@ impl Promise<'_, '_> {
             self.recover(owed)?;
             // The old files had failed too, and work again: the cause lay elsewhere, so the change gets another try.
             if was_failing && !self.is_doubtful() {
-                self.watch.dismiss()?;
+                self.watch.retry_once()?;
             }
             return Ok(Settled::Done(outcome));
         }
@@ -223,11 +218,20 @@ impl Promise<'_, '_> {
         // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
         let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
         let mut spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
+        spec.has_removals = changed.iter().any(|path| !path.exists());
         // The files of a service that is stopped may be removed.
-        if !spec.running && changed.iter().any(|path| !path.exists()) {
+        if !spec.running && spec.has_removals {
             spec.validate.clear();
         }
-        let has_loaded = turn == Turn::Again { has_loaded: true };
+        // Another service may have reverted some of the files meanwhile.
+        let earlier = self.watch.postponed.take().filter(|(files, _)| *files == changed);
+        let has_loaded = match earlier {
+            Some((_, failure)) if turn == Turn::GiveUp => {
+                return self.reject(failure, &changed, (change, owed)).map(Settled::Done);
+            }
+            Some((_, failure)) => matches!(failure, Failure::Health(_)) && !self.has_parts(),
+            None => false,
+        };
         let to_load = change.filter(|_| !has_loaded);
         let failure = match self.activate(&spec, to_load, !changed.is_empty() && !has_loaded) {
             Err(failure) if failure.blames_files() => failure,
@@ -260,10 +264,11 @@ impl Promise<'_, '_> {
                 }));
             }
         };
-        // A service that the change has brought down does not wait.
-        let has_loaded = matches!(failure, Failure::Health(_));
-        if turn == Turn::Early && !changed.is_empty() && (has_loaded || self.was_stopped) {
-            return Ok(Settled::Postponed { has_loaded });
+        if turn == Turn::Early && !changed.is_empty() && !matches!(failure, Failure::Validate(_)) {
+            // It may have loaded files that another service reverts.
+            self.watch.update(|record| record.owed = record.owed.max(change))?;
+            self.watch.postponed = Some((changed, failure));
+            return Ok(Settled::Postponed);
         }
         self.reject(failure, &changed, (change, owed)).map(Settled::Done)
     }
@@ -295,6 +300,12 @@ impl Promise<'_, '_> {
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         Ok(outcome)
+    }
+
+    /// Only a step tells the parts that judge a change from those that were down before.
+    fn has_parts(&self) -> bool {
+        let status = services::manager_of(self.spec, self.run.query.paths).status();
+        status.is_ok_and(|status| status.has_parts)
     }
 
     /// Whether the service has failed with its old files too. Version 0.3.0 records only the owed reload.
@@ -401,9 +412,8 @@ impl Promise<'_, '_> {
         change: Option<Change>,
         has_new_files: bool,
     ) -> Result<(Vec<Step>, Activated), Failure> {
-        let (effects, was_stopped) = (&mut self.run.effects, &mut self.was_stopped);
-        let mut begin = |status: Status| {
-            *was_stopped = status.stopped;
+        let effects = &mut self.run.effects;
+        let mut begin = |status| {
             if let Err(error) = effects.state.trial.note_status(spec, status) {
                 effects.report.error(error);
             }

@@ -23,7 +23,7 @@ impl User<'_, '_> {
 
     fn has_changed(&self, rule: &Rc<Rule>) -> bool {
         let change = (self.job.object.clone(), Rc::as_ptr(rule).addr());
-        self.run.effects.changed_accounts.contains(&change)
+        self.run.effects.accounts.changed.contains(&change)
     }
 
     pub(super) fn is_locking(&self, job: &Job) -> bool {

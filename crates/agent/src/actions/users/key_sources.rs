@@ -11,6 +11,7 @@ use super::database::{Account, Database, below};
 use super::key::{Key, is_comment};
 use super::key_file::{self, KeyFile};
 use super::sshd::{self, Settings, Sshd, USUAL_FILE};
+use super::sshd_reload::Loaded;
 use super::{CHANGE, User, UserError};
 use crate::diff;
 use crate::services::Intent;
@@ -84,7 +85,7 @@ impl User<'_, '_> {
         let settings = self.settings(database, account);
         if let Some(why) = &settings.failure {
             self.fail(UserError::Sshd(why.clone()));
-        } else if self.sshd().needs_reload {
+        } else if self.sshd().loaded == Loaded::Other {
             self.fail(UserError::SshdNotReloaded);
         }
         let files = self.key_files(database, account);

@@ -96,10 +96,16 @@ struct User<'a, 'r> {
 }
 
 fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
-    let mut shared = None;
+    let is_repeated = std::mem::take(&mut run.effects.accounts.is_repeated);
+    let mut shared: Option<Shared> = None;
     for rule in promises.rules(run) {
         for job in promises.due_of(run, rule) {
-            if promises.begin(run, &job) {
+            let begin = if is_repeated {
+                Promises::begin_unlocked
+            } else {
+                Promises::begin
+            };
+            if begin(promises, run, &job) {
                 run.effects.report.rule = run.rule_switches(&job);
                 let shared = shared.get_or_insert_with(|| Shared::new(run));
                 keep(run, &job, shared);
@@ -111,6 +117,16 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
             }
         }
     }
+    if let Some(sshd) = shared.and_then(|shared| shared.sshd) {
+        run.effects.accounts.key_sources.get_or_insert(sshd.key_sources());
+    }
+}
+
+/// Whether the rules must run again, because later ones have changed where sshd reads keys.
+pub fn is_outdated(run: &mut Run<'_>) -> bool {
+    let before = run.effects.accounts.key_sources.take().filter(|_| !run.effects.dry);
+    run.effects.accounts.is_repeated = before.is_some_and(|before| before != sshd::Sshd::new(run).key_sources());
+    run.effects.accounts.is_repeated
 }
 
 impl Shared {
@@ -155,7 +171,8 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let User { differs, errors, .. } = user;
     if differs && !warns && !run.effects.dry {
         run.effects
-            .changed_accounts
+            .accounts
+            .changed
             .insert((job.object.clone(), Rc::as_ptr(&job.rule).addr()));
     }
     let object = format!("user {}", job.object);

@@ -11,6 +11,7 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{self, Account};
 use super::sshd_config::{self, Config, Identity, Line};
+use super::sshd_reload::{self, Loaded};
 use crate::Run;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -66,8 +67,7 @@ pub(super) struct Sshd {
     /// Accounts to which the same lines apply share one answer.
     answers: HashMap<Vec<bool>, Rc<Settings>>,
     is_dry: bool,
-    /// The running daemon may read keys from other places than its configuration names.
-    pub needs_reload: bool,
+    pub loaded: Loaded,
 }
 
 impl Sshd {
@@ -80,13 +80,18 @@ impl Sshd {
         let file = options.iter().rev().find_map(|option| option.strip_prefix(b"-f"));
         let config = Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into());
         Sshd {
-            needs_reload: running.is_some() && super::sshd_reload::is_needed(run, &config),
+            loaded: running.map_or(Loaded::Same, |_| sshd_reload::loaded(run, &config)),
             config,
             program,
             options,
             answers: HashMap::new(),
             is_dry: run.effects.dry,
         }
+    }
+
+    /// Changes with the places where keys are read.
+    pub fn key_sources(&self) -> String {
+        sshd_reload::digest(&self.config)
     }
 
     pub fn settings(&mut self, identity: &Identity) -> Rc<Settings> {
@@ -110,6 +115,11 @@ impl Sshd {
         let (conditional, plain): (Vec<_>, Vec<_>) = lines.partition(|line| line.block.by_connection);
         let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
         settings.by_connection = conditional.into_iter().map(pair).collect();
+        if self.loaded != Loaded::Same {
+            settings
+                .by_connection
+                .push(("authorizedkeysfile".into(), default_files()));
+        }
         let mut configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
         if let Some(files) = settings.values.get_mut(b"authorizedkeysfile".as_bstr()) {
             // `sshd -T` prints no quotes around a name with blanks.
@@ -119,7 +129,7 @@ impl Sshd {
         } else {
             let mut files: Vec<BString> = configured.rev().flat_map(|line| line.words.clone()).collect();
             if files.is_empty() {
-                files = vec![USUAL_FILE.into(), ".ssh/authorized_keys2".into()];
+                files = default_files();
             }
             settings.values.insert("authorizedkeysfile".into(), files);
         }
@@ -153,6 +163,10 @@ impl Sshd {
             answer => answer.map(Some),
         }
     }
+}
+
+fn default_files() -> Vec<BString> {
+    vec![USUAL_FILE.into(), ".ssh/authorized_keys2".into()]
 }
 
 /// The status of a command and its lines.

@@ -4,8 +4,6 @@
 use std::fs;
 use std::path::Path;
 
-use bstr::ByteSlice;
-
 use super::sshd::{PID_FILE, USUAL_FILE};
 use super::sshd_config::{Config, Line, change_time};
 use crate::Run;
@@ -21,33 +19,49 @@ fn is_key_source(line: &Line) -> bool {
     }
 }
 
-/// False for a change of this run, which a later rule may still activate. An sshd must be running.
-pub(super) fn is_needed(run: &Run<'_>, config: &Config) -> bool {
-    let Some(loaded) = change_time(Path::new(PID_FILE)) else {
-        return false;
-    };
+/// How the key sources of the running daemon relate to those of its files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loaded {
+    Same,
+    /// The files are newer and have no unusual source, so the daemon may still use its defaults.
+    Unknown,
+    Other,
+}
+
+/// Of the lines that say where keys are.
+pub(super) fn digest(config: &Config) -> String {
     let lines = config
         .lines
         .iter()
         .filter(|line| line.keyword.starts_with(b"authorizedkeys"));
     let lines: Vec<_> = lines.map(|line| (&line.keyword, &line.words, &line.block)).collect();
-    let digest = dsau_base::digest::blake3(format!("{lines:?}").as_bytes());
-    let daemon = format!("{loaded} ");
-    let current = format!("{daemon}{}\n", dsau_base::digest::base64(&digest, true));
-    let store = run.effects.state.store();
-    let known = store.and_then(|store| fs::read(store.dir().join(FILE)).ok());
-    let is_newer = config.changed > loaded;
-    let is_unread = |line: &Line| line.changed > loaded && is_key_source(line);
-    let differs = match known.filter(|known| known.starts_with_str(&daemon)) {
-        Some(known) => is_newer && known != current.as_bytes(),
-        None if config.lines.iter().any(is_unread) => true,
-        None => {
-            if let Some(store) = store.filter(|_| !run.effects.dry && !is_newer) {
-                // Without the record, the next run compares the times again.
-                let _ = store.keep(FILE, &[current.as_bytes()]);
-            }
-            false
-        }
+    dsau_base::digest::hex(&dsau_base::digest::blake3(format!("{lines:?}").as_bytes()))
+}
+
+/// A change of this run is never [`Loaded::Other`]: a later rule may still activate it. An sshd must be running.
+pub(super) fn loaded(run: &Run<'_>, config: &Config) -> Loaded {
+    let Some(started) = change_time(Path::new(PID_FILE)) else {
+        return Loaded::Same;
     };
-    differs && config.changed < run.query.now.timestamp()
+    let (daemon, digest, store) = (started.to_string(), digest(config), run.effects.state.store());
+    let known = store
+        .and_then(|store| fs::read_to_string(store.dir().join(FILE)).ok())
+        .unwrap_or_default();
+    let current = format!("{daemon} {digest}");
+    if config.changed <= started {
+        if let Some(store) = store.filter(|_| !run.effects.dry && known != current) {
+            // Without the record, the next run compares the times again.
+            let _ = store.keep(FILE, &[current.as_bytes()]);
+        }
+        return Loaded::Same;
+    }
+    let is_unread = |line: &Line| line.changed > started && is_key_source(line);
+    let differs = known.starts_with(&daemon) || config.lines.iter().any(is_unread);
+    if known.ends_with(&digest) {
+        Loaded::Same
+    } else if differs && config.changed < run.query.now.timestamp() {
+        Loaded::Other
+    } else {
+        Loaded::Unknown
+    }
 }
