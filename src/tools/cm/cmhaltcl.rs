@@ -51,12 +51,24 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let nodes = super::connect_current(&site, &site.node_names(), false)?;
     let say = super::progress_printer(&TOOL, options.verbose);
-    if let Some((member, _)) = nodes.running() {
+    if let Some((member, state)) = nodes.running() {
+        nodes.require_online(&state, |_| true)?;
         if !options.detach {
             protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
         }
         let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
         super::record(&TOOL, args, &names, &nodes.members);
+    } else {
+        for trouble in super::view::silent_nodes(
+            &site,
+            &nodes
+                .members
+                .iter()
+                .map(|member| member.name.clone())
+                .collect::<Vec<_>>(),
+        ) {
+            log::warn!("{}", trouble.what);
+        }
     }
     if options.detach {
         detach_cluster(&nodes, &say)?;

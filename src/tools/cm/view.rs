@@ -77,17 +77,38 @@ impl View {
 
     fn halted(site: &Site, nodes: &ClusterNodes) -> View {
         let mut status = status::halted(&configured(site));
-        for info in distribute::probe(nodes).into_iter().flatten() {
+        let mut answered = Vec::new();
+        for (member, info) in nodes.members.iter().zip(distribute::probe(nodes)) {
+            let Ok(info) = info else { continue };
+            answered.push(member.name.clone());
             for package in control::detached_packages(&info) {
                 status.mark_detached(package, &info.hostname);
             }
         }
+        let troubles = silent_nodes(site, &answered);
+        if !troubles.is_empty() {
+            let halted = status.packages.iter_mut().filter(|package| package.state == "halted");
+            halted.for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
+        }
         View {
             status,
             details: Details::default(),
-            troubles: Vec::new(),
+            troubles,
         }
     }
+}
+
+/// For a cluster that runs on none of the nodes that have answered.
+pub(super) fn silent_nodes(site: &Site, answered: &[String]) -> Vec<Trouble> {
+    let silent = site
+        .node_names()
+        .into_iter()
+        .filter(|name| answered.iter().all(|other| other != name));
+    let trouble = |name| Trouble {
+        what: format!("node {name} does not answer, and may be running packages"),
+        hint: format!("if it is switched on, run 'cmviewcl' on {name}"),
+    };
+    silent.map(trouble).collect()
 }
 
 /// What each node that answers says of itself.

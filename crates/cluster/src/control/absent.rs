@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::configuration::Configuration;
 use crate::engine::{EngineState, Votes};
 use crate::model::Node;
-use crate::node::protocol::{Reply, Request};
+use crate::node::protocol::{NodeInfo, Reply, Request};
 use crate::node::{HaltedNodes, Power, connect, power_state, root_ssh, this_node};
 use crate::plan;
 use dsau_base::sys::Paths;
@@ -56,9 +56,15 @@ pub fn presence<'a>(nodes: &[&'a Node], paths: &Paths) -> BTreeMap<&'a str, Pres
 
 /// Of two nodes that start at the same time, each asks only after its own Pacemaker has started, so at most one finds the other idle.
 fn is_idle(node: &Node, paths: &Paths) -> bool {
+    probe(node, paths).is_some_and(|info| !info.pacemaker && info.packages.is_empty())
+}
+
+pub(super) fn probe(node: &Node, paths: &Paths) -> Option<Box<NodeInfo>> {
     let (members, _) = connect([(node.name.as_str(), node.ips())], &this_node(), &root_ssh(), paths);
-    let reply = members.first().map(|member| member.ask(&Request::Probe));
-    matches!(reply, Some(Ok(Reply::Node(info))) if !info.pacemaker && info.packages.is_empty())
+    match members.first()?.ask(&Request::Probe) {
+        Ok(Reply::Node(info)) => Some(info),
+        _ => None,
+    }
 }
 
 /// Whether the nodes that are present may form the cluster. The result: the missing nodes that are down; the others are fenced.

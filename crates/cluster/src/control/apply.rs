@@ -71,10 +71,20 @@ impl Change {
             let whole = !self.removed().is_empty() || before.cluster.name != after.cluster.name;
             super::refuse_detached(nodes, |name| whole || before.package(name) != after.package(name))?;
         }
-        match nodes.running() {
-            Some((_, state)) => self.refuse(&state),
-            None => Ok(()),
-        }
+        let Some((_, state)) = nodes.running() else {
+            return Ok(());
+        };
+        // The node would reload the package from its old file.
+        let changed = self.after.1.packages.iter().filter(|package| {
+            let before = self
+                .before
+                .as_ref()
+                .and_then(|(_, before)| before.package(&package.name));
+            before != Some(package)
+        });
+        let owners: Vec<String> = changed.flat_map(|package| running_on(&state, &package.name)).collect();
+        nodes.require_online(&state, |node| owners.iter().any(|owner| owner == node))?;
+        self.refuse(&state)
     }
 
     /// The packages that the change would halt and start. Empty if the cluster does not run.
@@ -114,6 +124,9 @@ impl Change {
             });
         }
         for node in self.removed() {
+            if state.node(node).is_some_and(|node| node.unclean) {
+                return Err(ControlError::NotFenced(node.to_string()));
+            }
             if state.node(node).is_some_and(|node| node.online) {
                 let halt = format!("cmhaltnode {node}");
                 return Err(ControlError::MustBeHalted {

@@ -4,6 +4,7 @@ mod absent;
 pub mod apply;
 mod caller;
 mod check;
+mod current;
 mod detach;
 pub mod discovery;
 mod disks;
@@ -21,6 +22,7 @@ mod votes;
 pub use absent::{Absent, Presence, can_be_fenced, presence};
 pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
+pub(crate) use current::ensure_current;
 pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
 pub(crate) use disks::taken_elsewhere;
 pub use disks::{DiskConflict, StartCheck, check_new_storage, check_start};
@@ -57,6 +59,18 @@ pub enum ControlError {
     /// The running configuration of Pacemaker is not understood.
     #[error("cannot read the running configuration: {0}")]
     Cib(crate::plan::XmlError),
+    /// Another node has newer files, and does not answer.
+    #[error("this node has an outdated configuration: {0}")]
+    Outdated(MemberError),
+    /// The command must reach a node that is in the cluster.
+    #[error("node {0} is running in the cluster, but cannot be reached over ssh")]
+    Unreachable(String),
+    /// It has failed, and may still use its disks.
+    #[error("cannot remove node {0}: it is not known to be down")]
+    NotFenced(String),
+    /// What is set for a node ends with its membership.
+    #[error("node {0} is not running in the cluster; a package can be disabled on it only after it has joined")]
+    NotJoined(String),
     /// It cannot be changed while it runs.
     #[error("cannot change {what} while it is running")]
     MustBeHalted {
@@ -235,6 +249,10 @@ impl ControlError {
             ControlError::PartlyStarted(package) => Some(format!("halt it first: 'cmhaltpkg {package}'")),
             ControlError::Unfinished(_) => Some("apply the same file again to complete the change".to_string()),
             ControlError::NoQuorum => Some("start the other nodes, or halt this part first: 'cmhaltcl'".to_string()),
+            ControlError::Unreachable(node) => Some(format!("check 'ssh {node}', or run the command there")),
+            ControlError::NotFenced(node) => Some(format!(
+                "if you are certain that it is powered off: 'stonith_admin --confirm {node}'"
+            )),
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),
             ControlError::Deleted { node, .. } => {
                 Some(format!("to add it again, apply a cluster file that lists {node}"))

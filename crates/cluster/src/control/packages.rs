@@ -314,6 +314,10 @@ impl Packages<'_> {
         let state = engine.state()?;
         let named = |node: &String| nodes.is_empty() || nodes.contains(node);
         let stuck = enabled && halt_failed_on(&state, name).is_some_and(|node| named(&node));
+        let has_left = |node: &&String| !enabled && state.node(node).is_none_or(|node| !node.online);
+        if let Some(node) = nodes.iter().find(has_left) {
+            return Err(ControlError::NotJoined(node.clone()));
+        }
         for node in nodes {
             engine.set_node_switching(name, node, enabled)?;
         }

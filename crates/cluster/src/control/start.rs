@@ -7,14 +7,14 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::absent::{Absent, Presence, decide, presence};
+use super::absent::{Absent, Presence, decide, presence, probe};
 use super::detach::{self, Detached};
 use super::{ClusterNodes, ControlError, Progress};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
 use crate::node::Member;
-use crate::node::protocol::Request;
+use crate::node::protocol::{Reply, Request};
 use dsau_base::sys::Paths;
 
 /// How long a node may take to join a running cluster.
@@ -68,6 +68,35 @@ fn begin(
     let votes = engine.votes()?;
     if !votes.quorate && *absent != Absent::Awaited {
         engine.expect_votes(votes.total)?;
+    }
+    Ok(())
+}
+
+/// A new cluster has forgotten which of its voting nodes are halted, and would wait for their probes before any start.
+fn note_halted_voters(engine: &Engine<'_>, state: &EngineState) -> Result<(), EngineError> {
+    let paths = Paths::from_env();
+    let Some(configuration) = Configuration::load(&paths) else {
+        return Ok(());
+    };
+    let pending = state.nodes.iter().filter(|node| node.pending);
+    for node in pending.filter_map(|node| configuration.cluster.node(&node.name)) {
+        if probe(node, &paths).is_some_and(|info| !info.pacemaker) {
+            engine.set_left(&node.name, true)?;
+        }
+    }
+    Ok(())
+}
+
+/// The Corosync of a halted node keeps its quorum when it is cut off, and Pacemaker would then fence the running nodes. After a
+/// restart it waits for them.
+fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
+    let engine = Engine::new(member);
+    let size = Configuration::load(&Paths::from_env()).map_or(0, |configuration| configuration.cluster.nodes.len());
+    let is_partial = engine
+        .votes()
+        .is_ok_and(|votes| votes.quorate && votes.members.len() < size);
+    if is_partial && matches!(member.ask(&Request::Probe)?, Reply::Node(info) if !info.pacemaker) {
+        member.ask(&Request::StopCorosync)?;
     }
     Ok(())
 }
@@ -147,7 +176,10 @@ fn form(
                 }
             }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
-            Some((_, state)) if state.quorate => return Ok(()),
+            Some((member, state)) if state.quorate => match note_halted_voters(&Engine::new(*member), state) {
+                Ok(()) => return Ok(()),
+                Err(error) => error.to_string(),
+            },
             Some((member, state)) => {
                 match (begin(nodes, member, state, absent, patience), names(state, false)) {
                     // A daemon that is busy with a new membership answers the next time.
@@ -183,6 +215,7 @@ pub fn run_cluster(
 ) -> Result<(), ControlError> {
     let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
     say(&format!("Starting the cluster on {}.", wanted.join(", ")));
+    nodes.members.iter().try_for_each(drop_old_quorum)?;
     nodes.tell_all(&Request::Start)?;
     form(
         nodes,
@@ -191,7 +224,14 @@ pub fn run_cluster(
         Detached::new(),
         &Patience::from_now(timeout),
         say,
-    )
+    )?;
+    // A node that has booted before may have found detached packages.
+    let Some((member, _)) = nodes.running() else {
+        return Ok(());
+    };
+    wanted
+        .iter()
+        .try_for_each(|node| detach::reattach(&Engine::new(member), node))
 }
 
 /// Waits until a quorate cluster has these nodes.
@@ -221,6 +261,9 @@ pub fn run_node(
         detach::find_detached(nodes)
     };
     say(&format!("Starting node {}.", member.name));
+    if !runs {
+        drop_old_quorum(member)?;
+    }
     member.ask(&Request::Start)?;
     let patience = if runs {
         Patience::from_now(JOIN)

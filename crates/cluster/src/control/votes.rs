@@ -9,7 +9,7 @@ use crate::package::guard_units;
 use dsau_base::sys::Paths;
 
 /// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
-/// the guards of units and the history up to date.
+/// the applied files, the guards of units and the history up to date.
 pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let engine = Engine::new(&LocalRunner);
     let state = engine.state()?;
@@ -36,6 +36,7 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     if state.attribute(&here, attributes::FEATURES).is_none() {
         engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
     }
+    let current = super::current::keep_current(paths, &state);
     if let Some(configuration) = Configuration::load(paths) {
         let guarded = guard_units(paths, Some(&configuration), &here, false);
         let failure = guarded.err().map(|error| error.to_string());
@@ -44,5 +45,5 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         }
         Recorder::new(paths, &configuration, &here).maintain(&state);
     }
-    connected.map_err(ControlError::QuorumDevice)
+    connected.map_err(ControlError::QuorumDevice).and(current)
 }

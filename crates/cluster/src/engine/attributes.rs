@@ -2,6 +2,8 @@
 
 /// Set on nodes whose agents support starts in the background.
 pub const FEATURES: &str = "sg-features";
+/// The generation of the applied configuration on this node.
+pub const GENERATION: &str = "sg-generation";
 /// The nodes that were halted when this node was last in the cluster. Every version sets it when the node starts.
 pub const HALTED_NODES: &str = "sg-halted";
 /// Set from `cmhaltnode` to `cmrunnode`. Pacemaker does not wait for probes on such a node.

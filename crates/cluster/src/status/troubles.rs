@@ -156,6 +156,7 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
             let name = &node.name;
             let last = state.fencing.iter().find(|fencing| fencing.node == *name);
             let why = match last {
+                _ if !state.quorate => "no node is fenced without quorum".to_string(),
                 Some(last) if last.status == "pending" => "its fence device has not answered yet".to_string(),
                 Some(last) if last.status == "failed" && !last.reason.is_empty() => last.reason.clone(),
                 Some(last) if last.status == "failed" => "its fence device is failing".to_string(),

@@ -131,6 +131,10 @@ impl Agent {
         }
         self.validate()?;
         let log = self.log()?;
+        if let Err(error) = crate::control::ensure_current(&self.paths) {
+            log.line(&format!("Package start failed: {error}"));
+            return refuse(Status::Generic, error.to_string());
+        }
         if self.parameters.modular {
             self.prepare_modules(&log)?;
         }
