@@ -6,7 +6,8 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::{detach_cluster, halt_cluster, halt_packages};
+use dsau_cluster::control::{ControlError, Presence, detach_cluster, halt_cluster, halt_packages, presence};
+use dsau_cluster::model::Node;
 use dsau_cluster::node::Member;
 
 pub static TOOL: Tool = Tool {
@@ -51,29 +52,30 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let nodes = super::connect_current(&site, &site.node_names(), false)?;
     let say = super::progress_printer(&TOOL, options.verbose);
-    if let Some((member, state)) = nodes.running() {
+    let running = nodes.running();
+    let is_whole = running.as_ref().is_some_and(|(_, state)| state.quorate);
+    if let Some((member, state)) = running {
         nodes.require_online(&state, |_| true)?;
         if !options.detach {
             protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
         }
         let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
         super::record(&TOOL, args, &names, &nodes.members);
-    } else {
-        for trouble in super::view::silent_nodes(
-            &site,
-            &nodes
-                .members
-                .iter()
-                .map(|member| member.name.clone())
-                .collect::<Vec<_>>(),
-        ) {
-            log::warn!("{}", trouble.what);
-        }
     }
     if options.detach {
         detach_cluster(&nodes, &say)?;
     } else {
         halt_cluster(&nodes, options.force, &say)?;
+    }
+    // Without quorum, the nodes that do not answer may be a cluster of their own.
+    let is_silent = |node: &&Node| !is_whole && nodes.members.iter().all(|member| member.name != *node.name);
+    let mut silent = presence(
+        &site.cluster.nodes.iter().filter(is_silent).collect::<Vec<_>>(),
+        &site.paths,
+    );
+    silent.retain(|_, presence| *presence != Presence::Down);
+    if !silent.is_empty() {
+        return Err(ControlError::PartlyHalted(Vec::from_iter(silent.into_keys()).join(", ")).into());
     }
     super::print("cmhaltcl: Cluster successfully halted.");
     Ok(Exit::Done)

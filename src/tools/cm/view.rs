@@ -99,7 +99,7 @@ impl View {
 }
 
 /// For a cluster that runs on none of the nodes that have answered.
-pub(super) fn silent_nodes(site: &Site, answered: &[String]) -> Vec<Trouble> {
+fn silent_nodes(site: &Site, answered: &[String]) -> Vec<Trouble> {
     let silent = site
         .node_names()
         .into_iter()

@@ -1,5 +1,5 @@
-//! Keeps the applied files of a running node current. A node can join without a command, as after a network fault, and would
-//! then start packages from the files that it had before.
+//! Keeps the applied files of the running nodes and the CIB at one generation. A node can join without a command, as after a
+//! network fault or a boot, and its files may be older or newer than those of the cluster.
 
 use super::{ClusterNodes, ControlError, distribute};
 use crate::applied::Applied;
@@ -7,71 +7,102 @@ use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineState, LocalRunner, attributes};
 use crate::node::protocol::ConfigKind;
 use crate::node::{connect, root_ssh, this_node};
+use crate::plan;
 use dsau_base::sys::Paths;
 
+fn applied(paths: &Paths) -> Option<Applied> {
+    Applied::read(&ConfigKind::Applied.path(paths)).ok()?
+}
+
 fn own_generation(paths: &Paths) -> Option<u64> {
-    Some(Applied::read(&ConfigKind::Applied.path(paths)).ok()??.generation)
+    applied(paths).map(|applied| applied.generation)
 }
 
-/// A running node that has published a later generation than this node has.
-fn newer_node(state: &EngineState, own: u64) -> Option<&str> {
-    let generation = |node: &&str| state.attribute(node, attributes::GENERATION)?.parse::<u64>().ok();
-    let names = state
-        .nodes
-        .iter()
-        .filter(|node| node.online)
-        .map(|node| node.name.as_str());
-    names.filter(|node| generation(node) > Some(own)).max_by_key(generation)
+/// The running nodes, with the generations that they have published.
+fn published(state: &EngineState) -> impl Iterator<Item = (&str, Option<u64>)> {
+    let generation = |node: &str| state.attribute(node, attributes::GENERATION)?.parse().ok();
+    let online = state.nodes.iter().filter(|node| node.online);
+    online.map(move |node| (node.name.as_str(), generation(&node.name)))
 }
 
-/// Fetches the files of a node that has newer ones, and publishes the generation of this one.
+/// Fetches newer files and publishes the generation of this node. The DC also brings the CIB up to date.
 pub(super) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
-    let here = this_node();
-    let fetched = fetch_newer(paths, state, &here);
-    let own = own_generation(paths).map(|own| own.to_string());
-    if state.attribute(&here, attributes::GENERATION) != own.as_deref() {
-        Engine::new(&LocalRunner).node_attribute(attributes::GENERATION, &here, own.as_deref())?;
+    let (engine, here) = (Engine::new(&LocalRunner), this_node());
+    let running = engine.generation();
+    let fetched = fetch_newer(paths, state, running);
+    let own = own_generation(paths);
+    let text = own.map(|own| own.to_string());
+    if state.attribute(&here, attributes::GENERATION) != text.as_deref() {
+        engine.node_attribute(attributes::GENERATION, &here, text.as_deref())?;
+    }
+    let is_behind = running.is_some() && running < own && published(state).all(|(_, generation)| generation == own);
+    if is_behind && state.dc.as_ref() == Some(&here) {
+        update_cib(paths, &engine, &here)?;
     }
     fetched
 }
 
-fn fetch_newer(paths: &Paths, state: &EngineState, here: &str) -> Result<(), ControlError> {
-    let source = own_generation(paths).and_then(|own| newer_node(state, own));
-    let Some((source, configuration)) = source.filter(|source| *source != here).zip(Configuration::load(paths)) else {
-        return Ok(());
+/// Connects to those of these nodes that answer. With their locks, a change that was under way has been kept or rolled back.
+fn locked(paths: &Paths, names: &[&str]) -> Result<ClusterNodes, ControlError> {
+    let configuration = Configuration::load(paths);
+    let addresses = |name: &str| Some(configuration.as_ref()?.cluster.node(name)?.ips());
+    let targets = names.iter().map(|name| (*name, addresses(name).unwrap_or_default()));
+    let mut nodes = ClusterNodes {
+        name: String::new(),
+        members: connect(targets, &this_node(), &root_ssh(), paths).0,
     };
-    let addresses = |name: &str| {
-        configuration
-            .cluster
-            .node(name)
-            .map(|node| node.ips())
-            .unwrap_or_default()
-    };
-    let (members, failed) = connect(
-        [here, source].map(|name| (name, addresses(name))),
-        here,
-        &root_ssh(),
-        paths,
-    );
-    let nodes = ClusterNodes {
-        name: configuration.cluster.name.to_string(),
-        members,
-    };
-    // With the locks, a change that was under way has been kept or rolled back.
-    failed
-        .into_iter()
-        .next()
-        .map_or_else(|| distribute::lock(&nodes), Err)
-        .map_err(ControlError::Outdated)?;
-    let infos = distribute::probe(&nodes).into_iter();
-    let infos: Vec<_> = infos.collect::<Result<_, _>>().map_err(ControlError::Outdated)?;
-    distribute::catch_up(&nodes, &infos)
+    let mut answers = distribute::probe(&nodes).into_iter();
+    nodes
+        .members
+        .retain(|_| answers.next().is_some_and(|answer| answer.is_ok()));
+    distribute::lock(&nodes)?;
+    Ok(nodes)
 }
 
-/// For the start of a package. Without an answer from Pacemaker, nothing is known against the files.
-pub(crate) fn ensure_current(paths: &Paths) -> Result<(), ControlError> {
-    match Engine::new(&LocalRunner).state() {
-        Ok(state) => fetch_newer(paths, &state, &this_node()),
-        Err(_) => Ok(()),
+fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
+    let _lock = locked(paths, &[here])?;
+    let is_newer = |applied: &Applied| engine.generation().is_some_and(|running| running < applied.generation);
+    let Some(applied) = applied(paths).filter(is_newer) else {
+        return Ok(());
+    };
+    let configuration = Configuration::read(&applied).map_err(ControlError::Configuration)?;
+    let patch = plan::difference(
+        &engine.cib()?,
+        &configuration.cluster,
+        &configuration.packages,
+        &applied,
+    );
+    Ok(engine.patch(&patch.map_err(ControlError::Cib)?)?)
+}
+
+/// `running`: the generation of the CIB.
+fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Result<(), ControlError> {
+    let (own, here) = (own_generation(paths), this_node());
+    let others = published(state).filter(|(node, generation)| *node != here && (*generation > own || running > own));
+    let sources: Vec<&str> = others.map(|(node, _)| node).collect();
+    if own.is_none() || sources.is_empty() && running <= own {
+        return Ok(());
     }
+    let nodes = locked(paths, &[&[here.as_str()], &sources[..]].concat())?;
+    let infos: Vec<_> = distribute::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
+    distribute::catch_up(&nodes, &infos)?;
+    if nodes.members.len() < 2 || running > own_generation(paths) {
+        return Err(ControlError::Outdated);
+    }
+    Ok(())
+}
+
+/// For the start or reload of a package. Without an answer from Pacemaker, nothing is known against the files.
+pub(crate) fn ensure_current(paths: &Paths, package: &str) -> Result<(), ControlError> {
+    let engine = Engine::new(&LocalRunner);
+    let Ok(state) = engine.state() else { return Ok(()) };
+    let running = engine.generation();
+    fetch_newer(paths, &state, running)?;
+    let is_deleted = |applied: Applied| {
+        running.is_some_and(|running| running < applied.generation) && !applied.packages.contains_key(package)
+    };
+    if applied(paths).is_some_and(is_deleted) {
+        return Err(ControlError::PackageDeleted(package.to_string()));
+    }
+    Ok(())
 }

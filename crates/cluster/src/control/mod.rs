@@ -59,9 +59,15 @@ pub enum ControlError {
     /// The running configuration of Pacemaker is not understood.
     #[error("cannot read the running configuration: {0}")]
     Cib(crate::plan::XmlError),
-    /// Another node has newer files, and does not answer.
-    #[error("this node has an outdated configuration: {0}")]
-    Outdated(MemberError),
+    /// The files of this node are older than those of the cluster.
+    #[error("this node has an outdated configuration, and no node with the current one answers over ssh")]
+    Outdated,
+    /// Pacemaker does not know it yet.
+    #[error("package {0} has been deleted")]
+    PackageDeleted(String),
+    /// They do not answer, and no fence device reports them off.
+    #[error("the cluster is halted only on the nodes that answer; {0} may still be running it")]
+    PartlyHalted(String),
     /// The command must reach a node that is in the cluster.
     #[error("node {0} is running in the cluster, but cannot be reached over ssh")]
     Unreachable(String),

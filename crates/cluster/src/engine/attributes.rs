@@ -2,7 +2,7 @@
 
 /// Set on nodes whose agents support starts in the background.
 pub const FEATURES: &str = "sg-features";
-/// The generation of the applied configuration on this node.
+/// The generation of the applied configuration on this node. As a cluster option: that of the CIB.
 pub const GENERATION: &str = "sg-generation";
 /// The nodes that were halted when this node was last in the cluster. Every version sets it when the node starts.
 pub const HALTED_NODES: &str = "sg-halted";

@@ -218,6 +218,12 @@ impl<'a> Engine<'a> {
         }
     }
 
+    /// The generation of the files from which the CIB was made. Version 0.3.0 does not record it.
+    pub fn generation(&self) -> Option<u64> {
+        let args = ["--name", attributes::GENERATION, "--query", "--quiet"];
+        self.tool(EngineTool::CrmAttribute, &args, "").ok()?.trim().parse().ok()
+    }
+
     /// Waits until nothing is under way any more. False: it still is after this time.
     pub fn settle(&self, timeout: Duration) -> Result<bool, EngineError> {
         let seconds = format!("--timeout={}s", timeout.as_secs().max(1));

@@ -75,9 +75,11 @@ fn sections(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Appli
         "sg-options",
         options.chain(fencing::timeouts(cluster)),
     );
+    let generation = [(attributes::GENERATION, applied.generation.to_string())];
+    let generation = Element::pairs("cluster_property_set", "sg-applied", generation);
     let levels = fencing.iter().flat_map(|device| device.levels.clone());
     Element::new("configuration").with([
-        Element::new("crm_config").with(options),
+        Element::new("crm_config").with(options).with(generation),
         Element::new("nodes").with(nodes(cluster, applied)),
         Element::new("resources").with(resources),
         Element::new("constraints").with(constraints),

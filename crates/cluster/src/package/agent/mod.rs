@@ -131,7 +131,7 @@ impl Agent {
         }
         self.validate()?;
         let log = self.log()?;
-        if let Err(error) = crate::control::ensure_current(&self.paths) {
+        if let Err(error) = crate::control::ensure_current(&self.paths, &self.parameters.package) {
             log.line(&format!("Package start failed: {error}"));
             return refuse(Status::Generic, error.to_string());
         }
@@ -400,6 +400,10 @@ impl Agent {
     /// Takes changed timeouts over, and the changed parts of a modular package.
     pub fn reload(&self) -> Result<(), Refusal> {
         if self.parameters.modular {
+            if let Err(error) = crate::control::ensure_current(&self.paths, &self.parameters.package) {
+                report::change_failure(&self.parameters, Some(&error.to_string()));
+                return Ok(());
+            }
             // After a failed reload, Pacemaker would restart the package. The failure is in the log and in the record.
             let _ = self.change(None);
             return Ok(());

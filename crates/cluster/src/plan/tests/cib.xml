@@ -12,6 +12,9 @@
         <nvpair id="sg-options-load-threshold" name="load-threshold" value="10000%"/>
         <nvpair id="sg-options-cluster-recheck-interval" name="cluster-recheck-interval" value="60s"/>
       </cluster_property_set>
+      <cluster_property_set id="sg-applied">
+        <nvpair id="sg-applied-sg-generation" name="sg-generation" value="0"/>
+      </cluster_property_set>
     </crm_config>
     <nodes>
       <node id="1" uname="n1">
