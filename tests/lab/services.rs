@@ -123,7 +123,7 @@ fn kinds_of_units_run_with_their_current_files() {
         "clustered_*",
     ];
     let ran = lab.sh("host", &format!("set -f; bash /root/service-cases {}", cases.join(" ")));
-    assert!(ran.code == 0 && ran.out.contains("9 cases"), "{}", ran.all());
+    assert!(ran.code == 0 && ran.out.contains("10 cases"), "{}", ran.all());
 }
 
 #[test]

@@ -127,6 +127,9 @@ impl Found {
         {
             places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
         }
+        // A directory without a log is an archive of rotations that were read elsewhere.
+        let live: HashSet<&Path> = self.logs.keys().filter_map(|log| log.parent()).collect();
+        places.retain(|(dir, _)| live.contains(dir.as_path()));
         for (dir, pattern) in places {
             for path in search
                 .list(&dir)
@@ -141,7 +144,7 @@ impl Found {
                 if !former_names(&path, true).iter().any(is_taken)
                     && let Some(path) = former_names(&path, false)
                         .into_iter()
-                        .rfind(is_match)
+                        .find(is_match)
                         .filter(|path| !path.exists())
                 {
                     self.packed

@@ -304,6 +304,18 @@ fn rotations_that_begin_with_zero_bytes_are_no_copies() {
 }
 
 #[test]
+fn compressed_files_neither_hide_nor_repeat_a_log() {
+    let mut host = Host::new("logs/app.log.*");
+    host.after("echo old >app.log.2026-12-25; gzip app.log.*; echo one >app.log.2026-12-26");
+    assert_eq!(host.lines, ["one"]);
+    let mut host = Host::new("logs/*");
+    host.after("mkdir app archive; echo one >app/app.log");
+    host.after("mv app/app.log archive/app.log.1; gzip archive/*; echo two >app/app.log");
+    host.wait();
+    assert_eq!(host.lines, ["one", "two"]);
+}
+
+#[test]
 fn equal_lines_of_a_new_log_are_read() {
     let mut host = started();
     host.after("mv app.log app.log.1; echo one >app.log");

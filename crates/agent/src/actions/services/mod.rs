@@ -111,7 +111,11 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             } else {
                 Turn::Alone
             }
-        } else if queue.iter().any(|other| has_changes(other) && !is_stuck(other)) {
+        } else if queue
+            .iter()
+            .any(|other| has_changes(other) && (!is_stuck(other) || other.jobs[0].id < service.jobs[0].id))
+        {
+            // Of those that are stuck, the first in the policy gives up first.
             queue.push_back(service);
             continue;
         } else {

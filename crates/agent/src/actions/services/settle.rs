@@ -264,7 +264,13 @@ impl Promise<'_, '_> {
                 }));
             }
         };
-        if turn == Turn::Early && !changed.is_empty() && !matches!(failure, Failure::Validate(_)) {
+        let may_wait = || match failure {
+            Failure::Validate(_) => false,
+            Failure::Health(_) => true,
+            // A second try would take a part that this change has brought down for one that was down before.
+            _ => !self.has_parts(),
+        };
+        if turn == Turn::Early && !changed.is_empty() && may_wait() {
             // It may have loaded files that another service reverts.
             self.watch.update(|record| record.owed = record.owed.max(change))?;
             self.watch.postponed = Some((changed, failure));
@@ -358,7 +364,11 @@ impl Promise<'_, '_> {
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
         let recorded = self.watch.update(|record| record.owed = owed);
-        let result = self.activate(&self.old_spec(), owed, false);
+        let spec = Spec {
+            has_removals: reverted.restored.iter().any(|path| !path.exists()),
+            ..self.old_spec()
+        };
+        let result = self.activate(&spec, owed, false);
         if let Err(failure) = &result {
             let text = format_args!("Service {name} also fails with its previous files: {failure}");
             self.run.effects.report.error(text);

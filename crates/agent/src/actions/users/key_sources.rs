@@ -88,10 +88,21 @@ impl User<'_, '_> {
         } else if self.sshd().loaded == Loaded::Other {
             self.fail(UserError::SshdNotReloaded);
         }
-        let files = self.key_files(database, account);
+        let mut files = self.key_files(database, account).own;
+        let grants = grants && !files.is_empty();
+        // A daemon that has not read its current configuration may still use the default files.
+        if keys.purge && self.sshd().loaded != Loaded::Same && !database.is_guest_in_home(account, self.run.query.paths)
+        {
+            let home = account.home_below(self.run.query.paths);
+            for path in sshd::default_files().iter().map(|name| home.join(name.to_string())) {
+                if !files.contains(&path) {
+                    files.push(path);
+                }
+            }
+        }
         let mut done = Vec::new();
         let mut counts = (0, 0);
-        for (index, path) in files.own.iter().enumerate() {
+        for (index, path) in files.iter().enumerate() {
             // A link to an earlier file needs no change of its own.
             if fs::canonicalize(path).is_ok_and(|target| done.contains(&target)) {
                 continue;

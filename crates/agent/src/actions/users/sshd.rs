@@ -115,11 +115,6 @@ impl Sshd {
         let (conditional, plain): (Vec<_>, Vec<_>) = lines.partition(|line| line.block.by_connection);
         let pair = |line: &Line| (line.keyword.clone(), line.words.clone());
         settings.by_connection = conditional.into_iter().map(pair).collect();
-        if self.loaded != Loaded::Same {
-            settings
-                .by_connection
-                .push(("authorizedkeysfile".into(), default_files()));
-        }
         let mut configured = plain.iter().filter(|line| line.keyword == "authorizedkeysfile");
         if let Some(files) = settings.values.get_mut(b"authorizedkeysfile".as_bstr()) {
             // `sshd -T` prints no quotes around a name with blanks.
@@ -165,7 +160,7 @@ impl Sshd {
     }
 }
 
-fn default_files() -> Vec<BString> {
+pub(super) fn default_files() -> Vec<BString> {
     vec![USUAL_FILE.into(), ".ssh/authorized_keys2".into()]
 }
 

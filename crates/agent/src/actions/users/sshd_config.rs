@@ -117,7 +117,9 @@ impl Config {
             return;
         };
         self.is_partial |= dir.as_os_str().as_encoded_bytes().find_byteset("*?[").is_some();
-        self.changed = self.changed.max(change_time(dir).unwrap_or_default());
+        if name.as_encoded_bytes().find_byteset("*?[").is_some() {
+            self.changed = self.changed.max(change_time(dir).unwrap_or_default());
+        }
         let mut files: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
         files.retain(|file| wildcard::matches(name.as_encoded_bytes(), file.file_name().as_encoded_bytes()));
         files.sort_by_key(fs::DirEntry::file_name);

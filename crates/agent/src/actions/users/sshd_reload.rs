@@ -57,7 +57,7 @@ pub(super) fn loaded(run: &Run<'_>, config: &Config) -> Loaded {
     }
     let is_unread = |line: &Line| line.changed > started && is_key_source(line);
     let differs = known.starts_with(&daemon) || config.lines.iter().any(is_unread);
-    if known.ends_with(&digest) {
+    if known == current {
         Loaded::Same
     } else if differs && config.changed < run.query.now.timestamp() {
         Loaded::Other

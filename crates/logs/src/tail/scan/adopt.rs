@@ -9,7 +9,7 @@ use crate::tail::file::{Followed, parent_identity, stamp};
 use crate::tail::logs::{TextLog, former_names};
 
 /// How long after its copy a log may be truncated.
-const TRUNCATION_TIME: Duration = Duration::from_secs(5);
+const TRUNCATION_TIME: Duration = Duration::from_secs(30);
 
 impl Scan<'_> {
     /// `since`: see [`crate::tail::file::Progress::since`].
