@@ -108,6 +108,7 @@ fn reset(lab: &Lab) {
 
 /// `DSAU_PREVIEWS` is the number of commands, `DSAU_SEED` selects them.
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn previews_equal_what_then_happens() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let mut seed = number("DSAU_SEED", 1);
@@ -182,6 +183,7 @@ fn commands_reach_other_nodes() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn package_runs_after_its_script_is_restored() {
     LAB.with(|lab| {
         lab.ok("n2", "cmhaltpkg app && mv /etc/cmcluster/script /root/");
@@ -223,6 +225,7 @@ fn commands_do_not_kill_their_shell() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn maintenance_mode_ignores_failures() {
     LAB.with(|lab| {
         refused(lab, "n2", "cmhaltpkg -s web", "not in maintenance mode");
@@ -242,6 +245,7 @@ fn maintenance_mode_ignores_failures() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn modules_start_one_at_a_time() {
     LAB.with(|lab| {
         let file = "package_name parts\nnode_name *\nip_subnet 10.78.0.0\nip_address 10.78.2.7\n\

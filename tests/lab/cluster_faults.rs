@@ -5,6 +5,7 @@ use std::process::Command;
 use support::lab::Lab;
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn clients_finish_from_the_next_owner() {
     // The script makes a lab of its own; this one says whether there can be any.
     if Lab::of(&["n1:member"]).is_none() {

@@ -40,6 +40,7 @@ fn fails(lab: &Lab, answers: &str, why: &str) {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn highly_available_master_is_set_up_or_taken_back() {
     let Some(lab) = cluster() else {
         return;
@@ -108,6 +109,7 @@ fn highly_available_master_is_set_up_or_taken_back() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn demo_of_the_cluster_holds() {
     // The demo makes a lab of its own; this one says whether there can be any.
     if Lab::of(&["n1:member"]).is_none() {

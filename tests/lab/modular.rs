@@ -66,6 +66,7 @@ fn power_cut(lab: &Lab, owner: &str, package: &str, address: &str) {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn guide_leads_to_services_that_survive_a_power_cut() {
     testkit::needs!("nginx", "curl");
     let Some(lab) = Lab::rebooting(&["n1:machine", "n2:machine", "n3:machine"]) else {

@@ -5,6 +5,7 @@ use std::process::Command;
 use support::lab::Lab;
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn hosts_follow_the_model() {
     testkit::needs!("nft", "python3");
     // The script makes a lab of its own; this one says whether there can be any.
