@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ClusterNodes, ControlError, Progress, distribute, halt, running_on};
-use crate::engine::{Engine, EngineError, EngineState, Mode};
+use crate::engine::{Engine, EngineError, EngineState, Mode, attributes};
 use crate::model::PackageConfig;
 use crate::node::Member;
 use crate::node::protocol::{NodeInfo, Request};
@@ -23,11 +23,7 @@ fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineStat
     };
     let modes = engine.flags()?.modes;
     let mut online = state.nodes.iter().filter(|node| node.online);
-    let old = online.find(|node| {
-        state
-            .attribute(&node.name, crate::engine::attributes::FEATURES)
-            .is_none()
-    });
+    let old = online.find(|node| state.attribute(&node.name, attributes::FEATURES).is_none());
     for package in packages {
         if let Some(node) = old {
             return refuse(package, &format!("node {} has an older version of dsau", node.name));
@@ -66,6 +62,7 @@ pub fn detach_node(
             });
         }
     }
+    engine.node_attribute(attributes::REJOINED, node, None)?;
     let mut modes = engine.flags()?.modes;
     for package in &here {
         say(&format!("Detaching package {package}."));
@@ -108,6 +105,24 @@ pub fn reattach(engine: &Engine<'_>, node: &str) -> Result<(), ControlError> {
             nodes.retain(|other| other != node);
             engine.set_mode(&package, (!nodes.is_empty()).then_some(&Mode::Detached(nodes)))?;
         }
+    }
+    Ok(())
+}
+
+/// A node can join after its `cmrunnode` has given up. [`finish_join`] then reattaches its packages.
+pub(super) fn note_join(engine: &Engine<'_>, node: &str) -> Result<(), EngineError> {
+    if engine.flags()?.detached_nodes().into_iter().any(|other| other == node) {
+        engine.node_attribute(attributes::REJOINED, node, Some("1"))?;
+    }
+    Ok(())
+}
+
+/// Does nothing while the cluster is busy, because it may be waiting for the caller.
+pub(super) fn finish_join(engine: &Engine<'_>, state: &EngineState, node: &str) -> Result<(), ControlError> {
+    let is_staying = state.node(node).is_some_and(|node| !node.standby && !node.shutdown);
+    if is_staying && state.attribute(node, attributes::REJOINED).is_some() && engine.settle(Duration::ZERO)? {
+        reattach(engine, node)?;
+        engine.node_attribute(attributes::REJOINED, node, None)?;
     }
     Ok(())
 }

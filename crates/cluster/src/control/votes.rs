@@ -1,6 +1,6 @@
 //! What each running node does every few seconds, as Pacemaker's resource `sg-quorum`.
 
-use super::ControlError;
+use super::{ControlError, detach};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, LocalRunner, attributes};
 use crate::history::Recorder;
@@ -34,8 +34,10 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let connected = follow_quorum_server(paths);
     let here = this_node();
     if state.attribute(&here, attributes::FEATURES).is_none() {
+        detach::note_join(&engine, &here)?;
         engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
     }
+    let reattached = detach::finish_join(&engine, &state, &here);
     let current = super::current::keep_current(paths, &state);
     if let Some(configuration) = Configuration::load(paths) {
         let guarded = guard_units(paths, Some(&configuration), &here, false);
@@ -45,5 +47,8 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         }
         Recorder::new(paths, &configuration, &here).maintain(&state);
     }
-    connected.map_err(ControlError::QuorumDevice).and(current)
+    connected
+        .map_err(ControlError::QuorumDevice)
+        .and(current)
+        .and(reattached)
 }

@@ -9,6 +9,8 @@ pub const HALTED_NODES: &str = "sg-halted";
 /// Set from `cmhaltnode` to `cmrunnode`. Pacemaker does not wait for probes on such a node.
 pub const LEFT: &str = "sg-left";
 
+/// Set from the join of a node until its detached packages are reattached.
+pub const REJOINED: &str = "sg-rejoined";
 /// Why the units of packages can start outside of them on this node.
 pub const UNGUARDED: &str = "sg-unguarded";
 

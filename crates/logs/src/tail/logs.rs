@@ -127,9 +127,10 @@ impl Found {
         {
             places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
         }
-        // A directory without a log is an archive of rotations that were read elsewhere.
+        // Among several directories, one without a log is an archive of rotations that were read elsewhere.
         let live: HashSet<&Path> = self.logs.keys().filter_map(|log| log.parent()).collect();
-        places.retain(|(dir, _)| live.contains(dir.as_path()));
+        let is_single = places.len() == 1;
+        places.retain(|(dir, _)| is_single || live.contains(dir.as_path()));
         for (dir, pattern) in places {
             for path in search
                 .list(&dir)

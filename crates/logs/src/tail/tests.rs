@@ -265,7 +265,7 @@ fn content_is_read_once_wherever_it_turns_up() {
         "mkdir old; mv app.log old; touch app.log | : | stop | : | mv old/app.log old/app.log.2; echo two >>old/app.log.2",
         "cd ..; cp -a logs new; mv logs old; ln -s new logs; echo two >>logs/app.log",
         "cd ..; mv logs r1; mkdir r2; ln -s r2 logs; touch r2/app.log | : | stop | : | cd ..; ln -sfn r1 logs; echo two >>r1/app.log",
-        "stop | echo two >job-2026.log; gzip job-2026.log | : | stop",
+        "stop | echo two >job-2026.log; gzip *.log | : | stop",
         "mv app.log app.log.1; touch app.log | : | stop | echo two >>app.log; mv app.log app-2026.log; touch app.log",
     ] {
         let mut host = started();
