@@ -150,7 +150,7 @@ impl Request {
     pub fn time_limit(&self) -> Duration {
         Duration::from_secs(match self {
             // The first request: a login comes before it, which takes long on busy machines.
-            Request::Probe => 20 + 3 * load(),
+            Request::Probe => 10 + 3 * load(),
             Request::Tool { args, .. } => return tool_time_limit(args) + Duration::from_secs(10),
             // A daemon may wait for others, for its disks, or for the resources of somebody else.
             Request::Start | Request::StopPacemaker | Request::StopCorosync | Request::Forget => 900,
