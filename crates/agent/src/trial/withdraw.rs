@@ -13,7 +13,7 @@ use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::check;
 use crate::event::ChangeKind;
-use crate::services::{self, Change, Spec, Step, Watch};
+use crate::services::{self, Change, Failure, Spec, Step, Watch};
 use crate::undo::{NetChange, Undo, Verdict};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
@@ -162,18 +162,19 @@ fn step_changes(spec: &Spec, steps: &[Step]) -> Vec<(String, ChangeKind)> {
 
 impl Withdrawal {
     /// A reload that fails stays owed.
-    fn activate(&mut self, paths: &Paths, spec: &Spec, change: Option<Change>) -> io::Result<()> {
+    fn activate(&mut self, paths: &Paths, spec: &Spec, change: Option<Change>) -> io::Result<Option<Failure>> {
         let mut done = Vec::new();
         let result = services::activate(spec, paths, (change, false), &mut |_| (), &mut done);
         self.changes.extend(step_changes(spec, &done));
-        let Err(failure) = result else { return Ok(()) };
+        let Err(failure) = result else { return Ok(None) };
         self.failures.push((spec.name.clone(), failure.to_string()));
         let mut watch = Watch::open(&paths.state(), spec.key(), spec.scope(paths));
         watch.lock()?;
-        watch.update(|record| record.owed = record.owed.max(change))
+        watch.update(|record| record.owed = record.owed.max(change))?;
+        Ok(Some(failure))
     }
 
-    fn restore_service(&mut self, paths: &Paths, goal: &Goal, change: Option<Change>) -> io::Result<()> {
+    fn restore_service(&mut self, paths: &Paths, goal: &Goal, change: Option<Change>) -> io::Result<Option<Failure>> {
         let spec = goal.spec(paths);
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
@@ -185,14 +186,14 @@ impl Withdrawal {
                 self.activate(paths, &socket, None)?;
             }
         }
-        self.activate(paths, &spec, change)?;
+        let failure = self.activate(paths, &spec, change)?;
         if goal.service.before.is_some()
             && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
         {
             self.failures
                 .push((spec.name, format!("cannot remove its links {failed}")));
         }
-        Ok(())
+        Ok(failure)
     }
 
     /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
@@ -297,8 +298,22 @@ pub(super) fn revert_marked(
             Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
         }
     }
+    let mut unhealthy = Vec::new();
     for (goal, change) in marked.services() {
-        withdrawal.restore_service(paths, goal, change)?;
+        let failure = withdrawal.restore_service(paths, goal, change)?;
+        unhealthy.push(
+            failure
+                .filter(|failure| matches!(failure, Failure::Health(_)))
+                .zip(Some(goal)),
+        );
+    }
+    // A health check may depend on a service that was restored after it.
+    unhealthy.pop();
+    for (failure, goal) in unhealthy.into_iter().flatten() {
+        let spec = goal.spec(paths);
+        let first = (spec.name.clone(), failure.to_string());
+        withdrawal.failures.retain(|failure| *failure != first);
+        withdrawal.activate(paths, &spec, None)?;
     }
     withdrawal.conclude(generations, marked, stack)?;
     Ok(withdrawal)
