@@ -143,7 +143,11 @@ impl Schedule {
         if let Some(action) = users.filter(|_| (self.actions.users_are_outdated)(run)) {
             let rules = self.ordered(run, action);
             self.done.retain(|(rule, _)| !rules.contains(rule));
-            self.visit(run, action);
+            // The suffixes of an entry define classes.
+            let is_users = |entry: &&SequenceEntry| entry.text.split_str(".").next() == Some(action.name.as_bytes());
+            for entry in self.sequence.clone().iter().filter(is_users) {
+                self.entry(run, entry);
+            }
         }
     }
 
