@@ -29,6 +29,9 @@ struct Options {
     /// Do not ask before the configuration is changed
     #[arg(short)]
     force: bool,
+    /// Confirm that NODE, which does not answer, is powered off; needed only while the cluster is halted
+    #[arg(long, value_name = "NODE")]
+    down: Vec<String>,
     /// Allow packages on nodes that cannot be fenced; two nodes may then write to the same disk
     #[arg(long)]
     unfenced: bool,
@@ -51,6 +54,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         cluster: options.files.cluster()?,
         packages: options.files.packages()?,
         deleted: Vec::new(),
+        down: options.down.clone(),
     };
     let refused = |error| super::refused(&TOOL, error);
     let proposal = Proposal::make(&request, &paths, &super::warner(&TOOL)).map_err(refused)?;

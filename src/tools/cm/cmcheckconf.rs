@@ -74,7 +74,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let request = ChangeRequest {
         cluster: options.files.cluster()?,
         packages: options.files.packages()?,
-        deleted: Vec::new(),
+        ..ChangeRequest::default()
     };
     let applied = request.cluster.is_none() && request.packages.is_empty();
     let proposal =

@@ -28,6 +28,9 @@ struct Options {
     /// Do not ask for confirmation
     #[arg(short)]
     force: bool,
+    /// Confirm that NODE, which does not answer, is powered off; needed only while the cluster is halted
+    #[arg(long, value_name = "NODE", requires = "packages")]
+    down: Vec<String>,
     /// Print progress messages
     #[arg(short)]
     verbose: bool,
@@ -44,6 +47,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let request = ChangeRequest {
         deleted: packages.clone(),
+        down: options.down,
         ..ChangeRequest::default()
     };
     let refused = |error| super::refused(&TOOL, error);

@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::check::{CSYNC, is_csync};
 use super::distribute::{distribute, keep, member_files};
 use super::start::wait_for;
-use super::{ClusterNodes, ControlError, Progress, running_on};
+use super::{ClusterNodes, ControlError, Presence, Progress, presence, running_on};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, Step};
 use crate::files::heartbeat_links;
-use crate::model::{ClusterConfig, PackageConfig};
-use crate::node::Member;
+use crate::model::{ClusterConfig, Node, PackageConfig};
 use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, Request};
+use crate::node::{HaltedNodes, Member};
 use crate::plan;
 use dsau_base::sys::Paths;
 
@@ -85,6 +85,33 @@ impl Change {
         let owners: Vec<String> = changed.flat_map(|package| running_on(&state, &package.name)).collect();
         nodes.require_online(&state, |node| owners.iter().any(|owner| owner == node))?;
         self.refuse(&state)
+    }
+
+    /// Checks that no silent member can be running the cluster, while none of the connected nodes does. It would get a change
+    /// that nothing has checked against its packages, or run them beside a cluster that has removed it. `down`: nodes that the
+    /// administrator has declared off.
+    pub fn check_halted(&self, nodes: &ClusterNodes, down: &[String], paths: &Paths) -> Result<(), ControlError> {
+        let Some((_, before)) = &self.before else {
+            return Ok(());
+        };
+        let (halted, removed) = (HaltedNodes::read(paths), self.removed());
+        let is_doubtful = |node: &&Node| {
+            let is_connected = nodes.members.iter().any(|member| member.name == *node.name);
+            // A removal lets the others start without it, so the memory of a halt is not enough.
+            !is_connected
+                && !down.contains(&node.name)
+                && (!halted.has(&node.name) || removed.contains(&node.name.as_str()))
+        };
+        let silent: Vec<&Node> = before.cluster.nodes.iter().filter(is_doubtful).collect();
+        // Without a DC, Pacemaker knows nothing of the others yet.
+        if silent.is_empty() || nodes.running().is_some_and(|(_, state)| state.dc.is_some()) {
+            return Ok(());
+        }
+        let mut answers = presence(&silent, paths).into_iter();
+        match answers.find(|(_, presence)| *presence != Presence::Down) {
+            Some((node, _)) => Err(ControlError::MayBeRunning(node.to_string())),
+            None => Ok(()),
+        }
     }
 
     /// The packages that the change would halt and start. Empty if the cluster does not run.

@@ -74,6 +74,9 @@ pub enum ControlError {
     /// It has failed, and may still use its disks.
     #[error("cannot remove node {0}: it is not known to be down")]
     NotFenced(String),
+    /// No node that answers runs the cluster, and nothing says that this one is off.
+    #[error("cannot change the configuration: node {0} does not answer and may be running the cluster")]
+    MayBeRunning(String),
     /// What is set for a node ends with its membership.
     #[error("node {0} is not running in the cluster; a package can be disabled on it only after it has joined")]
     NotJoined(String),
@@ -258,6 +261,9 @@ impl ControlError {
             ControlError::Unreachable(node) => Some(format!("check 'ssh {node}', or run the command there")),
             ControlError::NotFenced(node) => Some(format!(
                 "if you are certain that it is powered off: 'stonith_admin --confirm {node}'"
+            )),
+            ControlError::MayBeRunning(node) => Some(format!(
+                "start the cluster first; or, if you are certain that {node} is powered off, use --down {node} with cmapplyconf or cmdeleteconf"
             )),
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),
             ControlError::Deleted { node, .. } => {

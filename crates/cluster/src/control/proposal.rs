@@ -35,6 +35,8 @@ pub struct ChangeRequest {
     pub packages: Vec<PathBuf>,
     /// Packages to delete.
     pub deleted: Vec<String>,
+    /// Silent nodes that the administrator knows to be off.
+    pub down: Vec<String>,
 }
 
 /// The files of a request as they were when the command began: what is applied is what was checked.
@@ -44,6 +46,7 @@ struct Texts {
     /// File and text, by package.
     packages: BTreeMap<String, (String, String)>,
     deleted: Vec<String>,
+    down: Vec<String>,
     /// They were in force until a change failed, so the nodes need not validate them.
     is_undo: bool,
 }
@@ -62,10 +65,9 @@ impl Texts {
             }
         };
         let mut texts = Texts {
-            cluster: None,
-            packages: BTreeMap::new(),
             deleted: request.deleted.clone(),
-            is_undo: false,
+            down: request.down.clone(),
+            ..Texts::default()
         };
         if let Some(path) = &request.cluster {
             let name = path.to_string_lossy().into_owned();
@@ -284,6 +286,7 @@ impl Proposal {
             let before = self.change.before.as_ref().map(|(applied, _)| applied);
             let now = newest(&infos?, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
+                self.change.check_halted(&self.nodes, &self.texts.down, &self.paths)?;
                 apply::apply(&self.nodes, &self.change, say)?;
                 return self.finish(say);
             }
@@ -310,10 +313,9 @@ impl Proposal {
         let previous =
             |(name, _): &(String, _)| Some((name.clone(), (name.clone(), applied.packages.get(name)?.clone())));
         let texts = Texts {
-            cluster: None,
             packages: failed.iter().filter_map(previous).collect(),
-            deleted: Vec::new(),
             is_undo: true,
+            ..Texts::default()
         };
         let Some((package, error)) = failed.into_iter().next() else {
             return Ok(self.absent);

@@ -34,6 +34,11 @@ impl HaltedNodes {
         }
     }
 
+    /// Whether a node was halted, or the cluster has never run.
+    pub fn has(&self, node: &str) -> bool {
+        self.as_of == 0 || self.nodes.contains(node)
+    }
+
     /// Takes a node off the list.
     pub fn remove(&mut self, node: &str) {
         self.nodes.remove(node);
@@ -89,12 +94,7 @@ impl HaltedNodes {
             .iter()
             .filter(|node| !node.online)
             .map(|node| node.name.clone());
-        // Before its first start a cluster has no node that could run anything.
-        Some(
-            absent
-                .filter(|name| latest.as_of == 0 || latest.nodes.contains(name))
-                .collect(),
-        )
+        Some(absent.filter(|name| latest.has(name)).collect())
     }
 }
 
