@@ -132,6 +132,11 @@ pub trait Manager {
         Ok(())
     }
 
+    /// The parts of a group that should run and do not, by the last status.
+    fn stopped_parts(&self) -> std::collections::BTreeSet<String> {
+        [].into()
+    }
+
     /// If some parts of a group run and others do not, leaves the latter out of the status from now on. A step still tries
     /// to start them. Returns whether there are any.
     fn excuse_stopped_parts(&mut self) -> bool {

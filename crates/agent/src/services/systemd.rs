@@ -41,6 +41,8 @@ pub struct Systemd {
     added: BTreeSet<String>,
     /// See [`Spec::has_removals`].
     has_removals: bool,
+    /// See [`Spec::stopped_before`].
+    stopped_before: Option<BTreeSet<String>>,
 }
 
 /// The test of sd_booted(3).
@@ -70,6 +72,7 @@ impl Systemd {
             retired: BTreeSet::new(),
             added: BTreeSet::new(),
             has_removals: spec.has_removals,
+            stopped_before: spec.stopped_before.clone(),
         }
     }
 
@@ -379,12 +382,18 @@ impl Manager for Systemd {
         result.and_then(|()| self.tend_other_parts())
     }
 
-    fn excuse_stopped_parts(&mut self) -> bool {
+    fn stopped_parts(&self) -> BTreeSet<String> {
         let (running, stopped): (Vec<_>, Vec<_>) = self.needed_parts().partition(|part| part.is_active());
-        if running.is_empty() || !self.family.main.is_active() || self.has_lost_part() {
-            return false;
-        }
-        self.excused = stopped.iter().map(|part| part.id().into()).collect();
+        let is_partial = !running.is_empty() && self.family.main.is_active() && !self.has_lost_part();
+        stopped
+            .iter()
+            .filter(|_| is_partial)
+            .map(|part| part.id().into())
+            .collect()
+    }
+
+    fn excuse_stopped_parts(&mut self) -> bool {
+        self.excused = self.stopped_before.clone().unwrap_or_else(|| self.stopped_parts());
         !self.excused.is_empty()
     }
 

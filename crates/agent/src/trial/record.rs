@@ -62,6 +62,9 @@ pub(super) struct Reverted {
     pub remains: Vec<String>,
     /// What has changed for each service.
     pub services: BTreeMap<String, Change>,
+    /// The services of which the revert has removed a watched file.
+    #[serde(default)]
+    pub removals: BTreeSet<String>,
     /// The classes whose files were restored.
     pub classes: BTreeSet<String>,
 }

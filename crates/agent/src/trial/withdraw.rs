@@ -148,6 +148,7 @@ impl Reverted {
                 .chain(remains)
                 .collect(),
             services: BTreeMap::new(),
+            removals: BTreeSet::new(),
             classes,
         }
     }
@@ -174,8 +175,16 @@ impl Withdrawal {
         Ok(Some(failure))
     }
 
-    fn restore_service(&mut self, paths: &Paths, goal: &Goal, change: Option<Change>) -> io::Result<Option<Failure>> {
-        let spec = goal.spec(paths);
+    fn restore_service(
+        &mut self,
+        paths: &Paths,
+        goal: &Goal,
+        (change, has_removals): (Option<Change>, bool),
+    ) -> io::Result<Option<Failure>> {
+        let spec = Spec {
+            has_removals,
+            ..goal.spec(paths)
+        };
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
                 services::manager_of(socket, paths)
@@ -214,12 +223,24 @@ impl Withdrawal {
                 Vec::new()
             });
             let services = changes_for(paths, &marked.goals, &changes);
+            let mut removed: Vec<PathBuf> = changes.iter().map(NetChange::path).collect();
             let files = RevertedFiles::of(paths, changes)?;
+            removed.retain(|path| !path.exists());
+            let has_removals = |goal: &Goal| {
+                let scope = goal.service.spec.scope(paths);
+                removed.iter().any(|path| scope.contains(path))
+            };
+            let removals = marked.goals.iter().filter(|(_, goal)| has_removals(goal));
+            let removals = removals.map(|(key, _)| key.clone()).collect();
             self.changes.extend(files.changes);
             restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);
             let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
-            record.reverted = Some(Reverted { services, ..reverted });
+            record.reverted = Some(Reverted {
+                services,
+                removals,
+                ..reverted
+            });
             // Without room for this, the services are still restored.
             let _ = generations.save_record(generation, record);
         }
@@ -298,22 +319,21 @@ pub(super) fn revert_marked(
             Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
         }
     }
-    let mut unhealthy = Vec::new();
+    let mut results = Vec::new();
     for (goal, change) in marked.services() {
-        let failure = withdrawal.restore_service(paths, goal, change)?;
-        unhealthy.push(
-            failure
-                .filter(|failure| matches!(failure, Failure::Health(_)))
-                .zip(Some(goal)),
-        );
+        let key = goal.service.spec.key();
+        let has_removals = marked.reverted().any(|(_, reverted)| reverted.removals.contains(key));
+        let failure = withdrawal.restore_service(paths, goal, (change, has_removals))?;
+        results.push(failure.map(|failure| (goal, failure, change, has_removals)));
     }
-    // A health check may depend on a service that was restored after it.
-    unhealthy.pop();
-    for (failure, goal) in unhealthy.into_iter().flatten() {
-        let spec = goal.spec(paths);
-        let first = (spec.name.clone(), failure.to_string());
-        withdrawal.failures.retain(|failure| *failure != first);
-        withdrawal.activate(paths, &spec, None)?;
+    // A service may depend on one that was restored after it.
+    results.pop();
+    for (goal, failure, change, has_removals) in results.into_iter().flatten() {
+        if failure.blames_files() && !matches!(failure, Failure::Validate(_)) {
+            let first = (goal.service.spec.name.clone(), failure.to_string());
+            withdrawal.failures.retain(|failure| *failure != first);
+            withdrawal.restore_service(paths, goal, (change.filter(|_| failure.leaves_reload()), has_removals))?;
+        }
     }
     withdrawal.conclude(generations, marked, stack)?;
     Ok(withdrawal)

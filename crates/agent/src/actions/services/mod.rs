@@ -10,7 +10,7 @@ use std::io;
 use bstr::ByteSlice;
 
 use crate::report::RuleSwitches;
-use crate::services::{Spec, Watch, Watches, key_of_name};
+use crate::services::{Failure, Spec, Watch, Watches, key_of_name};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
@@ -105,6 +105,11 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             watch.is_some_and(|watch| watch.journal.is_touched() || watch.postponed.is_some())
         };
         let is_stuck = |other: &Service| other.failed_at == Some(settled);
+        // A service that has not even started is more likely at fault than one whose check fails. Then the policy's order counts.
+        let rank = |other: &Service| {
+            let postponed = watches.get(other.spec.key()).and_then(|watch| watch.postponed.as_ref());
+            (matches!(postponed, Some((_, Failure::Health(_), _))), other.jobs[0].id)
+        };
         let turn = if !is_stuck(&service) {
             if queue.iter().any(has_changes) {
                 Turn::Early
@@ -113,9 +118,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             }
         } else if queue
             .iter()
-            .any(|other| has_changes(other) && (!is_stuck(other) || other.jobs[0].id < service.jobs[0].id))
+            .any(|other| has_changes(other) && (!is_stuck(other) || rank(other) < rank(&service)))
         {
-            // Of those that are stuck, the first in the policy gives up first.
             queue.push_back(service);
             continue;
         } else {

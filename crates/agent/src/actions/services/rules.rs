@@ -81,6 +81,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         health_timeout: seconds("healthtimeout")?.unwrap_or(HEALTH_TIMEOUT),
         settle: seconds("settle")?,
         has_removals: false,
+        stopped_before: None,
         optional: query.flag(job, "optional", false),
     })
 }

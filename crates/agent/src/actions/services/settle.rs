@@ -224,14 +224,17 @@ impl Promise<'_, '_> {
             spec.validate.clear();
         }
         // Another service may have reverted some of the files meanwhile.
-        let earlier = self.watch.postponed.take().filter(|(files, _)| *files == changed);
+        let earlier = self.watch.postponed.take().filter(|(files, ..)| *files == changed);
+        spec.stopped_before = earlier.as_ref().map(|(.., stopped)| stopped.clone());
         let has_loaded = match earlier {
-            Some((_, failure)) if turn == Turn::GiveUp => {
+            Some((_, failure, _)) if turn == Turn::GiveUp => {
                 return self.reject(failure, &changed, (change, owed)).map(Settled::Done);
             }
-            Some((_, failure)) => matches!(failure, Failure::Health(_)) && !self.has_parts(),
+            Some((_, failure, _)) => matches!(failure, Failure::Health(_)) && !self.has_parts(),
             None => false,
         };
+        let may_wait = turn == Turn::Early && !changed.is_empty();
+        let stopped = may_wait.then(|| spec.stopped_before.clone().unwrap_or_else(|| self.stopped_parts()));
         let to_load = change.filter(|_| !has_loaded);
         let failure = match self.activate(&spec, to_load, !changed.is_empty() && !has_loaded) {
             Err(failure) if failure.blames_files() => failure,
@@ -264,16 +267,10 @@ impl Promise<'_, '_> {
                 }));
             }
         };
-        let may_wait = || match failure {
-            Failure::Validate(_) => false,
-            Failure::Health(_) => true,
-            // A second try would take a part that this change has brought down for one that was down before.
-            _ => !self.has_parts(),
-        };
-        if turn == Turn::Early && !changed.is_empty() && may_wait() {
+        if let Some(stopped) = stopped.filter(|_| !matches!(failure, Failure::Validate(_))) {
             // It may have loaded files that another service reverts.
             self.watch.update(|record| record.owed = record.owed.max(change))?;
-            self.watch.postponed = Some((changed, failure));
+            self.watch.postponed = Some((changed, failure, stopped));
             return Ok(Settled::Postponed);
         }
         self.reject(failure, &changed, (change, owed)).map(Settled::Done)
@@ -306,6 +303,11 @@ impl Promise<'_, '_> {
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         Ok(outcome)
+    }
+
+    fn stopped_parts(&self) -> BTreeSet<String> {
+        let mut manager = services::manager_of(self.spec, self.run.query.paths);
+        manager.status().map(|_| manager.stopped_parts()).unwrap_or_default()
     }
 
     /// Only a step tells the parts that judge a change from those that were down before.
