@@ -217,7 +217,7 @@ fn keys_follow_a_later_change_of_their_place() {
     let Some(lab) = host("") else { return };
     prepare(&lab, "anna", "");
     let policy = format!(
-        "control: actionsequence = ( users.early editfiles )\nusers: early:: anna {EXCHANGE}
+        "control: actionsequence = ( users.early users.late editfiles )\nusers: late:: anna {EXCHANGE}
         editfiles: {{ /etc/ssh/accounts.conf AppendIfNoSuchLine \"AuthorizedKeysFile /etc/ssh/keys/%u\" }}\n"
     );
     lab.write("host", "/root/p.cf", policy);

@@ -148,6 +148,7 @@ impl Schedule {
             for entry in self.sequence.clone().iter().filter(is_users) {
                 self.entry(run, entry);
             }
+            run.effects.accounts.is_repeated = false;
         }
     }
 

@@ -96,7 +96,7 @@ struct User<'a, 'r> {
 }
 
 fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
-    let is_repeated = std::mem::take(&mut run.effects.accounts.is_repeated);
+    let is_repeated = run.effects.accounts.is_repeated;
     let mut shared: Option<Shared> = None;
     for rule in promises.rules(run) {
         for job in promises.due_of(run, rule) {

@@ -117,8 +117,11 @@ impl Config {
             return;
         };
         self.is_partial |= dir.as_os_str().as_encoded_bytes().find_byteset("*?[").is_some();
-        if name.as_encoded_bytes().find_byteset("*?[").is_some() {
-            self.changed = self.changed.max(change_time(dir).unwrap_or_default());
+        // Only a directory shows that a file was removed.
+        if name.as_encoded_bytes().find_byteset("*?[").is_some() || !pattern.exists() {
+            self.changed = self
+                .changed
+                .max(dir.ancestors().find_map(change_time).unwrap_or_default());
         }
         let mut files: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
         files.retain(|file| wildcard::matches(name.as_encoded_bytes(), file.file_name().as_encoded_bytes()));
