@@ -1,6 +1,6 @@
 //! Which text logs the settings name, and which names are those of their rotations.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -40,8 +40,8 @@ pub struct Found {
     files: HashSet<(u64, u64)>,
 }
 
-/// The logs of packages and those of the settings.
-pub fn find(paths: &Paths, settings: &[TextLogSetting]) -> Found {
+/// The logs of packages and those of the settings. `directories`: those in which a log has been seen; updated.
+pub fn find(paths: &Paths, settings: &[TextLogSetting], directories: &mut BTreeSet<PathBuf>) -> Found {
     let mut found = Found::default();
     let packages = TextLogSetting {
         path: PACKAGES.into(),
@@ -56,8 +56,11 @@ pub fn find(paths: &Paths, settings: &[TextLogSetting]) -> Found {
         found.add(path.clone(), path.file_stem(), &packages);
     }
     found.add_settings(paths, settings);
+    let live: HashSet<&Path> = found.logs.keys().filter_map(|log| log.parent()).collect();
+    directories.retain(|dir| live.contains(dir.as_path()) || dir.exists());
+    directories.extend(live.into_iter().map(Path::to_path_buf));
     for setting in settings {
-        found.add_packed(paths, setting);
+        found.add_packed(paths, setting, directories);
     }
     found
 }
@@ -114,7 +117,7 @@ impl Found {
     }
 
     /// A log with a date in its name can be created and compressed while clog_tail is stopped.
-    fn add_packed(&mut self, paths: &Paths, setting: &TextLogSetting) {
+    fn add_packed(&mut self, paths: &Paths, setting: &TextLogSetting, directories: &BTreeSet<PathBuf>) {
         // The problems of these directories are reported already.
         let mut search = Found::default();
         let own = search.expand(&setting.path).into_iter().filter(|path| path.is_dir());
@@ -127,10 +130,9 @@ impl Found {
         {
             places.extend(search.expand(parent).into_iter().map(|dir| (dir, name)));
         }
-        // Among several directories, one without a log is an archive of rotations that were read elsewhere.
-        let live: HashSet<&Path> = self.logs.keys().filter_map(|log| log.parent()).collect();
+        // Among several directories, one that never had a log is an archive of rotations that were read elsewhere.
         let is_single = places.len() == 1;
-        places.retain(|(dir, _)| is_single || live.contains(dir.as_path()));
+        places.retain(|(dir, _)| is_single || directories.contains(dir));
         for (dir, pattern) in places {
             for path in search
                 .list(&dir)

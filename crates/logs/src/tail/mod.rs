@@ -37,9 +37,10 @@ pub struct Tailer {
     spool: spool::Writer,
     /// Rotations come before current files.
     files: Vec<Followed>,
-    /// See [`State`] for these three.
+    /// See [`State`] for these four.
     settings: BTreeMap<PathBuf, SystemTime>,
     copies: BTreeSet<(u64, Stamp)>,
+    directories: BTreeSet<PathBuf>,
     upgraded: Option<SystemTime>,
     state_file: StateFile,
     /// The state was damaged, and no scan has completed since.
@@ -78,6 +79,7 @@ impl Tailer {
             files: state.files.into_iter().map(Followed::new).collect(),
             settings: state.settings,
             copies: state.copies,
+            directories: state.directories,
             upgraded: state.upgraded,
             state_file,
             is_state_lost,
@@ -97,7 +99,7 @@ impl Tailer {
         room.map_err(Error::io("write to", &dir))?;
         // File times come from a clock that lags by up to a tick.
         let now = SystemTime::now() - Duration::from_millis(50);
-        let mut found = logs::find(&self.paths, &settings.text_logs);
+        let mut found = logs::find(&self.paths, &settings.text_logs, &mut self.directories);
         let mut problems = std::mem::take(&mut found.problems);
         // The second scan follows up on what the first one found changed.
         if (0..3).any(|_| self.scan(&found, &mut problems)) {
@@ -185,6 +187,7 @@ impl Tailer {
             files: self.files.iter().map(|file| file.progress.clone()).collect(),
             settings: self.settings.clone(),
             copies: self.copies.clone(),
+            directories: self.directories.clone(),
             upgraded: None,
         };
         if state != self.saved {

@@ -28,6 +28,9 @@ pub struct State {
     pub settings: BTreeMap<PathBuf, SystemTime>,
     /// Inode and stamp of files that only repeat what has been read in another one.
     pub copies: BTreeSet<(u64, Stamp)>,
+    /// The directories in which a log has been seen, as long as they exist.
+    #[serde(default)]
+    pub directories: BTreeSet<PathBuf>,
     pub spool: Option<Position>,
     /// When version 0.3.0 saved this state.
     #[serde(skip)]

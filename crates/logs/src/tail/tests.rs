@@ -316,6 +316,18 @@ fn compressed_files_neither_hide_nor_repeat_a_log() {
 }
 
 #[test]
+fn compressed_log_is_read_in_a_directory_that_had_one() {
+    let mut host = Host::new("logs/*/*.log");
+    host.after("mkdir a b; echo one >a/a.log; echo two >b/job-1.log");
+    host.after("rm b/job-1.log");
+    host.wait();
+    host.after("echo three >b/job-2.log; gzip b/job-2.log");
+    host.wait();
+    host.lines.sort();
+    assert_eq!(host.lines, ["one", "three", "two"]);
+}
+
+#[test]
 fn equal_lines_of_a_new_log_are_read() {
     let mut host = started();
     host.after("mv app.log app.log.1; echo one >app.log");
