@@ -15,8 +15,8 @@ use super::SchedError;
 use dsau_base::sys::at::try_lock;
 use dsau_base::sys::procfs::{Stat, processes};
 
-/// Seconds between the starts of two runs.
-const IF_ELAPSED: i64 = 5 * 60;
+/// Seconds between the starts of two runs: five minutes, less a margin, so that a schedule of five minutes loses no run.
+const IF_ELAPSED: i64 = 5 * 60 - 10;
 /// Seconds after which the next run kills a run.
 const EXPIRE_AFTER: i64 = 10 * 60;
 

@@ -33,6 +33,8 @@ pub struct Settings {
     pub alert_command: Option<String>,
     /// The time classes at which the daemon runs the agent.
     pub schedule: Vec<ClassExpr>,
+    /// `ScheduleSplay`, in minutes.
+    pub splay: u16,
     /// The loaded policy files.
     pub files: Vec<PathBuf>,
     /// Invalid settings, one sentence each.
@@ -49,6 +51,7 @@ impl Default for Settings {
             alert_to: None,
             alert_command: None,
             schedule: ClassExpr::parse(SCHEDULE).into_iter().collect(),
+            splay: 0,
             files: Vec::new(),
             faults: Vec::new(),
         }
@@ -115,6 +118,12 @@ impl Settings {
                 .faults
                 .push(format!("EmailMaxLines must be a number or 'inf', not {value:?}")),
         }
+        if let Some(value) = words("ScheduleSplay").last() {
+            match value.parse() {
+                Ok(minutes) => settings.splay = minutes,
+                Err(_) => (settings.faults).push(format!("ScheduleSplay must be a number of minutes, not {value:?}")),
+            }
+        }
         let mut schedule = Vec::new();
         for words in words("schedule") {
             for word in words.split([':', ',', ' ', '\t']).filter(|word| !word.is_empty()) {
@@ -128,6 +137,18 @@ impl Settings {
             settings.schedule = schedule;
         }
         settings
+    }
+
+    /// The time by which this host follows the schedule: it is behind by a fixed part of `ScheduleSplay`.
+    pub fn clock(&self, host: &HostFacts, now: &Zoned) -> Zoned {
+        let address = host
+            .interfaces
+            .iter()
+            .map(|own| own.address)
+            .find(|own| !own.is_loopback());
+        let [a, b, c, d, ..] = dsau_base::digest::blake3(format!("{} {address:?}", host.full).as_bytes());
+        let seconds = u32::from_le_bytes([a, b, c, d]).checked_rem(u32::from(self.splay) * 60);
+        now.saturating_sub(jiff::SignedDuration::from_secs(seconds.unwrap_or(0).into()))
     }
 
     /// Whether a class of the schedule is true now.
@@ -160,6 +181,22 @@ mod tests {
         assert!(settings.due(&host, &at("2026-11-21T10:04:59")));
         assert!(!settings.due(&host, &at("2026-11-21T10:05:00")));
         assert!(!settings.due(&host, &at("2026-11-21T10:59:00")));
+    }
+
+    #[test]
+    fn hosts_are_spread_over_the_splay() {
+        let now = at("2026-11-21T09:05:00");
+        let minute = |settings: &Settings, number| {
+            let host = HostFacts {
+                full: format!("h{number}"),
+                ..HostFacts::default()
+            };
+            settings.clock(&host, &now).minute()
+        };
+        let spread = of(&[("ScheduleSplay", "5")]);
+        let minutes: std::collections::BTreeSet<i8> = (0..100).map(|number| minute(&spread, number)).collect();
+        assert!(minutes.is_superset(&[0, 1, 2, 3, 4].into()) && minutes.iter().all(|minute| *minute <= 5));
+        assert_eq!(minute(&of(&[]), 1), 5);
     }
 
     #[test]

@@ -114,6 +114,7 @@ pub(super) static LISTS: &[&str] = &[
     "methodparameters",
     "methodpeers",
     "schedule",
+    "schedulesplay",
     "spooldirectories",
     "timezone",
     "allowconnectionsfrom",

@@ -44,10 +44,11 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
         }
         let now = Zoned::now();
         // Once per minute, so that none is missed or used twice.
-        let this = now.timestamp().as_second() / 60;
-        if minute != Some(this) {
-            minute = Some(this);
-            if policy.settings(scheduler, &now).due(&scheduler.host, &now) {
+        let minute_by = |settings: &Settings| settings.clock(&scheduler.host, &now).timestamp().as_second() / 60;
+        if minute != Some(minute_by(&policy.settings)) {
+            let settings = policy.settings(scheduler, &now);
+            minute = Some(minute_by(settings));
+            if settings.due(&scheduler.host, &settings.clock(&scheduler.host, &now)) {
                 match start(scheduler, foreground) {
                     Ok(child) => runs.push(child),
                     Err(failed) => error!("cannot start a run: {failed}"),
