@@ -47,6 +47,8 @@ pub struct Config {
     pub compress: bool,
     /// The classes that are defined on this host.
     pub classes: HashSet<BString>,
+    /// `$(fqhost)`, in lower case.
+    pub own_name: String,
     /// Variables added to the environment of the agent.
     pub env: Vec<(OsString, OsString)>,
     /// The words before the command that starts the agent (`--launcher`).
@@ -92,6 +94,7 @@ impl Default for Config {
             exclude_work_files: false,
             compress: true,
             classes: HashSet::new(),
+            own_name: String::new(),
             env: Vec::new(),
             launcher: Vec::new(),
         }
@@ -141,6 +144,7 @@ impl Config {
             exclude_work_files: read.switch("ExcludeWorkFiles", false),
             compress: read.compress(),
             classes: program.context.classes().into_iter().collect(),
+            own_name: read.text("fqhost").unwrap_or_default().to_string().to_ascii_lowercase(),
             env: Vec::new(),
             launcher: Vec::new(),
         };

@@ -20,7 +20,7 @@ use super::admission::ConnectionSlot;
 use super::config::{Config, ConnectionRefusal};
 use super::context::ServerContext;
 use super::files::TreeReader;
-use super::identity::identify;
+use super::identity::{identify, identify_named};
 use super::privsep::{self, ClientChannel, ProxiedClient};
 use super::reject::log_failed_handshake;
 use super::rules::{Peer, grants};
@@ -29,7 +29,7 @@ use super::session::{Refusal, Session, SessionAction};
 use super::timeouts::{LINGER, REJECT};
 use dsau_base::sys::Paths;
 use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
-use dsau_transfer::keys::PublicKey;
+use dsau_transfer::keys::{NamedKey, PublicKey};
 use dsau_transfer::tls::{Deadline, TlsError, refuse};
 use dsau_transfer::wire::{self, Code, Reply, Request};
 
@@ -94,8 +94,19 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         Ok(connected) => connected,
         Err(error) => return log_failed_handshake(address, &error),
     };
-    if !names_first && config.names_needed() {
+    let named = context.named_keys.find(&context.keys, &key);
+    if named.as_ref().is_some_and(|named| !named.addresses.contains(&address)) {
+        // The names of a new address may still be those of another host.
+        peer.names.clear();
+    } else if !names_first && config.names_needed() {
         peer.names = context.names.of(address, context.timeouts.dns);
+    }
+    if let Some(named) = &named {
+        peer.names.retain(|name| *name != named.name);
+        peer.names.insert(0, named.name.clone());
+    } else if peer.names.is_empty() && context.identity.public() == Some(key) && is_own_address(address) {
+        peer.names
+            .extend(Some(config.own_name.clone()).filter(|name| !name.is_empty()));
     }
     let connection = Connection {
         context,
@@ -104,12 +115,18 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
         client: peer.address.to_string(),
         peer,
         key,
+        named,
         key_address: address,
         served: revision::Served::default(),
         session: Session::default(),
         fetched_tree: None,
     };
     connection.run();
+}
+
+/// Only an address of this machine can be bound.
+fn is_own_address(address: IpAddr) -> bool {
+    std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
 /// Applies AllowConnectionsFrom, DenyConnectionsFrom and AllowMultipleConnectionsFrom, in this order as in cfengine 2.
@@ -149,6 +166,7 @@ struct Connection<'a> {
     channel: ClientChannel,
     peer: Peer,
     key: PublicKey,
+    named: Option<NamedKey>,
     /// The address under which the key is trusted.
     key_address: IpAddr,
     served: revision::Served,
@@ -226,7 +244,10 @@ impl Connection<'_> {
         let (mut greeted, mut recognized) = (None, None);
         let action = self.session.handle(config, now, id, request, &mut |user| {
             greeted = Some(user.to_string());
-            let client = identify(config, &context.keys, peer, user, key);
+            let client = match self.named.as_ref().filter(|_| user == "root") {
+                Some(named) => identify_named(config, &context.keys, peer, named, now),
+                None => identify(config, &context.keys, peer, user, key),
+            };
             recognized = Some(client.map_err(|error| Refusal::identity(error.to_string()))?);
             Ok(())
         });

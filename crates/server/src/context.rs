@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use super::chunks::ChunkCache;
 use super::client_names::ClientNames;
 use super::config::Config;
+use super::named_keys::NamedKeys;
 use super::sightings::Sightings;
 use super::timeouts::Timeouts;
 use super::trees::TreeCache;
@@ -17,6 +18,7 @@ use dsau_transfer::tls::Identity;
 pub(super) struct ServerContext {
     pub identity: Identity,
     pub keys: KeyStore,
+    pub named_keys: NamedKeys,
     pub digests: Digests,
     pub trees: TreeCache,
     pub catalog: Catalog,
@@ -32,6 +34,7 @@ impl ServerContext {
         ServerContext {
             identity,
             keys,
+            named_keys: NamedKeys::default(),
             digests: Digests::default(),
             trees: TreeCache::default(),
             catalog: Catalog::new(&Paths::from_env()),

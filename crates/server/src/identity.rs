@@ -1,12 +1,13 @@
 //! Finds the stored key of a client. The key is the identity; the address in the name of its file says where the client
 //! is expected. See cfservd(8).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use super::config::Config;
-use super::rules::{Peer, grants};
-use dsau_transfer::keys::{KeyError, KeyStore, PublicKey};
+use super::config::{Config, ConnectionRefusal};
+use super::rules::{Peer, denies, grants};
+use dsau_base::sys::Paths;
+use dsau_transfer::keys::{KeyError, KeyStore, Location, NamedKey, PublicKey};
 
 /// Keys of one address that TrustKeysFrom may store, one for each user name. A client that invents names must not fill
 /// the disk.
@@ -16,7 +17,7 @@ const MAX_KEYS_PER_ADDRESS: usize = 8;
 pub struct RecognizedClient {
     /// The key file.
     pub file: PathBuf,
-    /// The address in its name.
+    /// The address in its name; unspecified for a key that is stored by name.
     pub address: IpAddr,
     /// For the log: the key is new, or the address has changed.
     pub note: Option<String>,
@@ -27,6 +28,8 @@ pub struct RecognizedClient {
 pub enum IdentityError {
     #[error(transparent)]
     Store(#[from] KeyError),
+    #[error(transparent)]
+    Refused(ConnectionRefusal),
     #[error(
         "its key {fingerprint} is not the one in {file}; a stored key is never replaced, so remove the file if the host has new keys"
     )]
@@ -45,6 +48,36 @@ pub enum IdentityError {
     NotStored(KeyError),
     #[error("its key {fingerprint} is unknown: there is no {file} and that address is not in TrustKeysFrom")]
     Unknown { fingerprint: String, file: String },
+}
+
+/// Accepts root on a host whose key is stored by name, and records where it is.
+pub fn identify_named(
+    config: &Config,
+    store: &KeyStore,
+    peer: &Peer,
+    named: &NamedKey,
+    now: i64,
+) -> Result<RecognizedClient, IdentityError> {
+    // The first check knew only the names of the address.
+    if denies(&config.deny, peer) {
+        return Err(IdentityError::Refused(ConnectionRefusal::Denied));
+    }
+    let note = match Location::update(&Paths::from_env(), named, peer.address, now) {
+        Ok(moved) => moved.map(|moved| {
+            let change = || format!("its address has changed from {}", moved.previous);
+            format!("{}: {}", named.name, moved.suspicion(now).unwrap_or_else(change))
+        }),
+        Err(error) => Some(format!("cannot record the address of {}: {error}", named.name)),
+    };
+    let (file, address) = if named.addresses.contains(&peer.address) {
+        (store.trusted_file("root", peer.address)?, peer.address)
+    } else {
+        (
+            store.named_file(&named.name).unwrap_or_default(),
+            Ipv4Addr::UNSPECIFIED.into(),
+        )
+    };
+    Ok(RecognizedClient { file, address, note })
 }
 
 /// Checks that a client's key belongs to this user at this address.

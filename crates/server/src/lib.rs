@@ -37,6 +37,7 @@ mod descriptors;
 mod exec;
 mod files;
 mod identity;
+mod named_keys;
 mod pending;
 mod privsep;
 mod reject;

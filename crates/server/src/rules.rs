@@ -16,7 +16,7 @@ use dsau_base::hosts::AddrRange;
 pub struct Peer {
     /// Never an IPv4 address mapped into IPv6.
     pub address: IpAddr,
-    /// Names that lead to the address and back, in lower case.
+    /// The name that its key is stored for, and names that lead to the address and back; in lower case.
     pub names: Vec<String>,
 }
 
@@ -56,7 +56,11 @@ impl HostPattern {
     fn matches(&self, peer: &Peer, if_unnamed: bool) -> bool {
         match self {
             HostPattern::Any => true,
-            HostPattern::Range(range) => range.contains(peer.address),
+            // A host that was added by its address keeps that as its name.
+            HostPattern::Range(range) => {
+                let named = peer.names.first().and_then(|name| name.parse().ok());
+                range.contains(peer.address) || named.is_some_and(|address| range.contains(address))
+            }
             HostPattern::Name(_) if peer.names.is_empty() => if_unnamed,
             HostPattern::Name(pattern) => peer
                 .names

@@ -240,7 +240,7 @@ fn trusted(hosts: &[&CfrunHost], all: bool, paths: &Paths) -> Vec<bool> {
     let ask = !all && io::stdin().is_terminal();
     let store = KeyStore::at(paths.ppkeys());
     let one = |host: &&CfrunHost| {
-        if !ask {
+        if !ask || store.named(&host.name).is_some() {
             return all;
         }
         let Ok(addresses) = sync::resolve(&host.name, 0) else {

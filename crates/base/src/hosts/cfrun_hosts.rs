@@ -58,7 +58,7 @@ pub struct CfrunHosts {
     pub output_dir: Option<PathBuf>,
     /// `outputlevel=`
     pub output_level: OutputLevel,
-    /// `hostnamekeys=`: key files are named after hosts, not addresses.
+    /// `hostnamekeys=`: csync_wizard(1) stores the keys of clients by name too.
     pub host_name_keys: bool,
     /// `bindtointerface=`: the local address of connections.
     pub bind_to: Option<IpAddr>,
@@ -91,8 +91,11 @@ impl CfrunHosts {
     }
 }
 
-/// Adds the domain to a name without a dot.
+/// Adds the domain to a name without a dot. `box.` is the host `box`, in no domain: /etc/hosts has no final dots.
 fn qualify(name: &str, domain: Option<&str>) -> String {
+    if let Some(short) = name.strip_suffix('.').filter(|short| !short.contains('.')) {
+        return short.to_string();
+    }
     match domain {
         Some(domain) if !name.contains(['.', ':']) => format!("{name}.{domain}"),
         _ => name.to_string(),
@@ -355,11 +358,19 @@ impl CfrunHostsFile {
 
     /// Removes every line of this host; returns whether there was one.
     pub fn remove(&mut self, name: &str) -> bool {
+        let exact = self.spelling(name);
+        let name = if self.contains(&exact) { &exact } else { name };
         let gone: Vec<bool> = self.lines.iter().map(|line| self.names(line, name)).collect();
         let mut gone = gone.into_iter();
         let before = self.lines.len();
         self.lines.retain(|_| !gone.next().unwrap_or(false));
         self.lines.len() != before
+    }
+
+    /// How a name is written so that the domain of the file is not added to it.
+    pub fn spelling(&self, name: &str) -> String {
+        let is_short = self.domain().is_some() && !name.contains(['.', ':']);
+        format!("{name}{}", if is_short { "." } else { "" })
     }
 
     fn domain(&self) -> Option<&str> {

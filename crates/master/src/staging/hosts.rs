@@ -34,7 +34,7 @@ pub(super) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
 pub(super) struct Identity {
     /// The addresses of its name.
     pub addresses: Vec<IpAddr>,
-    /// The fingerprints of the keys that are trusted for them.
+    /// The fingerprints of the keys that are trusted for the name, or else for the addresses.
     pub keys: BTreeSet<String>,
     /// The other names of the addresses, forward-confirmed. `None` until they are looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,13 +90,18 @@ impl Targets {
             if identities.get(&name).is_some_and(|known| known.aliases.is_some()) && !called.contains(&name) {
                 continue;
             }
-            let addresses = addresses_of(&name);
-            let keys = addresses
-                .iter()
-                .filter_map(|address| store.trusted("root", *address).ok().flatten());
-            let keys = keys.map(|key| key.fingerprint()).collect();
+            let (mut addresses, named) = (addresses_of(&name), store.named(&name));
+            let at = |address: &IpAddr| store.trusted("root", *address).ok().flatten();
+            let keys: BTreeSet<String> = match &named {
+                Some(named) => [named.key.fingerprint()].into(),
+                None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
+            };
             let is_full_name = name.contains('.') && !is_address(&name);
             let known = identities.entry(name.clone()).or_default();
+            if let Some(named) = named.filter(|_| addresses.is_empty()) {
+                known.keys.clone_from(&keys);
+                addresses.extend(named.addresses.into_iter().filter(|_| known.addresses.is_empty()));
+            }
             // A name server that is down does not make a host a stranger.
             if addresses.is_empty() {
                 continue;

@@ -21,7 +21,7 @@ pub fn names_of(address: IpAddr, timeout: Duration) -> Vec<String> {
     let mut names: Vec<String> = found
         .into_iter()
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
-        .filter(|name| !name.is_empty() && name.len() <= 255)
+        .filter(|name| !name.is_empty() && name.len() <= 255 && name.parse::<IpAddr>().is_err())
         .collect();
     names.sort();
     names.dedup();

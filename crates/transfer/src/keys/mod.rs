@@ -7,10 +7,15 @@
 //! |---|---|
 //! | `pair` | Ed25519 keys and their PEM form |
 //! | `store` | the key directory: creating, checking, trusting |
+//! | `named`, `location` | keys that are valid at any address, and where their hosts were last seen |
 
+mod location;
+mod named;
 mod pair;
 mod store;
 
+pub use location::Location;
+pub use named::NamedKey;
 pub use pair::PublicKey;
 pub use store::KeyStore;
 
@@ -38,6 +43,8 @@ pub enum KeyError {
     Owner { file: PathBuf, uid: u32 },
     #[error("'{0}' is not a valid user name for a key file")]
     User(String),
+    #[error("'{0}' is not a valid host name for a key file")]
+    Host(String),
     #[error("{file}: {error}")]
     Io { file: PathBuf, error: io::Error },
     #[error("cannot get random numbers")]

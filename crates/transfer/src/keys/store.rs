@@ -218,7 +218,7 @@ fn files(base: &Path) -> (PathBuf, PathBuf) {
     (with(".priv"), with(".pub"))
 }
 
-fn read(file: &Path) -> Result<(Vec<u8>, fs::Metadata), KeyError> {
+pub(super) fn read(file: &Path) -> Result<(Vec<u8>, fs::Metadata), KeyError> {
     let at = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => KeyError::Missing(file.to_path_buf()),
         _ => KeyError::Io {

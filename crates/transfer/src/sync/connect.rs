@@ -17,7 +17,7 @@ use super::backoff::{backoff, jitter};
 use super::frames::FrameStream;
 use super::{NO_KEYS, Remote};
 use crate::fsx::{Revision, SourceError};
-use crate::keys::{KeyError, KeyStore, PublicKey};
+use crate::keys::{KeyError, KeyStore, Location, NamedKey, PublicKey};
 use crate::tls::{Deadline, Identity, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request, RunningPolicy};
 use dsau_base::sys::Paths;
@@ -160,18 +160,41 @@ pub fn ping(server: &str, options: &Options) -> Result<(), SourceError> {
     }
 }
 
+/// The addresses of a host whose key is stored by name, followed by the one from which it has last connected.
+fn locate(named: &NamedKey, options: &Options) -> Result<Vec<SocketAddr>, SourceError> {
+    let resolved = resolve(&named.name, options.port);
+    let mut found = resolved.as_ref().cloned().unwrap_or_default();
+    let last = Location::read(&options.paths, &named.name).map(|location| location.address);
+    let stored = named.addresses.iter().copied().filter(|_| resolved.is_err());
+    for address in last
+        .into_iter()
+        .chain(stored)
+        .map(|ip| SocketAddr::new(ip, options.port))
+    {
+        if !found.contains(&address) {
+            found.push(address);
+        }
+    }
+    if found.is_empty() { resolved } else { Ok(found) }
+}
+
 fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> {
-    let mut addresses = resolve(server, options.port)?;
+    let store = KeyStore::at(options.paths.ppkeys());
+    let named = store.named(server);
+    let mut addresses = match &named {
+        Some(named) => locate(named, options)?,
+        None => resolve(server, options.port)?,
+    };
     if options.ipv4_only {
         addresses.retain(SocketAddr::is_ipv4);
     }
-    let store = KeyStore::at(options.paths.ppkeys());
     let key = store.load_local().map_err(|fault| match fault {
         KeyError::Missing(_) => SourceError::Authentication(NO_KEYS.to_string()),
         other => SourceError::Authentication(other.to_string()),
     })?;
     let identity = Identity::new(&key).map_err(|e| SourceError::Authentication(e.to_string()))?;
     let mut last = SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
+    let mut stranger = None;
     for address in addresses {
         match tcp(address, options) {
             Ok(tcp) => {
@@ -180,15 +203,22 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
                     address,
                     options: options.clone(),
                     disconnected: Cell::new(false),
-                    identity,
-                    store,
+                    identity: identity.clone(),
+                    store: store.clone(),
+                    named: named.clone(),
                 };
-                return Remote::open(params, tcp);
+                match Remote::open(params, tcp) {
+                    // Another host may have taken over the address.
+                    Err(error @ SourceError::Authentication(_)) if named.is_some() => {
+                        stranger = stranger.or(Some(error))
+                    }
+                    done => return done,
+                }
             }
             Err(error) => last = unreachable(server, address, &error),
         }
     }
-    Err(last)
+    Err(stranger.unwrap_or(last))
 }
 
 /// A connection after the greeting.
@@ -211,6 +241,7 @@ pub(super) struct ConnectParams {
     pub disconnected: Cell<bool>,
     identity: Identity,
     store: KeyStore,
+    named: Option<NamedKey>,
 }
 
 impl ConnectParams {
@@ -222,10 +253,11 @@ impl ConnectParams {
 
     /// Authenticates both sides and greets the server.
     pub fn greet(&self, tcp: TcpStream) -> Result<Session, SourceError> {
-        let known = self
-            .store
-            .trusted("root", self.address.ip())
-            .map_err(|fault| SourceError::Authentication(fault.to_string()))?;
+        let known = match &self.named {
+            Some(named) => Ok(Some(named.key)),
+            None => self.store.trusted("root", self.address.ip()),
+        };
+        let known = known.map_err(|fault| SourceError::Authentication(fault.to_string()))?;
         if known.is_none() && !self.options.trustkey {
             return Err(SourceError::Authentication(format!(
                 "Not authorized to trust the server={}'s public key (trustkey=false)",
@@ -334,9 +366,13 @@ impl ConnectParams {
 
     fn tls(&self, error: TlsError) -> SourceError {
         let (server, address) = (&self.server, self.address.ip());
+        let file = match &self.named {
+            Some(named) if !named.addresses.contains(&address) => format!("host-key@{}.pub", named.name),
+            _ => format!("root-{address}.pub"),
+        };
         match error {
             TlsError::OtherKey { shown, known } => SourceError::Authentication(format!(
-                "The public key of {server}={address} is not the trusted one: it presents {}, root-{address}.pub holds {}",
+                "The public key of {server}={address} is not the trusted one: it presents {}, {file} holds {}",
                 shown.fingerprint(),
                 known.fingerprint()
             )),

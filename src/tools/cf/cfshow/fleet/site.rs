@@ -10,10 +10,12 @@ use dsau_base::hosts::CfrunHosts;
 use dsau_master::fleet::{
     Archive, ExpectedHost, MasterTree, Overview, ReportedRevision, Revisions, Sources, StoredReport, same_name,
 };
+use dsau_master::fleet::{HostState, HostView};
 use dsau_master::staging::Targets;
 use dsau_master::{Master, attempts};
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::fsx::Revision;
+use dsau_transfer::keys::Location;
 use dsau_transfer::state::{Hosts, Store};
 use dsau_transfer::sync;
 
@@ -65,11 +67,12 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         now: now.as_millisecond(),
         reports,
     };
-    let hosts = sources.overview();
+    let mut hosts = sources.overview();
+    let copied = copied_keys(master, &mut hosts, now.as_second());
     let inherited = hosts
         .iter()
         .filter(|host| host.seen > 0 && last_foreign.is_some_and(|at| host.seen <= at));
-    let notes = match inherited.count() {
+    let mut notes = match inherited.count() {
         0 => Vec::new(),
         count => vec![format!(
             "{count} of {} hosts have not reported since the master moved here from {former_owners}; \
@@ -77,6 +80,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
             hosts.len()
         )],
     };
+    notes.extend(copied);
     let pushes = master.push_log().and_then(|log| log.pushes());
     let pushes = pushes.map_err(cannot_read(records))?;
     Ok(Overview {
@@ -87,6 +91,20 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         notes,
         rollout: targets.as_ref().and_then(Targets::unfinished_rollout),
     })
+}
+
+/// A host whose key keeps changing between two addresses is failing. Returns a note for each that has gone back only once.
+fn copied_keys(master: &Master, hosts: &mut [HostView], now: i64) -> Vec<String> {
+    let mut notes = Vec::new();
+    for host in hosts {
+        let location = Location::read(master.paths(), &host.name);
+        match location.and_then(|location| Some((location.alternations(now), location.suspicion(now)?))) {
+            Some((1, why)) => notes.push(format!("{}: {why}", host.name)),
+            Some((_, why)) => (host.state, host.why) = (HostState::Failing, why),
+            None => {}
+        }
+    }
+    notes
 }
 
 /// The names in `cfrun.hosts`, and its last change in milliseconds since the epoch.

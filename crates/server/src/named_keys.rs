@@ -1,0 +1,41 @@
+//! Finds the host that a key is stored for by name. A connection costs one stat(2) and the files of its own host.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use dsau_transfer::keys::{KeyStore, NamedKey, PublicKey};
+
+/// A directory that has changed this recently may change again within the same tick of the file system's clock.
+const SETTLE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct NamedKeys(Mutex<Index>);
+
+#[derive(Default)]
+struct Index {
+    /// The time of the directory when it was read; `None`: read it again.
+    changed: Option<SystemTime>,
+    names: HashMap<PublicKey, Vec<String>>,
+}
+
+impl NamedKeys {
+    /// A key that is valid for several names identifies none of them.
+    pub fn find(&self, store: &KeyStore, key: &PublicKey) -> Option<NamedKey> {
+        let changed = store.dir().metadata().and_then(|meta| meta.modified()).ok()?;
+        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if index.changed != Some(changed) {
+            let age = changed.elapsed().unwrap_or_else(|ahead| ahead.duration());
+            index.changed = Some(changed).filter(|_| age > SETTLE);
+            index.names.clear();
+            for named in store.all_named() {
+                index.names.entry(named.key).or_default().push(named.name);
+            }
+        }
+        let names = index.names.get(key)?.clone();
+        drop(index);
+        let valid = names.iter().filter_map(|name| store.named(name));
+        let mut valid = valid.filter(|named| named.key == *key);
+        valid.next().filter(|_| valid.next().is_none())
+    }
+}

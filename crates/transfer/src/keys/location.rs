@@ -1,0 +1,117 @@
+//! The address from which a host with a [`NamedKey`] has last connected: `state/addresses/NAME`. There is no file until it moves.
+
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use super::NamedKey;
+use super::named::file_name;
+use dsau_base::sys::{self, Paths};
+
+/// Seconds within which a return to the previous address suggests two machines: two runs of the slowest usual schedule.
+const WINDOW: i64 = 2 * 3600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Location {
+    pub address: IpAddr,
+    /// The address before; the same if that is not known.
+    pub previous: IpAddr,
+    /// The time of the change, in seconds since the epoch.
+    since: i64,
+    /// Consecutive changes back to the previous address.
+    returns: u32,
+}
+
+fn path(paths: &Paths, host: &str) -> Option<PathBuf> {
+    Some(paths.state().join("addresses").join(file_name(host)?))
+}
+
+impl Location {
+    pub fn read(paths: &Paths, host: &str) -> Option<Location> {
+        let text = fs::read_to_string(path(paths, host)?).ok()?;
+        let mut words = text.split_whitespace();
+        Some(Location {
+            address: words.next()?.parse().ok()?,
+            previous: words.next()?.parse().ok()?,
+            since: words.next()?.parse().ok()?,
+            returns: words.next()?.parse().ok()?,
+        })
+    }
+
+    /// Records a connection. Returns the new location if the address has changed.
+    pub fn update(paths: &Paths, host: &NamedKey, address: IpAddr, now: i64) -> io::Result<Option<Location>> {
+        let old = Location::read(paths, &host.name);
+        let (Some(new), Some(file)) = (
+            Location::after(old, &host.addresses, address, now),
+            path(paths, &host.name),
+        ) else {
+            return Ok(None);
+        };
+        file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let text = format!("{} {} {} {}\n", new.address, new.previous, new.since, new.returns);
+        sys::replace(&file, text.as_bytes(), 0o600).map(|()| Some(new))
+    }
+
+    fn after(old: Option<Location>, own: &[IpAddr], address: IpAddr, now: i64) -> Option<Location> {
+        let previous = old.map(|old| old.address).or(own.first().copied());
+        let is_own = |address: IpAddr| own.contains(&address);
+        if previous.is_some_and(|previous| previous == address || is_own(previous) && is_own(address)) {
+            return None;
+        }
+        // A host with IPv4 and IPv6 may use either at any time.
+        let is_back = |old: &Location| {
+            old.previous == address && old.address.is_ipv4() == address.is_ipv4() && now - old.since < WINDOW
+        };
+        Some(Location {
+            address,
+            previous: previous.unwrap_or(address),
+            since: now,
+            returns: old.filter(is_back).map_or(0, |old| old.returns.saturating_add(1)),
+        })
+    }
+
+    /// How often the key has recently gone back and forth between two addresses. A host that moves does so once at most.
+    pub fn alternations(&self, now: i64) -> u32 {
+        if (now - self.since).abs() < WINDOW {
+            self.returns
+        } else {
+            0
+        }
+    }
+
+    /// One clause, if there are [alternations](Location::alternations).
+    pub fn suspicion(&self, now: i64) -> Option<String> {
+        let (one, other) = (self.address.min(self.previous), self.address.max(self.previous));
+        let text = format!("its key is in use at both {one} and {other}, and may have been copied");
+        (self.alternations(now) > 0).then_some(text)
+    }
+
+    pub fn forget(paths: &Paths, host: &str) {
+        // A record that stays is only a further address to try, with the pinned key.
+        let _ = path(paths, host).map(fs::remove_file);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The host was added with the addresses 1 and 2. Connections are the last byte of an address, and a time.
+    fn alternations(connections: &[(u8, i64)], now: i64) -> u32 {
+        let address = |last| IpAddr::from([10, 0, 0, last]);
+        let step = |old, &(last, at)| Location::after(old, &[address(1), address(2)], address(last), at).or(old);
+        let location = connections.iter().fold(None, step);
+        location.map_or(0, |location| location.alternations(now))
+    }
+
+    #[test]
+    fn only_going_back_and_forth_is_suspicious() {
+        assert_eq!(alternations(&[(1, 0), (2, 1), (1, 2), (2, 3)], 4), 0);
+        assert_eq!(alternations(&[(3, 0), (3, 1), (4, 2), (5, 3)], 4), 0);
+        assert_eq!(alternations(&[(3, 0), (1, WINDOW)], WINDOW), 0);
+        assert_eq!(alternations(&[(3, 0), (1, 1)], 2), 1);
+        assert_eq!(alternations(&[(3, 0), (1, 1), (1, 2), (3, 3)], 4), 2);
+        assert_eq!(alternations(&[(3, 0), (1, 1), (3, 2)], WINDOW + 2), 0);
+    }
+}
