@@ -162,7 +162,10 @@ fn the_lines_of_the_manual_stand_in_the_templates() {
                 | cut -d . -f 2-${dblquote}) )";
     for name in ["update.conf.template", "cf.main.template"] {
         let text = text(name);
-        assert!(text.lines().any(|line| line.trim() == rule), "{name}");
+        assert!(
+            text.lines().any(|line| line.trim_start_matches([' ', '#']) == rule),
+            "{name}"
+        );
         assert!(text.contains("= ( \"<%POLICYHOST_NAME%>\" )"), "{name}");
     }
     assert!(

@@ -18,6 +18,7 @@ mod daily;
 mod documents;
 mod examples;
 mod fanout;
+mod install;
 mod logs;
 mod manual;
 mod master_daily;

@@ -14,7 +14,7 @@ use dsau::diag::Exit;
 use dsau::ssh::{Cause, SshFailure};
 use dsau::sys::Paths;
 use dsau::wizard::{
-    Answers, Dialog, DialogError, NameService, Question, RemoteError, ReplayDialog, ScriptCall, ScriptOutput,
+    Answers, Dialog, DialogError, NameService, Options, Question, RemoteError, ReplayDialog, ScriptCall, ScriptOutput,
     ScriptRunner, TextDialog, Wizard, WizardError, run_with_input,
 };
 use nix::sys::signal::{Signal, kill};
@@ -215,6 +215,7 @@ impl Site {
             remote: self,
             host: self,
             dialog: &mut dialog,
+            options: Options::default(),
         };
         let exit = wizard.menu().unwrap();
         (exit, self.clean(screen))
@@ -242,6 +243,7 @@ impl Site {
             remote: self,
             host: self,
             dialog: &mut dialog,
+            options: Options::default(),
         };
         let exit = act(&mut wizard);
         (exit, self.clean(screen))

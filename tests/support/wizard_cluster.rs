@@ -1,6 +1,7 @@
 //! The hosts m, n2 and n3 of a [`Site`] as a cluster. Its state is in files, and shell scripts stand in for the cm commands, so that a
 //! wizard that is killed leaves what a real one leaves.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::symlink;
@@ -10,7 +11,7 @@ use std::process::Command;
 use dsau::cluster::applied::Applied;
 use dsau::cluster::engine::{EngineError, EngineNode, EngineState, Resource};
 use dsau::sys::Paths;
-use dsau::wizard::{ClusterHost, RemoteError, ScriptCall, ScriptOutput, WizardError};
+use dsau::wizard::{ClusterHost, PushFailure, RemoteError, ScriptCall, ScriptOutput, WizardError};
 use ipnetwork::IpNetwork;
 
 use crate::wizard::{PID, Site};
@@ -182,6 +183,11 @@ impl Site {
 }
 
 impl ClusterHost for Site {
+    /// No cfservd listens here; tests/lab/install.rs has real pushes.
+    fn try_push(&self, _: &Paths, _: &[String]) -> BTreeMap<String, PushFailure> {
+        BTreeMap::new()
+    }
+
     fn state(&self) -> Result<EngineState, EngineError> {
         if !self.cluster_dir().exists() {
             return Err(EngineError::NotRunning);

@@ -6,7 +6,6 @@ use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
 
 use super::answers::{Action, Answers};
-use super::client;
 use super::current_config::{CurrentConfig, followed_master};
 use super::error::WizardError;
 use super::fleet::Fleet;
@@ -74,7 +73,7 @@ impl Wizard<'_> {
         let (site, master) = self.managed()?;
         let (members, lost) = self.members(names, &master, &site.clients)?;
         let mut fleet = Fleet::new(self.remote, members);
-        fleet.all(|member| client::probe(&member.host.name));
+        self.probe_clients(&mut fleet)?;
         let mut run = Run {
             journal: Journal::default(),
             master,
@@ -91,7 +90,7 @@ impl Wizard<'_> {
             let asked = Answers {
                 action: Action::Add,
                 policy_host: Some(run.master.name.clone()),
-                clients: names.to_vec(),
+                clients: self.without_refused(names, &lost),
                 package: None,
             };
             let is_running = run.site.running.is_some();
@@ -100,14 +99,15 @@ impl Wizard<'_> {
             self.set_up_run(&mut run)?;
             hold.release();
         }
-        let fleet = run.clients;
+        let fleet = &run.clients;
         for line in fleet.report() {
             self.dialog.say(&line)?;
         }
         for name in fleet.succeeded_names() {
             self.dialog.say(&text::added(&name))?;
         }
-        self.record_failed(&run.master, &fleet, &lost)?;
+        self.record_failed(&run.master, fleet, &lost)?;
+        self.report_first_runs(&run)?;
         Ok(worst_exit(
             fleet.exit(),
             if lost.is_empty() { Exit::Done } else { Exit::Failed },
@@ -127,10 +127,10 @@ impl Wizard<'_> {
         self.store_answers(answers, &self.paths.wizard_answers())
     }
 
-    /// Writes an answer file, with the ssh port of each client that has one.
+    /// Writes an answer file, with the login of each client.
     pub(super) fn store_answers(&self, mut answers: Answers, file: &Path) -> Result<(), WizardError> {
         for client in &mut answers.clients {
-            *client = self.with_ssh_port(client);
+            *client = self.with_login(client);
         }
         let failed = WizardError::io(format!("cannot write {}", file.display()));
         answers.store(file).map_err(failed)

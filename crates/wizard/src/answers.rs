@@ -10,8 +10,8 @@ use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
 use dsau_base::text;
 
 use super::cluster::PackageSettings;
+use super::logins;
 use super::names::is_name;
-use super::ssh_ports;
 
 /// Clients in one file.
 const MAX_CLIENTS: usize = 100_000;
@@ -53,7 +53,7 @@ pub struct Answers {
     pub action: Action,
     /// The fully qualified name of the master; `None`: the name of this system.
     pub policy_host: Option<String>,
-    /// `HOST` or `HOST:PORT` with the port of its sshd, in the order of the file.
+    /// `[USER@]HOST[:PORT]` with the port of its sshd, in the order of the file.
     pub clients: Vec<String>,
     /// The master runs as this package of the cluster.
     pub package: Option<PackageSettings>,
@@ -91,16 +91,15 @@ impl Answers {
                 .value
                 .to_str()
                 .map_err(|_| bad(format!("the value of {} is not UTF-8", setting.key)))?;
+            let invalid = |value: &str| {
+                bad(format!(
+                    "'{}' is not a valid host name",
+                    text::visible(value.as_bytes())
+                ))
+            };
             let name = |value: &str| {
                 let plain = value.trim_end_matches('.');
-                if is_name(plain) {
-                    Ok(plain.to_string())
-                } else {
-                    Err(bad(format!(
-                        "'{}' is not a valid host name",
-                        text::visible(value.as_bytes())
-                    )))
-                }
+                is_name(plain).then(|| plain.to_string()).ok_or_else(|| invalid(value))
             };
             match setting.key {
                 "ACTION" if action.is_some() => return Err(bad("ACTION is set more than once".to_string())),
@@ -133,13 +132,9 @@ impl Answers {
                 "CLIENT" if value.is_empty() => return Err(bad("CLIENT is empty".to_string())),
                 "CLIENT" => {
                     for word in text::words(value) {
-                        let (host, port) = ssh_ports::split(word);
-                        let name = name(host)?;
-                        if known.insert(text::normalized_host_name(&name).into_owned()) {
-                            answers.clients.push(match port {
-                                Some(port) => format!("{name}:{port}"),
-                                None => name,
-                            });
+                        let host = logins::parse(word).ok_or_else(|| invalid(word))?;
+                        if known.insert(text::normalized_host_name(&host.name).into_owned()) {
+                            answers.clients.push(host.to_string());
                         }
                     }
                     if answers.clients.len() > MAX_CLIENTS {
@@ -184,7 +179,8 @@ impl Answers {
             let yes = if self.clients.is_empty() { "n" } else { "y" };
             text.push_str(&format!("MANAGE_CLIENTS={yes}\n"));
         }
-        for client in &self.clients {
+        // The file must stay readable.
+        for client in self.clients.iter().filter(|client| logins::parse(client).is_some()) {
             text.push_str(&format!("CLIENT={client}\n"));
         }
         text

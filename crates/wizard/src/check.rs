@@ -1,9 +1,8 @@
-//! `--check`: one line about each client: ssh, keys, policy, cfservd, clock, the last run of cfagent, and the changes that a
+//! `--check`: one line about each client: ssh, keys, policy, cfservd, connections, clock, the last run of cfagent, and the changes that a
 //! run would make now. Changes nothing.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use bstr::ByteSlice;
@@ -12,15 +11,15 @@ use serde_json::Value;
 
 use dsau_base::diag::Exit;
 use dsau_base::digest::{hex, sha256};
-use dsau_transfer::keys::KeyStore;
+use dsau_transfer::keys::{KeyStore, Location};
 
 use super::client::{self, ClientError};
 use super::cluster::ThisNode;
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files;
+use super::first_run::FirstRun;
 use super::fleet::Fleet;
-use super::local::USER;
 use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::remote::ScriptOutput;
@@ -54,6 +53,10 @@ pub(super) struct ClientHealth {
     pub cfservd: Option<bool>,
     /// cfservd starts at boot.
     pub boot: Option<bool>,
+    /// It can fetch from the master.
+    pub fetch: Option<bool>,
+    /// A push can start its agent.
+    pub push: Option<bool>,
     /// Seconds by which its clock is ahead of the master's.
     pub clock: Option<i64>,
     /// Seconds since the last run of cfagent began.
@@ -64,6 +67,12 @@ pub(super) struct ClientHealth {
     pub drift: Option<u64>,
     /// Problems, one clause each.
     pub trouble: Vec<String>,
+    /// Why it cannot fetch.
+    #[serde(skip)]
+    cannot_fetch: Option<String>,
+    /// The digest of its public key.
+    #[serde(skip)]
+    key: Option<String>,
 }
 
 /// The state of the master, to compare with.
@@ -79,7 +88,8 @@ impl Wizard<'_> {
     /// Checks all clients. `json`: prints one object per line.
     pub fn check(&mut self, json: bool) -> Result<Exit, WizardError> {
         let (site, master) = self.managed()?;
-        self.load_ssh_ports();
+        self.load_logins();
+        self.follow_moves(&site.clients);
         let is_package = self.package_of(&master).is_some();
         let (own, others) = self.hosts_to_check(&site, &master)?;
         let store = KeyStore::at(self.paths.ppkeys());
@@ -104,7 +114,7 @@ impl Wizard<'_> {
         // In a cluster the package has a cfservd of its own.
         let is_down = site.running.is_none() && !is_package;
         let is_staged = staging::staged_master(self.paths).is_some();
-        let mut exit = Exit::Done;
+        let mut all = Vec::new();
         let names = others.iter().chain(is_package.then_some(&own));
         let width = names.map(String::len).max().unwrap_or(0);
         for (output, member) in &results {
@@ -116,10 +126,11 @@ impl Wizard<'_> {
                     } else {
                         self.names.addresses(name)
                     };
+                    let known = store.key_of(name, &addresses).map(|key| digest(key.pem().as_bytes()));
                     if is_staged {
                         here.policy = self.policy_digests(Some(name))?;
                     }
-                    evaluate(name, output, &here, self.known(&store, &addresses).as_deref())
+                    evaluate(name, output, &here, known.as_deref())
                 }
                 (fault, _) => unreachable_client(name, fault.as_ref()),
             };
@@ -133,6 +144,11 @@ impl Wizard<'_> {
                     .trouble
                     .insert(0, "cfservd is not running on the master".to_string());
             }
+            all.push((health, member));
+        }
+        self.check_connections(all.iter_mut().map(|(health, _)| health).collect(), &here, is_down);
+        let mut exit = Exit::Done;
+        for (health, member) in all {
             let status = match (&health.ok, &member.fault) {
                 (true, _) => Exit::Done,
                 (false, Some(ClientError::Unreachable(_))) => Exit::Unreachable,
@@ -149,6 +165,40 @@ impl Wizard<'_> {
             })?;
         }
         Ok(exit)
+    }
+
+    /// Adds problems of connections and copied keys. A connection that fails for a reason that is listed already is not mentioned.
+    fn check_connections(&self, all: Vec<&mut ClientHealth>, here: &MasterState, is_down: bool) {
+        let is_ready = |health: &ClientHealth| health.keys == Some(true) && health.cfservd == Some(true);
+        let ready: Vec<String> = all
+            .iter()
+            .filter(|one| is_ready(one))
+            .map(|one| one.client.clone())
+            .collect();
+        let mut pushes = self.push_problems(&ready);
+        let mut owners: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        // Members of the master's cluster share its key.
+        for health in all.iter().filter(|health| health.key != here.key) {
+            if let Some(key) = &health.key {
+                owners.entry(key.clone()).or_default().push(health.client.clone());
+            }
+        }
+        let now = jiff::Timestamp::now().as_second();
+        for health in all {
+            let push = pushes.remove(&health.client);
+            health.push = is_ready(health).then_some(push.is_none());
+            let fetch = health
+                .cannot_fetch
+                .as_ref()
+                .filter(|_| !is_down && health.keys == Some(true));
+            let mut twins = health.key.iter().filter_map(|key| owners.get(key)).flatten();
+            let twin = twins.find(|name| **name != health.client);
+            let copied = twin.map(|twin| format!("it has the same key as {twin}"));
+            let copied = copied.or_else(|| Location::read(self.paths, &health.client)?.suspicion(now));
+            let fetch = fetch.map(|why| self.fetch_problem(why));
+            health.trouble.extend([copied, fetch, push].into_iter().flatten());
+            health.ok = health.trouble.is_empty();
+        }
     }
 
     /// The name of this system, and those of the other members and the clients, each once.
@@ -190,14 +240,6 @@ impl Wizard<'_> {
             policy.insert(name.to_string(), (digest(&bytes), age));
         }
         Ok(policy)
-    }
-
-    /// The digest of the key that is trusted at one of the addresses.
-    fn known(&self, store: &KeyStore, addresses: &[IpAddr]) -> Option<String> {
-        let key = addresses
-            .iter()
-            .find_map(|address| store.trusted(USER, *address).ok().flatten())?;
-        Some(digest(key.pem().as_bytes()))
     }
 }
 
@@ -245,6 +287,9 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
                 is_broken = run["status"].as_u64() == Some(OUTDATED);
                 health.last_run = run["began"].as_str().and_then(|began| seconds_since(began, here.now));
             }
+            "update" if health.cannot_fetch.is_none() => {
+                health.cannot_fetch = FirstRun::parse(rest.as_bytes()).cannot_fetch
+            }
             "drift" => health.drift = rest.parse().ok(),
             _ => {}
         }
@@ -253,6 +298,8 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
     let own = key.is_some() && key.as_deref() == known;
     let master = here.key.as_ref().is_some_and(|key| trusts.contains(key));
     health.keys = Some(own && master);
+    health.key = key;
+    health.fetch = health.drift.map(|_| health.cannot_fetch.is_none());
     if !own {
         trouble.push("its key does not match the stored one".to_string());
     }

@@ -2,6 +2,7 @@
 //! and a parser for its output.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bstr::ByteSlice;
 
@@ -10,6 +11,8 @@ use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
 use dsau_fanout::ssh::{Cause, SshFailure};
 use dsau_transfer::keys::PublicKey;
 
+use super::first_run::FirstRun;
+use super::install::{Installed, System};
 use super::names::ResolvedHost;
 use super::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 use super::scripts;
@@ -28,6 +31,12 @@ pub enum ClientError {
     /// dsau is not installed.
     #[error("dsau is not installed there (no /opt/dsau/sbin/cfkey)")]
     NotInstalled,
+    /// What `--install` was given does not fit.
+    #[error("nothing was installed: {0}")]
+    NeedsPackage(String),
+    /// Its key is that of this other client.
+    #[error("it has the same key as {0}")]
+    CopiedKey(String),
     /// ssh logs in as another user.
     #[error("ssh does not log in to it as root")]
     NotRoot,
@@ -77,7 +86,12 @@ impl ClientError {
                 cause => Some(cause.hint()?.replace("HOST", name)),
             },
             ClientError::NotRoot => Some(csshsetup(name)),
-            ClientError::NotInstalled => Some("Install dsau there first.".to_string()),
+            ClientError::NotInstalled => Some("Install dsau there first, or use --install.".to_string()),
+            ClientError::NeedsPackage(_) => Some("Name a package for it with --package.".to_string()),
+            ClientError::CopiedKey(other) => Some(format!(
+                "If it is a copy of that system, remove /var/opt/dsau/cfengine/ppkeys/localhost.* on it. If it is the same system \
+                 under a new name, run 'csync_wizard --remove {other}' first."
+            )),
             ClientError::OtherAddress { .. } => Some("Correct the line in its /etc/hosts.".to_string()),
             _ => None,
         }
@@ -85,7 +99,10 @@ impl ClientError {
 }
 
 fn csshsetup(name: &str) -> String {
-    format!("Set up ssh for root with 'csshsetup {name}' first.")
+    if name.contains('@') {
+        return format!("Set up ssh with 'csshsetup {name}' first.");
+    }
+    format!("Set up ssh for root with 'csshsetup {name}' first.\nA user with sudo will also do: USER@{name}")
 }
 
 impl From<RemoteError> for ClientError {
@@ -125,7 +142,7 @@ fn call(host: &str, script: &'static str, args: Vec<String>, stdin: &[u8]) -> Sc
         host: host.to_string(),
         script,
         args,
-        stdin: stdin.to_vec(),
+        stdin: stdin.into(),
     }
 }
 
@@ -147,7 +164,7 @@ fn simple_step<R>(
 fn failed(step: &'static str, output: &ScriptOutput) -> ClientError {
     ClientError::Step {
         step,
-        why: output.last_line(),
+        why: dsau_base::log::clean(&output.last_line()),
     }
 }
 
@@ -162,6 +179,63 @@ pub fn probe(host: &str) -> ClientStep<()> {
             _ => Err(failed("checking the system", &output)),
         }),
     }
+}
+
+/// What an installation depends on.
+pub(super) fn inspect(host: &str) -> ClientStep<System> {
+    ClientStep {
+        call: call(host, scripts::INSPECT, Vec::new(), b""),
+        read: Box::new(|output| match output.status {
+            0 => Ok(System::parse(&output.stdout.to_str_lossy())),
+            scripts::NOT_ROOT => Err(ClientError::NotRoot),
+            _ => Err(failed("checking the system", &output)),
+        }),
+    }
+}
+
+const INSTALLING: &str = "installing dsau";
+
+/// `programs`: dsau, which has `first` bytes, and then cfservd.
+pub(super) fn install_programs(host: &str, programs: &Arc<[u8]>, first: usize) -> ClientStep<()> {
+    let sizes = [first, programs.len() - first].map(|size| size.to_string());
+    let mut call = call(host, scripts::INSTALL_PROGRAMS, sizes.to_vec(), b"");
+    call.stdin = Arc::clone(programs);
+    simple_step(INSTALLING, call, |_| Ok(()))
+}
+
+/// `version`: the installed one, or empty.
+pub(super) fn install_package(host: &str, format: &str, package: &Arc<[u8]>, version: &str) -> ClientStep<Installed> {
+    let args = vec![format.to_string(), package.len().to_string(), version.to_string()];
+    let mut call = call(host, scripts::INSTALL_PACKAGE, args, b"");
+    call.stdin = Arc::clone(package);
+    ClientStep {
+        call,
+        read: Box::new(|output| match output.status {
+            0 => Ok(Installed::Done),
+            scripts::OTHER_ARCHITECTURE => Ok(Installed::OtherArchitecture(last_output(&output))),
+            scripts::UP_TO_DATE => Ok(Installed::Current),
+            _ => Err(failed(INSTALLING, &output)),
+        }),
+    }
+}
+
+fn last_output(output: &ScriptOutput) -> String {
+    dsau_base::log::clean(output.stdout.to_str_lossy().lines().last().unwrap_or_default())
+}
+
+/// The command that opens a port; empty without a firewall.
+pub(super) fn firewall(host: &str, port: u16) -> ClientStep<String> {
+    let call = call(host, scripts::FIREWALL, vec![port.to_string()], b"");
+    simple_step("checking the firewall", call, |output| Ok(last_output(&output)))
+}
+
+/// Stops cfexecd, now and at boot.
+pub(super) fn stop_schedule(host: &str) -> ClientStep<()> {
+    simple_step(
+        "stopping cfexecd",
+        call(host, scripts::STOP_SCHEDULE, Vec::new(), b""),
+        |_| Ok(()),
+    )
 }
 
 /// Adds the master to /etc/hosts, saves the state for a rollback, creates keys if there are none, and trusts the key of the
@@ -222,7 +296,7 @@ fn archive_call(host: &str, script: &'static str, archive: Vec<u8>) -> ScriptCal
         host: host.to_string(),
         script,
         args: vec![archive.len().to_string()],
-        stdin: archive,
+        stdin: archive.into(),
     }
 }
 
@@ -322,24 +396,36 @@ pub(super) fn replay(host: &str, answers: &[u8]) -> ClientStep<(String, Exit)> {
     }
 }
 
-/// Installs the first policy, starts cfservd now and at boot, and runs cfagent once. `rc`: its current start-up file. Returns
-/// `Some` if only the run of cfagent failed.
+/// Installs the first policy, starts cfservd now and at boot, and does [`first_run`]. `rc`: its current start-up file.
 pub fn set_up(
     host: &str,
-    update: &[u8],
-    server: &[u8],
+    [update, server]: [&[u8]; 2],
     rc: &[u8],
-) -> Result<ClientStep<Option<ClientError>>, ClientError> {
+    no_run: bool,
+) -> Result<ClientStep<(FirstRun, Option<ClientError>)>, ClientError> {
     let rc = rc_with(host, rc, "1")?;
-    let lengths = [update, server, &rc].map(|part| part.len().to_string());
-    Ok(ClientStep {
-        call: call(host, scripts::SET_UP, lengths.to_vec(), &[update, server, &rc].concat()),
+    let mut step = first_run(host, no_run);
+    step.call
+        .args
+        .extend([update, server, &rc].map(|part| part.len().to_string()));
+    (step.call.script, step.call.stdin) = (scripts::SET_UP, [update, server, &rc].concat().into());
+    Ok(step)
+}
+
+/// Runs cfagent once; with `no_run` it only tries to fetch. The result has an error if cfagent failed.
+pub(super) fn first_run(host: &str, no_run: bool) -> ClientStep<(FirstRun, Option<ClientError>)> {
+    let mode = if no_run { "no-run" } else { "run" };
+    ClientStep {
+        call: call(host, scripts::FIRST_RUN, vec![mode.to_string()], b""),
         read: Box::new(|output| match output.status {
-            0 => Ok(None),
-            scripts::AGENT_FAILED => Ok(Some(failed("the first run of cfagent", &output))),
+            0 => Ok((FirstRun::parse(&output.stdout), None)),
+            scripts::AGENT_FAILED => Ok((
+                FirstRun::parse(&output.stdout),
+                Some(failed("the first run of cfagent", &output)),
+            )),
             _ => Err(failed("starting cfservd", &output)),
         }),
-    })
+    }
 }
 
 /// Sets [`CONFIGURED`] in a start-up file.

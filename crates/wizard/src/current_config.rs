@@ -13,7 +13,7 @@ use dsau_transfer::keys::KeyStore;
 
 use super::client::CONFIGURED;
 use super::error::WizardError;
-use super::local::{self, USER};
+use super::local;
 use super::names::NameService;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,10 +90,7 @@ impl CurrentConfig {
              Managed clients:\n"
         );
         for client in &self.clients {
-            let found = names
-                .addresses(client)
-                .into_iter()
-                .find_map(|address| store.trusted(USER, address).ok().flatten());
+            let found = store.key_of(client, &names.addresses(client));
             let key = found.map_or("no key on this system".to_string(), |key| key.fingerprint());
             text.push_str(&format!("    {client:width$}  {key}\n"));
         }

@@ -13,7 +13,7 @@ use super::error::WizardError;
 use super::files::MODE;
 use super::local;
 use super::menu::Wizard;
-use super::staging;
+use super::{staging, trust};
 
 /// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.
 const HEAD: &[u8] = b"## Example ";
@@ -102,6 +102,7 @@ impl Wizard<'_> {
         let all = examples(&text);
         let mut all: Vec<_> = all.iter().map(|found| (found.name, found.about, found.is_on)).collect();
         all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
+        all.push((trust::ROAMING, trust::ABOUT_ROAMING, trust::is_roaming(self.paths)));
         let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
         for (name, about, is_on) in all {
             let state = if is_on { "on " } else { "off" };
@@ -110,18 +111,22 @@ impl Wizard<'_> {
         Ok(Exit::Done)
     }
 
-    /// Enables or disables examples and staging. Before the master is set up this prepares it.
+    /// Enables or disables examples, roaming and staging. Before the master is set up this prepares it.
     pub fn switch_examples(&mut self, names: &[String], on: bool) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         self.require_owner()?;
         self.refuse_on_client()?;
         let (staging, examples): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name == staging::NAME);
+        let (roaming, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == trust::ROAMING);
         if !examples.is_empty() {
             self.edit_examples(&examples, on)?;
             if staging::staged_master(self.paths).is_some() {
                 self.dialog
                     .line("With staging enabled, this takes effect on the next push: run cfrun.")?;
             }
+        }
+        if !roaming.is_empty() {
+            self.switch_roaming(on)?;
         }
         // Last, so that the first revision has the examples.
         if !staging.is_empty() {
@@ -177,11 +182,10 @@ impl Wizard<'_> {
                 dir.display()
             ))?;
         }
-        let is_scheduled = self.enabled_examples().iter().any(|name| name == "cron")
-            || local::daemon_pid(self.paths, "cfexecd").is_some();
+        let is_scheduled = self.is_scheduled() || local::daemon_pid(self.paths, "cfexecd").is_some();
         if on && names.iter().any(|name| name == "alerts") && !is_scheduled {
             self.dialog
-                .line("Alerts are sent after scheduled runs: enable those with 'csync_wizard --enable cron'.")?;
+                .line("Alerts are sent after scheduled runs: enable those with 'csync_wizard --enable schedule'.")?;
         }
         Ok(())
     }
@@ -225,6 +229,13 @@ impl Wizard<'_> {
         let text = self.main_policy().unwrap_or_default();
         let enabled = examples(&text).into_iter().filter(|example| example.is_on);
         enabled.map(|example| example.name.to_string()).collect()
+    }
+
+    /// Whether an example runs the agent regularly.
+    pub(super) fn is_scheduled(&self) -> bool {
+        self.enabled_examples()
+            .iter()
+            .any(|name| name == "cron" || name == "schedule")
     }
 
     /// Removes a cf.main that is the template apart from its switches, and the unedited files of its examples: they were

@@ -40,7 +40,7 @@ pub struct PolicyValues {
     pub domain: String,
     /// `<%CFSERVD_DOMAIN_LIST%>`.
     pub domain_list: String,
-    /// The fully qualified names of all managed clients.
+    /// The names of all managed clients.
     pub clients: Vec<String>,
 }
 
@@ -109,13 +109,17 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
             .set(token, value.as_str())
             .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
     }
-    Ok(template::render(Language::Tokens, &shown, &text, &values)?)
+    let text = template::render(Language::Tokens, &shown, &text, &values)?;
+    // A master may have no domain.
+    let lines = text.lines_with_terminator().filter(|line| line.trim() != b"domain =");
+    Ok(bstr::concat(lines))
 }
 
 fn with_clients(bytes: &[u8], clients: &[String]) -> Result<Vec<u8>, FilesError> {
     let mut file = CfrunHostsFile::from_bytes(bytes);
     for client in clients {
-        file.add(client).map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
+        file.add(&file.spelling(client))
+            .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
     }
     Ok(file.to_bytes())
 }

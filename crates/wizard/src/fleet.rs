@@ -4,6 +4,7 @@ use dsau_base::diag::Exit;
 use dsau_transfer::keys::PublicKey;
 
 use super::client::{ClientError, ClientStep};
+use super::first_run::FirstRun;
 use super::names::ResolvedHost;
 use super::remote::ScriptRunner;
 
@@ -20,6 +21,7 @@ pub(super) struct Member {
     pub fault: Option<ClientError>,
     /// Its first run of cfagent failed; it is still managed.
     pub warning: Option<ClientError>,
+    pub first_run: FirstRun,
 }
 
 impl Member {
@@ -31,6 +33,7 @@ impl Member {
             known,
             fault: None,
             warning: None,
+            first_run: FirstRun::default(),
         }
     }
 }
@@ -51,12 +54,21 @@ impl<'a> Fleet<'a> {
         step: impl Fn(&Member) -> Result<ClientStep<R>, ClientError>,
         mut keep: impl FnMut(&mut Member, R),
     ) {
+        self.run(&|member| step(member).map(Some), &mut keep);
+    }
+
+    /// As [`Fleet::each`], but clients for which there is no step are left alone.
+    pub fn some<R>(
+        &mut self,
+        step: impl Fn(&Member) -> Result<Option<ClientStep<R>>, ClientError>,
+        mut keep: impl FnMut(&mut Member, R),
+    ) {
         self.run(&step, &mut keep);
     }
 
     fn run<R>(
         &mut self,
-        step: &dyn Fn(&Member) -> Result<ClientStep<R>, ClientError>,
+        step: &dyn Fn(&Member) -> Result<Option<ClientStep<R>>, ClientError>,
         keep: &mut dyn FnMut(&mut Member, R),
     ) {
         let (mut at, mut steps, mut calls) = (Vec::new(), Vec::new(), Vec::new());
@@ -65,7 +77,8 @@ impl<'a> Fleet<'a> {
                 continue;
             }
             match step(member) {
-                Ok(mut step) => {
+                Ok(None) => {}
+                Ok(Some(mut step)) => {
                     // Moved, not cloned: the input can be large.
                     calls.push(step.take_call());
                     steps.push(step);
@@ -92,6 +105,22 @@ impl<'a> Fleet<'a> {
         self.each(|member| Ok(step(member)), |_, ()| {});
     }
 
+    /// The logins of the clients that csshsetup(1) would help.
+    pub fn without_login(&self) -> Vec<String> {
+        let locked = self.failed().filter(|(_, fault)| fault.needs_login());
+        locked
+            .map(|(member, _)| self.remote.login(&member.host.name).to_string())
+            .collect()
+    }
+
+    /// Runs csshsetup(1), and lets those clients take part in the next step.
+    pub fn set_up_logins(&mut self, logins: &[String]) {
+        self.remote.set_up_logins(logins);
+        for member in &mut self.members {
+            member.fault.take_if(|fault| fault.needs_login());
+        }
+    }
+
     /// The clients without a failed step.
     pub fn succeeded(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.fault.is_none())
@@ -114,10 +143,7 @@ impl<'a> Fleet<'a> {
         for (member, fault) in self.failed() {
             let name = &member.host.name;
             lines.push(format!("The client {name} could not be configured: {fault}."));
-            lines.extend(match self.remote.port(name) {
-                Some(port) => fault.hint(&format!("{name}:{port}")),
-                None => fault.hint(name),
-            });
+            lines.extend(fault.hint(&self.remote.login(name).to_string()));
         }
         for member in self.succeeded() {
             if let Some(warning) = &member.warning {
@@ -129,7 +155,8 @@ impl<'a> Fleet<'a> {
 
     /// 0 if all succeeded, 4 if all failures are unreachable clients, otherwise 1.
     pub fn exit(&self) -> Exit {
-        let warned = self.succeeded().any(|member| member.warning.is_some());
+        let is_warned = |member: &Member| member.warning.is_some() || member.first_run.cannot_fetch.is_some();
+        let warned = self.succeeded().any(is_warned);
         let mut faults = self.failed().map(|(_, fault)| fault).peekable();
         match (faults.peek().is_some(), warned) {
             (false, false) => Exit::Done,

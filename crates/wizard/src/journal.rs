@@ -25,10 +25,12 @@ pub(super) struct Journal {
     pub answers: Option<Answers>,
     /// The fully qualified names of the clients that it changes.
     pub touched: Vec<String>,
-    /// `HOST:PORT` for those of them whose sshd has another port.
-    pub ssh_ports: Vec<String>,
+    /// `USER@HOST:PORT` for those of them that have a user or a port.
+    pub logins: Vec<String>,
     /// cfservd was running before.
     pub running: bool,
+    /// `--no-run` was given.
+    pub no_run: bool,
     /// The run makes the package of the cluster: taking it back deletes the package.
     pub new_package: bool,
     /// Systems are switching to new keys; this can be finished but not rolled back.
@@ -77,8 +79,11 @@ impl Journal {
             match setting.key {
                 "RUN" => journal.run = value,
                 "TOUCHED" => journal.touched.push(value),
-                "SSH_PORT" => journal.ssh_ports.push(value),
+                "SSH_PORT" => journal.logins.push(value),
                 "RUNNING" => journal.running = value == "1",
+                "NO_RUN" => journal.no_run = value == "1",
+                // Version 0.3 has recorded names that it refused.
+                "CLIENT" if super::logins::parse(&value).is_none() => {}
                 "SWITCHING" => journal.switching = value == "1",
                 "NEW_PACKAGE" => journal.new_package = value == "1",
                 "ORIGIN" => journal.origin = Some(value),
@@ -104,10 +109,13 @@ impl Journal {
             number(self.new_package),
             number(self.switching)
         ));
+        if self.no_run {
+            text.push_str("NO_RUN=1\n");
+        }
         for client in &self.touched {
             text.push_str(&format!("TOUCHED={client}\n"));
         }
-        for client in &self.ssh_ports {
+        for client in &self.logins {
             text.push_str(&format!("SSH_PORT={client}\n"));
         }
         if let Some(origin) = &self.origin {

@@ -10,9 +10,10 @@ const MAX_LISTED: usize = 10;
 
 /// The report for one client. `reached`: it was unconfigured, not only removed from the master.
 pub(super) fn report(paths: &Paths, name: &str, reached: bool) -> Vec<String> {
-    let short = name.split('.').next().unwrap_or(name);
+    let short = dsau_base::hosts::short_name(name);
     let golden = paths.master().join("master_files");
-    let own_dirs: Vec<PathBuf> = [short, name].map(|dir| golden.join(dir)).into();
+    let mut own_dirs: Vec<PathBuf> = [short, name].map(|dir| golden.join(dir)).into();
+    own_dirs.dedup();
     let mut lines = vec![format!("Left on {name}:")];
     if !reached {
         lines.push("  its policy, cfservd and scheduled runs: if it returns, it will keep applying that policy".into());

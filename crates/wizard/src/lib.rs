@@ -11,7 +11,10 @@
 //! | `dialog` | terminal, pipe, replay |
 //! | `answers` | the answer file |
 //! | `names` | fully qualified names, addresses, domain lists |
-//! | `remote`, `ssh_ports` | ssh to many clients |
+//! | `remote`, `logins` | ssh to many clients, as root or through sudo |
+//! | `install`, `bundle` | `--install`; trees of files on their way to other members |
+//! | `trust` | the keys of clients on the master, `--enable roaming` |
+//! | `first_run`, `reach` | what the first run has done; whether connections work in both directions |
 //! | `scripts`, `client` | shell scripts for clients, and the steps that use them |
 //! | `fleet` | a step on many clients |
 //! | `current_config` | the current configuration |
@@ -33,6 +36,7 @@
 mod add;
 mod answers;
 mod backup;
+mod bundle;
 mod check;
 pub mod client;
 mod cluster;
@@ -42,15 +46,19 @@ mod dialog;
 mod error;
 mod examples;
 pub mod files;
+mod first_run;
 mod fleet;
+mod install;
 mod journal;
 mod leftovers;
 pub mod local;
+mod logins;
 pub mod master;
 mod menu;
 pub mod names;
 mod process;
 mod question;
+mod reach;
 mod recover;
 mod rekey;
 mod remote;
@@ -58,10 +66,10 @@ mod remove;
 mod retry;
 mod revert;
 mod scripts;
-mod ssh_ports;
 mod staging;
 mod text;
 mod transaction;
+mod trust;
 mod undo;
 
 pub use answers::{Action, Answers};
@@ -73,8 +81,11 @@ pub use current_config::CurrentConfig;
 pub use dialog::{Dialog, DialogError, ReplayDialog, TextDialog};
 pub use error::WizardError;
 pub use examples::switch as switch_example;
-pub use menu::Wizard;
+pub use install::Package;
+pub use logins::remembered_logins;
+pub use menu::{Options, Wizard};
 pub use names::{NameError, NameService, SystemNameService};
 pub use process::run_with_input;
 pub use question::{Question, yes};
-pub use remote::{Progress, RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};
+pub use reach::PushFailure;
+pub use remote::{PasswordPrompt, Progress, RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};

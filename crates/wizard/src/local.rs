@@ -69,24 +69,6 @@ pub(super) fn capture(paths: &Paths, program: &Path, args: &[&str]) -> io::Resul
     })
 }
 
-/// Runs tar(1) and returns the whole archive.
-pub(super) fn archive(args: &[&str]) -> Result<Vec<u8>, WizardError> {
-    let program = std::path::PathBuf::from("tar");
-    let output = Command::new(&program).args(args).stdin(Stdio::null()).output();
-    let output = output.map_err(WizardError::io("cannot run tar"))?;
-    if output.status.success() {
-        return Ok(output.stdout);
-    }
-    let said = ScriptOutput {
-        stderr: output.stderr,
-        ..ScriptOutput::default()
-    };
-    Err(WizardError::Program {
-        program,
-        why: said.last_line(),
-    })
-}
-
 /// Atomically replaces a file, or makes it with its directories. It gets this mode.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), WizardError> {
     let dir = path.parent().unwrap_or(Path::new("/"));
@@ -151,7 +133,7 @@ pub(super) fn trees_differ(paths: &Paths, one: &Path, other: &Path) -> bool {
 
 /// The line of /etc/hosts that [`super::scripts::PREPARE`] writes for a master.
 fn hosts_line(name: &str, address: IpAddr) -> String {
-    let short = name.split('.').next().unwrap_or(name);
+    let short = dsau_base::hosts::short_name(name);
     format!("{address}\t{name} {short}")
 }
 

@@ -1,41 +1,63 @@
-//! Clients whose sshd listens on another port. They are named as `HOST:PORT` once; the port is then kept as a comment on their
-//! line in cfrun.hosts, where `HOST:PORT` itself means the port of cfservd.
+//! Clients that are reached as another user or at another port. They are named as `USER@HOST:PORT` once; user and port are then
+//! kept as comments on their line in cfrun.hosts, where `HOST:PORT` itself means the port of cfservd.
 
+use std::fmt::Write;
 use std::fs;
+use std::net::IpAddr;
 
 use bstr::ByteSlice;
 
 use super::menu::Wizard;
-use super::names;
+use super::names::{self, is_name};
+use dsau_base::hosts::Host;
+use dsau_base::sys::Paths;
+use dsau_transfer::keys::Location;
 
-/// Precedes the port in cfrun.hosts.
-const COMMENT: &str = " # ssh port ";
+const USER_COMMENT: &str = " # ssh user ";
+/// It comes last, where version 0.3 looks for it.
+const PORT_COMMENT: &str = " # ssh port ";
 
-/// Splits `HOST:PORT`. Anything else is returned whole, and fails as a host name.
-pub(super) fn split(client: &str) -> (&str, Option<u16>) {
-    match client.split_once(':').map(|(name, port)| (name, port.parse())) {
-        Some((name, Ok(port @ 1..))) => (name, Some(port)),
-        _ => (client, None),
+/// Parses `[USER@]HOST[:PORT]`, where the host is a name or an address.
+pub(super) fn parse(client: &str) -> Option<Host> {
+    let mut host = Host::parse(client).ok()?;
+    host.name.truncate(host.name.trim_end_matches('.').len());
+    // These need no quoting in an answer file.
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-@".contains(&byte);
+    let has_valid_user = host.user.as_ref().is_none_or(|user| user.bytes().all(is_plain));
+    (has_valid_user && (is_name(&host.name) || host.name.parse::<IpAddr>().is_ok())).then_some(host)
+}
+
+/// A line of cfrun.hosts without these comments and its line end, and its host with their values.
+fn parse_line(line: &[u8]) -> Option<(&str, Host)> {
+    fn split<'a>(line: &'a str, comment: &str) -> (&'a str, Option<&'a str>) {
+        match line.rsplit_once(comment) {
+            Some((rest, value)) if !value.contains(' ') => (rest, Some(value)),
+            _ => (line, None),
+        }
     }
-}
-
-/// A line of cfrun.hosts without its port comment and line end, its host, and that port.
-fn parse_line(line: &[u8]) -> Option<(&str, &str, Option<u16>)> {
-    let line = line.to_str().ok()?.trim_end();
-    let (rest, port) = match line.rsplit_once(COMMENT) {
-        Some((rest, port)) => (rest, Some(port.parse().ok()?)),
-        None => (line, None),
+    let (rest, port) = split(line.to_str().ok()?.trim_end(), PORT_COMMENT);
+    let (rest, user) = split(rest, USER_COMMENT);
+    let host = Host {
+        user: user.map(String::from),
+        port: port.map(str::parse).transpose().ok()?,
+        ..parse(rest.split_whitespace().next()?)?
     };
-    Some((rest, split(rest.split_whitespace().next()?).0, port))
+    Some((rest, parse(&host.to_string())?))
 }
 
-/// cfrun.hosts with the current port of each host.
-fn annotate(text: &[u8], port_of: impl Fn(&str) -> Option<u16>) -> Vec<u8> {
+/// cfrun.hosts with the logins of the hosts for which `login_of` has one.
+fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Host>) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for line in text.lines_with_terminator() {
-        let changed = parse_line(line).and_then(|(rest, host, old)| {
-            let port = port_of(host).filter(|port| Some(*port) != old)?;
-            Some(format!("{rest}{COMMENT}{port}"))
+        let changed = parse_line(line).and_then(|(rest, old)| {
+            let (new, mut text) = (login_of(&old.name).filter(|new| *new != old)?, rest.to_string());
+            if let Some(user) = new.user {
+                let _ = write!(text, "{USER_COMMENT}{user}");
+            }
+            if let Some(port) = new.port {
+                let _ = write!(text, "{PORT_COMMENT}{port}");
+            }
+            Some(text)
         });
         match changed {
             Some(changed) => out.extend([changed.as_bytes(), &line[line.trim_end().len()..]].concat()),
@@ -45,46 +67,68 @@ fn annotate(text: &[u8], port_of: impl Fn(&str) -> Option<u16>) -> Vec<u8> {
     out
 }
 
+/// The clients in cfrun.hosts that have a user or a port.
+pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
+    let text = fs::read(paths.master().join("inputs/cfrun.hosts"));
+    // A standby has a copy, which it needs to recover a run.
+    let text = text.or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")));
+    let text = text.unwrap_or_default();
+    let hosts = text.lines().filter_map(parse_line).map(|(_, host)| host);
+    hosts
+        .filter(|host| host.user.is_some() || host.port.is_some())
+        .collect()
+}
+
 impl Wizard<'_> {
-    /// Uses the ports in cfrun.hosts from now on.
-    pub(super) fn load_ssh_ports(&self) {
-        let text = fs::read(self.paths.master().join("inputs/cfrun.hosts"));
-        // A standby has a copy, which it needs to recover a run.
-        let text = text.or_else(|_| fs::read(self.paths.inputs().join("cfrun.hosts")));
-        for (_, host, port) in text.unwrap_or_default().lines().filter_map(parse_line) {
-            if let Some(port) = port {
-                self.use_ssh_port(host, port);
+    /// Uses the logins in cfrun.hosts from now on.
+    pub(super) fn load_logins(&self) {
+        remembered_logins(self.paths)
+            .iter()
+            .for_each(|host| self.use_login(host));
+    }
+
+    /// Returns the name in `[USER@]HOST[:PORT]`, and uses user and port from now on. Anything else is returned whole, and fails as a
+    /// host name.
+    pub(super) fn take_login(&self, client: &str) -> String {
+        let Some(host) = parse(client) else {
+            return client.to_string();
+        };
+        if host.user.is_some() || host.port.is_some() {
+            self.use_login(&host);
+        }
+        host.name
+    }
+
+    fn use_login(&self, host: &Host) {
+        let full = names::find(self.names, &host.name, false).map(|found| found.name);
+        for name in [host.name.to_ascii_lowercase(), host.name.clone()].iter().chain(&full) {
+            if let Some(port) = host.port {
+                self.remote.set_port(name, port);
+            }
+            if let Some(user) = &host.user {
+                self.remote.set_user(name, user);
             }
         }
     }
 
-    /// Returns the name in `HOST[:PORT]`, and uses the port from now on.
-    pub(super) fn take_ssh_port(&self, client: &str) -> String {
-        let (name, port) = split(client);
-        if let Some(port) = port {
-            self.use_ssh_port(name, port);
-        }
-        name.to_string()
-    }
-
-    fn use_ssh_port(&self, name: &str, port: u16) {
-        self.remote.set_port(name, port);
-        if let Ok(host) = names::find(self.names, name, false) {
-            self.remote.set_port(&host.name, port);
+    /// Reaches clients that are named by an address at the one from which they have last connected.
+    pub(super) fn follow_moves(&self, clients: &[String]) {
+        for name in clients.iter().filter(|name| !is_name(name)) {
+            if let Some(location) = Location::read(self.paths, name) {
+                self.remote.set_address(name, location.address);
+            }
         }
     }
 
-    /// `HOST[:PORT]`, for an answer file.
-    pub(super) fn with_ssh_port(&self, name: &str) -> String {
-        match self.remote.port(name) {
-            Some(port) => format!("{name}:{port}"),
-            None => name.to_string(),
-        }
+    /// `[USER@]HOST[:PORT]`, for an answer file.
+    pub(super) fn with_login(&self, name: &str) -> String {
+        self.remote.login(name).to_string()
     }
 
-    /// The text of cfrun.hosts with the ports in use.
-    pub(super) fn note_ssh_ports(&self, text: &[u8]) -> Vec<u8> {
-        annotate(text, |host| self.remote.port(host))
+    /// The text of cfrun.hosts with the logins of these clients, which have worked.
+    pub(super) fn note_logins(&self, text: &[u8], reached: &[String]) -> Vec<u8> {
+        let is_reached = |host: &str| reached.iter().any(|name| name == host);
+        annotate(text, |host| is_reached(host).then(|| self.remote.login(host)))
     }
 }
 
@@ -93,18 +137,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn port_is_added_and_replaced() {
-        let text = b"# c1\nc1 -v # mine\r\nc2:5309 # ssh port 2200\nc3\n";
-        let new = annotate(text, |host| ["c1", "c2"].contains(&host).then_some(2222));
-        let expected = "# c1\nc1 -v # mine # ssh port 2222\r\nc2:5309 # ssh port 2222\nc3\n";
+    fn login_is_added_replaced_and_removed() {
+        let text = b"# c1\nc1 -v # mine\r\nc2:5309 # ssh port 2200\nc3\nc4. # ssh user old\n::2\n";
+        let logins = ["c1:2222", "admin@c2:2222", "c4", "admin@::2"].map(|login| parse(login).unwrap());
+        let new = annotate(text, |host| logins.iter().find(|login| login.name == host).cloned());
+        let expected = "# c1\nc1 -v # mine # ssh port 2222\r\nc2:5309 # ssh user admin # ssh port 2222\nc3\nc4.\n\
+                        ::2 # ssh user admin\n";
         assert_eq!(new.as_bstr(), expected);
         assert_eq!(annotate(&new, |_| None), new);
+        assert_eq!(parse_line(new.lines().nth(2).unwrap()).unwrap().1, logins[1]);
     }
 
     #[test]
-    fn invalid_port_stays_in_the_name() {
-        for client in ["c1:0", "c1:", "c1:70000", "c1:ssh"] {
-            assert_eq!(split(client), (client, None));
+    fn invalid_logins_are_refused() {
+        for client in [
+            "c1:0", "c1:", "c1:70000", "c1:ssh", "@c1", "-o@c1", "a$b@c1", "a b@c1", "a@",
+        ] {
+            assert_eq!(parse(client), None, "{client}");
         }
     }
 }

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use dsau_base::diag::Exit;
 use dsau_base::sys::{self, DeferredSignals, Paths};
 use dsau_master::Master;
-use dsau_transfer::keys::KeyStore;
 
 use super::answers::{Action, Answers};
 use super::backup::Backups;
@@ -14,7 +13,7 @@ use super::current_config::CurrentConfig;
 use super::dialog::DialogError;
 use super::error::WizardError;
 use super::files::{self, PolicyFile, PolicyValues};
-use super::fleet::Fleet;
+use super::fleet::{Fleet, Member};
 use super::journal::Journal;
 use super::local;
 use super::menu::{Wizard, worst_exit};
@@ -23,6 +22,7 @@ use super::question;
 use super::staging;
 use super::text;
 use super::transaction::Run;
+use super::trust::Trust;
 
 impl<'w> Wizard<'w> {
     /// Asks the questions. `None`: the administrator cancelled.
@@ -98,12 +98,13 @@ impl<'w> Wizard<'w> {
             self.dialog.say(&format!("\n{line}"))?;
         }
         self.record_failed(&run.master, fleet, &lost)?;
-        if let Some(error) = &run.agent {
+        if let Some((_, Some(error))) = &run.agent {
             self.dialog
                 .say(&format!("\nThe first run of cfagent on this system failed: {error}."))?;
             exit = worst_exit(exit, Exit::Failed);
         }
         self.summary(&run.master)?;
+        self.report_first_runs(&run)?;
         Ok(worst_exit(exit, nodes.exit()))
     }
 
@@ -131,9 +132,10 @@ impl<'w> Wizard<'w> {
         }
         let (members, lost) = self.members(&wanted, &master, &site.clients)?;
         let mut clients = Fleet::new(self.remote, members);
-        clients.all(|member| client::probe(&member.host.name));
+        self.probe_clients(&mut clients)?;
         let asked = Answers {
             policy_host: Some(master.name.clone()),
+            clients: self.without_refused(&answers.clients, &lost),
             ..answers.clone()
         };
         let run = Run {
@@ -147,6 +149,43 @@ impl<'w> Wizard<'w> {
             agent: None,
         };
         Ok((run, lost))
+    }
+
+    /// The closing lines: connections that do not work, and what the first runs have changed. A host that only cannot be pushed to
+    /// can still fetch, so that does not change the exit status.
+    pub(super) fn report_first_runs(&mut self, run: &Run<'_>) -> Result<(), WizardError> {
+        let (mut lines, mut has_replaced) = (Vec::new(), false);
+        if let Some((own, _)) = &run.agent {
+            lines.extend(own.report("this system", None));
+            has_replaced |= own.has_replaced();
+        }
+        let members = || run.nodes.succeeded().chain(run.clients.succeeded());
+        for member in members() {
+            let name = &member.host.name;
+            lines.extend(member.first_run.report(name, Some(&self.remote.login(name))));
+            has_replaced |= member.first_run.has_replaced();
+        }
+        if has_replaced {
+            lines.push("The next run changes them again, unless the policy has changed by then.".to_string());
+        }
+        if self.options.no_run && members().next().is_some() {
+            lines
+                .push("The policy was not applied: 'cfrun --preview' shows what the next run will change.".to_string());
+        }
+        let names: Vec<String> = members().map(|member| member.host.name.clone()).collect();
+        let fetch = |member: &Member| {
+            Some((
+                member.host.name.clone(),
+                self.fetch_problem(member.first_run.cannot_fetch.as_ref()?),
+            ))
+        };
+        for (name, problem) in members().filter_map(fetch).chain(self.push_problems(&names)) {
+            lines.push(format!("The client {name} is configured, but {problem}"));
+        }
+        if !lines.is_empty() {
+            self.dialog.line(&format!("\n{}", lines.join("\n")))?;
+        }
+        Ok(())
     }
 
     /// The three screens at the end.
@@ -164,7 +203,7 @@ impl<'w> Wizard<'w> {
         let file = self.paths.wizard_answers().display().to_string();
         let wizard = self.paths.opt().join("sbin/csync_wizard").display().to_string();
         self.dialog.say(&text::answers(&file, &wizard))?;
-        if !enabled.iter().any(|name| name == "cron") {
+        if !self.is_scheduled() {
             self.dialog.say(&format!("\n{}", text::NEXT))?;
         }
         Ok(())
@@ -197,11 +236,12 @@ impl<'w> Wizard<'w> {
         &mut self,
         master: &ResolvedHost,
         clients: &[String],
+        reached: &[String],
     ) -> Result<Vec<PolicyFile>, WizardError> {
         let inputs = self.paths.master().join("inputs");
         let mut made = files::make(&self.paths.templates(), &inputs, &policy_values(master, clients))?;
         if let Some(hosts) = made.iter_mut().find(|made| made.name == "cfrun.hosts") {
-            hosts.bytes = self.note_ssh_ports(&hosts.bytes);
+            hosts.bytes = self.note_logins(&hosts.bytes, reached);
         }
         files::private_dir(&self.paths.master().join("master_files"))
             .map_err(WizardError::io("cannot create the directory for golden files"))?;
@@ -225,9 +265,9 @@ impl<'w> Wizard<'w> {
             .filter(|(member, _)| !member.known)
             .map(|(member, _)| &member.host)
             .collect();
-        let store = KeyStore::at(self.paths.ppkeys());
-        for host in &failed {
-            local::distrust(&store, &host.addresses)?;
+        if !failed.is_empty() {
+            let mut trust = Trust::read(self.paths);
+            failed.iter().try_for_each(|host| trust.remove(host))?;
         }
         let names: Vec<&str> = failed.iter().map(|host| host.name.as_str()).collect();
         self.remove_from_policy(master, &names)
@@ -315,14 +355,14 @@ pub(super) fn all_clients(old: &[String], fleet: &Fleet<'_>) -> Vec<String> {
 }
 
 /// Runs [`client::set_up`] on all clients.
-pub(super) fn roll_out(fleet: &mut Fleet<'_>, made: &[PolicyFile]) {
+pub(super) fn roll_out(fleet: &mut Fleet<'_>, made: &[PolicyFile], no_run: bool) {
     let file = |name: &str| {
         let found = made.iter().find(|made| made.name == name);
         found.map_or(&[][..], |made| &made.bytes)
     };
     let (update, server) = (file("update.conf"), file("cfservd.conf"));
     fleet.each(
-        |member| client::set_up(&member.host.name, update, server, &member.rc),
-        |member, warning| member.warning = warning,
+        |member| client::set_up(&member.host.name, [update, server], &member.rc, no_run),
+        |member, result| (member.first_run, member.warning) = result,
     );
 }

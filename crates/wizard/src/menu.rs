@@ -8,18 +8,19 @@ use dsau_base::hosts;
 use dsau_base::sys::Paths;
 
 use super::answers::{Action, Answers};
-use super::client::{self, ClientError};
+use super::client;
 use super::cluster::{self, ClusterHost};
 use super::current_config::CurrentConfig;
 use super::dialog::{Dialog, DialogError};
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
+use super::install::Package;
 use super::local;
-use super::names::{self, NameService, ResolvedHost};
+use super::names::{self, NameError, NameService, ResolvedHost};
 use super::question::{self, Question};
 use super::remote::ScriptRunner;
 use super::remove::IfUnreachable;
-use super::text;
+use super::{text, trust};
 
 /// The wizard and its connections to the outside.
 pub struct Wizard<'a> {
@@ -28,6 +29,18 @@ pub struct Wizard<'a> {
     pub remote: &'a dyn ScriptRunner,
     pub host: &'a dyn ClusterHost,
     pub dialog: &'a mut dyn Dialog,
+    pub options: Options,
+}
+
+/// How clients are added.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Install dsau where it is missing or older.
+    pub install: bool,
+    /// What to install; without any, the programs of this system.
+    pub packages: Vec<Package>,
+    /// Leave out the first run of cfagent.
+    pub no_run: bool,
 }
 
 impl Wizard<'_> {
@@ -108,7 +121,7 @@ impl Wizard<'_> {
     pub(super) fn execute(&mut self, answers: &Answers) -> Result<Exit, WizardError> {
         self.require_owner()?;
         let answers = &Answers {
-            clients: answers.clients.iter().map(|name| self.take_ssh_port(name)).collect(),
+            clients: answers.clients.iter().map(|name| self.take_login(name)).collect(),
             ..answers.clone()
         };
         match answers.action {
@@ -120,7 +133,7 @@ impl Wizard<'_> {
     }
 
     pub(super) fn own_name(&self) -> Result<String, WizardError> {
-        Ok(self.names.own().ok_or(names::NameError::Nameless)?)
+        Ok(self.names.own().ok_or(NameError::Nameless)?)
     }
 
     /// This system under its fully qualified name. `wanted`: the name in the answers, which must belong to this system.
@@ -158,7 +171,7 @@ impl Wizard<'_> {
             };
             let mut named: Vec<(String, ResolvedHost)> = Vec::new();
             for name in names {
-                let name = self.take_ssh_port(&name);
+                let name = self.take_login(&name);
                 let others = || taken.iter().chain(named.iter().map(|(_, host)| host));
                 match self.free_host(&name, master, others()) {
                     Ok(host) if others().any(|other| other.name == host.name) => {
@@ -198,21 +211,12 @@ impl Wizard<'_> {
         let members = hosts.into_iter().map(|host| Member::new(host, false)).collect();
         let mut fleet = Fleet::new(self.remote, members);
         fleet.all(|member| client::probe(&member.host.name));
-        let needs_login = |member: &Member| member.fault.as_ref().is_some_and(ClientError::needs_login);
-        let locked: Vec<String> = fleet
-            .members
-            .iter()
-            .filter(|member| needs_login(member))
-            .map(|member| self.with_ssh_port(&member.host.name))
-            .collect();
+        let locked = fleet.without_login();
         if !locked.is_empty() && self.remote.can_set_up_logins() {
             self.dialog
                 .say(&format!("Root cannot log in over ssh yet: {}", locked.join(", ")))?;
             if self.ask_yes(&question::LOGIN)? {
-                self.remote.set_up_logins(&locked);
-                for member in fleet.members.iter_mut().filter(|member| needs_login(member)) {
-                    member.fault = None;
-                }
+                fleet.set_up_logins(&locked);
                 fleet.all(|member| client::probe(&member.host.name));
             }
         }
@@ -222,7 +226,7 @@ impl Wizard<'_> {
                 None => found.push(member.host),
                 Some(fault) => {
                     self.dialog.say(&format!("{name} cannot be a client: {fault}."))?;
-                    if let Some(hint) = fault.hint(&self.with_ssh_port(name)) {
+                    if let Some(hint) = fault.hint(&self.with_login(name)) {
                         self.dialog.say(&hint)?;
                     }
                 }
@@ -231,9 +235,31 @@ impl Wizard<'_> {
         Ok(found)
     }
 
+    /// With roaming, a name that only ssh_config(5) knows is enough: cfrun finds the host by the addresses of its key.
+    pub(super) fn resolve_client(&self, name: &str) -> Result<ResolvedHost, NameError> {
+        let found = names::find(self.names, name, false);
+        if matches!(found, Err(NameError::Unknown(_)))
+            && trust::is_roaming(self.paths)
+            && let Some(target) = self.remote.target(name)
+            && let Ok(host) = names::find(self.names, &target, false)
+        {
+            let name = name.trim_end_matches('.').to_ascii_lowercase();
+            return Ok(ResolvedHost { name, ..host });
+        }
+        found
+    }
+
+    /// The names that are worth recording.
+    pub(super) fn without_refused(&self, names: &[String], lost: &[String]) -> Vec<String> {
+        let kept = names
+            .iter()
+            .filter(|name| !lost.contains(name) || self.may_resolve(name));
+        kept.cloned().collect()
+    }
+
     /// Resolves the name of a client.
     pub(super) fn client_host(&self, name: &str, master: &ResolvedHost) -> Result<ResolvedHost, WizardError> {
-        let host = names::find(self.names, name, false)?;
+        let host = self.resolve_client(name)?;
         // The members of the master's cluster have its key, and are configured with it.
         if host.name == master.name {
             return Err(WizardError::MasterItself(host.name));

@@ -1,4 +1,4 @@
-//! Fully qualified names and addresses of the master and its clients.
+//! Names and addresses of the master and its clients.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 /// A resolved host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ResolvedHost {
-    /// Fully qualified, in lower case.
+    /// In lower case: fully qualified if the host has such a name, otherwise a short name or an address.
     pub name: String,
     /// Without loopback addresses. Never empty if it comes from [`find`].
     pub addresses: Vec<IpAddr>,
@@ -15,13 +15,17 @@ pub struct ResolvedHost {
 impl ResolvedHost {
     /// The name without the domain.
     pub fn short(&self) -> &str {
-        self.name.split('.').next().unwrap_or(&self.name)
+        dsau_base::hosts::short_name(&self.name)
     }
 
     /// The part after the first dot.
     pub fn domain(&self) -> &str {
-        self.name.split_once('.').map_or("", |(_, domain)| domain)
+        domain_of(&self.name).unwrap_or_default()
     }
+}
+
+fn domain_of(name: &str) -> Option<&str> {
+    name.split_once('.').filter(|_| is_name(name)).map(|(_, domain)| domain)
 }
 
 /// Why a name cannot be used.
@@ -33,7 +37,7 @@ pub enum NameError {
     /// It does not resolve.
     #[error("the name {0} does not resolve")]
     Unknown(String),
-    /// It has no domain, so hosts in other domains could not resolve it.
+    /// It is a member of a cluster, and has no domain.
     #[error("the system {0} has no fully qualified name")]
     Unqualified(String),
     /// It has only loopback addresses.
@@ -129,15 +133,25 @@ pub fn is_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(label) && name.parse::<IpAddr>().is_err()
 }
 
-/// Resolves a host by any of its names. `own`: it is this system, whose name may resolve to a loopback address; then the
+/// Resolves a host by any of its names, or by an address. `own`: it is this system, whose name may resolve to a loopback address; then the
 /// addresses of its interfaces are used.
 pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHost, NameError> {
     let name = name.trim_end_matches('.');
+    if let Ok(address) = name.parse::<IpAddr>().map(|address| address.to_canonical()) {
+        return match address {
+            _ if address.is_loopback() => Err(NameError::Loopback(name.to_string())),
+            _ if address.is_unspecified() || address.is_multicast() => Err(NameError::Form(name.to_string())),
+            _ => Ok(ResolvedHost {
+                name: address.to_string(),
+                addresses: vec![address],
+            }),
+        };
+    }
     if !is_name(name) {
         return Err(NameError::Form(name.chars().take(80).collect()));
     }
     let found = names.addresses(name);
-    if found.is_empty() {
+    if found.is_empty() && !(own && names.own().is_some_and(|own| own.eq_ignore_ascii_case(name))) {
         return Err(NameError::Unknown(name.to_string()));
     }
     let full = [names.canonical(name), Some(name.to_string())]
@@ -145,7 +159,7 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
         .flatten()
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
         .find(|name| name.contains('.') && is_name(name))
-        .ok_or_else(|| NameError::Unqualified(name.to_string()))?;
+        .unwrap_or_else(|| name.to_ascii_lowercase());
     let mut addresses = unique(found.into_iter().filter(|a| !a.is_loopback()));
     if addresses.is_empty() && own {
         addresses = names.interfaces();
@@ -156,15 +170,22 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
     Ok(ResolvedHost { name: full, addresses })
 }
 
-/// The value of `domain_list` in cfservd.conf: `*.` and the domain of each host, without duplicates.
+/// As [`find`], for a member of a cluster.
+pub fn find_qualified(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHost, NameError> {
+    let host = find(names, name, own)?;
+    domain_of(&host.name).ok_or_else(|| NameError::Unqualified(name.to_string()))?;
+    Ok(host)
+}
+
+/// The value of `domain_list` in cfservd.conf: `*.` and the domain of each host, or the host if it has none, without duplicates.
 pub fn domain_list<'a>(hosts: impl IntoIterator<Item = &'a str>) -> String {
     let mut list: Vec<String> = Vec::new();
     for host in hosts {
-        if let Some((_, domain)) = host.split_once('.') {
-            let wildcard = format!("*.{}", domain.to_ascii_lowercase());
-            if !list.contains(&wildcard) {
-                list.push(wildcard);
-            }
+        let pattern = domain_of(host).map_or(host.to_string(), |domain| format!("*.{domain}"));
+        let pattern = pattern.to_ascii_lowercase();
+        // As a pattern, the name `any` would mean every host.
+        if !list.contains(&pattern) && pattern != "any" {
+            list.push(pattern);
         }
     }
     list.join(",")
@@ -176,8 +197,8 @@ mod tests {
 
     #[test]
     fn domain_list_has_no_duplicates() {
-        let list = domain_list(["m.abc.xyz.com", "c1.cde.xyz.com", "c2.ABC.xyz.com"]);
-        assert_eq!(list, "*.abc.xyz.com,*.cde.xyz.com");
+        let list = domain_list(["m.abc.xyz.com", "c1.cde.xyz.com", "c2.ABC.xyz.com", "box", "10.0.0.1"]);
+        assert_eq!(list, "*.abc.xyz.com,*.cde.xyz.com,box,10.0.0.1");
     }
 
     #[test]
@@ -223,7 +244,11 @@ mod tests {
         assert_eq!(host.name, "m.example.com");
         assert_eq!(host.addresses, ["10.0.0.1".parse::<IpAddr>().unwrap()]);
         assert!(matches!(find(&Fake, "m", false), Err(NameError::Loopback(_))));
-        assert!(matches!(find(&Fake, "x", false), Err(NameError::Unqualified(_))));
+        assert_eq!(find(&Fake, "x", true).unwrap().name, "x");
+        assert!(matches!(
+            find_qualified(&Fake, "x", true),
+            Err(NameError::Unqualified(_))
+        ));
         assert!(matches!(find(&Fake, "gone", false), Err(NameError::Unknown(_))));
     }
 }

@@ -120,14 +120,15 @@ impl<'w> Wizard<'w> {
 
     /// Finishes or rolls back an interrupted run. Without an answer it is rolled back.
     pub(super) fn recover(&mut self) -> Result<Exit, WizardError> {
-        self.load_ssh_ports();
+        self.load_logins();
         let Some(run) = self.interrupted()? else {
             return Ok(Exit::Done);
         };
         let journal = &run.journal;
-        for client in &journal.ssh_ports {
-            self.take_ssh_port(client);
+        for client in &journal.logins {
+            self.take_login(client);
         }
+        self.options.no_run |= journal.no_run;
         if journal.run.is_empty() {
             // There are saved files and no journal: nothing else is known of the run.
             self.restore_files(&run)?;

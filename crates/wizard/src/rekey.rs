@@ -22,6 +22,7 @@ use super::names::ResolvedHost;
 use super::question;
 use super::recover::Interrupted;
 use super::text;
+use super::trust::Trust;
 use dsau_base::text::counted;
 
 impl Wizard<'_> {
@@ -113,7 +114,7 @@ impl Wizard<'_> {
         for (member, fault) in fleet.failed() {
             let name = &member.host.name;
             self.note(&format!("{name} cannot be updated: {fault}."));
-            if let Some(hint) = fault.hint(name) {
+            if let Some(hint) = fault.hint(&self.with_login(name)) {
                 self.note(&hint);
             }
         }
@@ -161,9 +162,10 @@ impl Wizard<'_> {
         }
         discard_next_key(self.paths)?;
         local::ensure_own_key(&store, &master.addresses)?;
+        let mut trust = Trust::read(self.paths);
         for member in &fleet.members {
             if let Some(key) = &member.key {
-                local::trust(&store, &member.host.addresses, key)?;
+                trust.add(&member.host, key)?;
             }
         }
         super::staging::publish_settings(self.paths)?;

@@ -1,20 +1,25 @@
 //! Runs fixed scripts on clients over ssh. Tests replace [`ScriptRunner`].
 
+mod sudo;
+
 use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use dsau_base::hosts::Host;
+use dsau_base::hosts::{Host, short_name};
 use dsau_fanout::fan::{self, Input, Job, Report, Sink, Spool, State, Stream};
-use dsau_fanout::ssh::known_hosts::Pinned;
+use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned};
 use dsau_fanout::ssh::{self, Cause, MultiplexOptions, SshFailure};
 
-use super::process::{MAX_OUTPUT, STEP_TIMEOUT};
+use super::process::{MAX_OUTPUT, STEP_TIMEOUT, run_with_input};
 use super::scripts;
+pub use sudo::PasswordPrompt;
+use sudo::Sudo;
 
 /// Hosts served at once. Each may have its own input, which is an open file.
 const MAX_PARALLEL_INPUTS: usize = 400;
@@ -27,7 +32,7 @@ pub struct ScriptCall {
     pub script: &'static str,
     /// `$1 …`
     pub args: Vec<String>,
-    pub stdin: Vec<u8>,
+    pub stdin: Arc<[u8]>,
 }
 
 /// The result of a script.
@@ -63,6 +68,9 @@ pub enum RemoteError {
     /// ssh could not connect or log in.
     #[error("{0}")]
     Unreachable(SshFailure),
+    /// The last line of sudo, or of the shell that did not find it.
+    #[error("sudo failed there: {0}")]
+    Sudo(String),
     /// ssh could not be started, or timed out.
     #[error("cannot run ssh: {0}")]
     Io(#[from] io::Error),
@@ -83,6 +91,31 @@ pub trait ScriptRunner {
 
     /// The port that was set for a host.
     fn port(&self, _host: &str) -> Option<u16> {
+        None
+    }
+
+    /// Logs in to a host as this user from now on, who becomes root with sudo.
+    fn set_user(&self, _host: &str, _user: &str) {}
+
+    /// The user that was set for a host.
+    fn user(&self, _host: &str) -> Option<String> {
+        None
+    }
+
+    /// A host with its port, and its user unless that is root.
+    fn login(&self, host: &str) -> Host {
+        Host {
+            name: host.to_string(),
+            user: self.user(host).filter(|user| user != "root"),
+            port: self.port(host),
+        }
+    }
+
+    /// Connects to this address from now on, and expects the host key of `host` there.
+    fn set_address(&self, _host: &str, _address: IpAddr) {}
+
+    /// The name or address that ssh_config(5) has for a host.
+    fn target(&self, _host: &str) -> Option<String> {
         None
     }
 
@@ -108,12 +141,15 @@ pub struct SshRemote {
     /// Hosts whose key is pinned under their short name.
     short: RefCell<HashSet<String>>,
     ports: RefCell<HashMap<String, u16>>,
+    users: RefCell<HashMap<String, String>>,
+    addresses: RefCell<HashMap<String, IpAddr>>,
+    sudo: Sudo,
     /// csshsetup(1), if there is a terminal to ask on.
     csshsetup: Option<PathBuf>,
 }
 
 impl SshRemote {
-    /// Logs in as root. `keep`: connections stay open for the next step.
+    /// Logs in as root, unless a host has a user. `keep`: connections stay open for the next step.
     pub fn new(keep: Option<MultiplexOptions>, progress: Option<Progress>) -> Self {
         SshRemote {
             ssh: ssh::Ssh {
@@ -132,38 +168,67 @@ impl SshRemote {
         self
     }
 
+    /// Asks for a password, once, if sudo needs one on any host.
+    pub fn with_password_prompt(mut self, prompt: PasswordPrompt) -> Self {
+        self.sudo.prompt = Some(prompt);
+        self
+    }
+
     /// Prepares a connection. With `short`, ssh gets the short name, because the key may be pinned under it in a file that
     /// ssh reads for that name only. It still connects to the full name, and only if the key matches.
-    fn call<'a>(&self, call: &'a ScriptCall, short: bool) -> SshCall<'a> {
+    fn call<'a>(&'a self, call: &'a ScriptCall, short: bool) -> SshCall<'a> {
         let mut ssh = self.ssh.clone();
-        let mut name = call.host.as_str();
-        let port = self.port(&call.host);
-        if let (true, Some((first, _))) = (short, call.host.split_once('.')) {
-            ssh.options.push(format!("HostName={}", call.host));
+        let mut host = self.login(&call.host);
+        let moved = self.addresses.borrow().get(&call.host).map(IpAddr::to_string);
+        if short || moved.is_some() {
+            let first = short_name(&call.host);
+            ssh.options
+                .push(format!("HostName={}", moved.as_ref().unwrap_or(&call.host)));
             // ssh looks an alias up as it is, without adding the port.
-            ssh.options.push(match port.filter(|port| *port != 22) {
+            ssh.options.push(match host.port.filter(|port| *port != 22) {
                 Some(port) => format!("HostKeyAlias=[{first}]:{port}"),
                 None => format!("HostKeyAlias={first}"),
             });
-            name = first;
+            host.name = first.to_string();
         }
-        SshCall { call, name, port, ssh }
+        let password = self.sudo.password_for(&call.host);
+        SshCall {
+            call,
+            host,
+            ssh,
+            password,
+        }
     }
 
     /// Whether to try the short name first: it worked before, or only it has a pinned key. This saves a connection that
     /// would fail with an unknown key.
     fn short_first(&self, host: &str) -> bool {
-        let Some((short, _)) = host.split_once('.') else {
+        let short = short_name(host);
+        if short == host {
             return false;
-        };
+        }
         let home = || nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
         let look = || home().map_or_else(Pinned::default, |user| Pinned::look(&user.dir));
         let pinned = self.pinned.get_or_init(look);
         self.short.borrow().contains(host) || (pinned.has(short) && !pinned.has(host))
     }
 
-    /// Runs one batch; `before` of `total` hosts are done already.
+    /// Runs one batch; `before` of `total` hosts are done already. Hosts whose sudo wants a password are tried once more.
     fn run_batch(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
+        let mut results = self.log_in(scripts, before, total);
+        let is_repeated = |place: &usize| self.sudo.grants_password(&scripts[*place].host, &results[*place]);
+        let places: Vec<usize> = (0..scripts.len()).filter(is_repeated).collect();
+        if !places.is_empty() {
+            let again: Vec<ScriptCall> = places.iter().map(|place| scripts[*place].clone()).collect();
+            for (place, result) in places.into_iter().zip(self.log_in(&again, 0, again.len())) {
+                results[place] = result;
+            }
+        }
+        results
+    }
+
+    /// Tries each host under the name that has a pinned key.
+    fn log_in(&self, scripts: &[ScriptCall], before: usize, total: usize) -> Vec<Result<ScriptOutput, RemoteError>> {
         let short: Vec<bool> = scripts.iter().map(|call| self.short_first(&call.host)).collect();
         let calls: Vec<SshCall<'_>> = scripts
             .iter()
@@ -183,7 +248,7 @@ impl SshRemote {
         for (place, (call, result)) in scripts.iter().zip(&results).enumerate() {
             if let Err(RemoteError::Unreachable(trouble)) = result
                 && trouble.cause == Cause::HostKeyUnknown
-                && call.host.contains('.')
+                && short_name(&call.host) != call.host
             {
                 places.push(place);
                 again.push(self.call(call, !short[place]));
@@ -231,6 +296,24 @@ impl ScriptRunner for SshRemote {
         self.ports.borrow().get(host).copied()
     }
 
+    fn set_user(&self, host: &str, user: &str) {
+        self.users.borrow_mut().insert(host.to_string(), user.to_string());
+    }
+
+    fn user(&self, host: &str) -> Option<String> {
+        self.users.borrow().get(host).cloned()
+    }
+
+    fn set_address(&self, host: &str, address: IpAddr) {
+        self.addresses.borrow_mut().insert(host.to_string(), address);
+    }
+
+    fn target(&self, host: &str) -> Option<String> {
+        let output = run_with_input(Command::new(&self.ssh.program).args(["-G", "--", host]), b"").ok()?;
+        let config = HostConfig::parse(&String::from_utf8_lossy(&output.stdout), Path::new("/"));
+        Some(config.hostname).filter(|target| !target.eq_ignore_ascii_case(host))
+    }
+
     fn can_set_up_logins(&self) -> bool {
         self.csshsetup.is_some()
     }
@@ -247,10 +330,11 @@ impl ScriptRunner for SshRemote {
 /// A script call and its connection.
 struct SshCall<'a> {
     call: &'a ScriptCall,
-    /// The host name for ssh.
-    name: &'a str,
-    port: Option<u16>,
+    /// With the name for ssh. A user is not root.
+    host: Host,
     ssh: ssh::Ssh,
+    /// For sudo.
+    password: Option<&'a [u8]>,
 }
 
 fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptOutput, RemoteError>> {
@@ -270,7 +354,15 @@ fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptO
         Ok(reports) => reports
             .into_iter()
             .zip(collector.outputs)
-            .map(|(report, output)| into_result(report.state, output))
+            .zip(calls)
+            .map(|((report, output), call)| {
+                let output = into_result(report.state, output)?;
+                if call.host.user.is_some() {
+                    sudo::result(output)
+                } else {
+                    Ok(output)
+                }
+            })
             .collect(),
         Err(error) => calls
             .iter()
@@ -280,38 +372,57 @@ fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptO
 }
 
 fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
-    // Most hosts have the same input.
-    let mut spools: HashMap<&[u8], Arc<Spool>> = HashMap::new();
+    // Most hosts have the same input, which may be large.
+    let mut spools: Vec<(&SshCall<'_>, Arc<Spool>)> = Vec::new();
     let mut jobs = Vec::with_capacity(calls.len());
-    for SshCall { call, name, port, ssh } in calls {
-        let input = match (call.stdin.as_slice(), spools.get(call.stdin.as_slice())) {
-            ([], _) => Input::Nothing,
-            (_, Some(spool)) => Input::Spool(Arc::clone(spool)),
-            (bytes, None) => {
-                // Not on disk, as it may be a key.
+    for one in calls {
+        let SshCall {
+            call,
+            host,
+            ssh,
+            password,
+        } = one;
+        let has_same_input = |other: &SshCall<'_>| {
+            other.password == *password
+                && (Arc::ptr_eq(&other.call.stdin, &call.stdin) || other.call.stdin == call.stdin)
+        };
+        let input = match spools.iter().find(|(other, _)| has_same_input(other)) {
+            _ if call.stdin.is_empty() && password.is_none() => Input::Nothing,
+            Some((_, spool)) => Input::Spool(Arc::clone(spool)),
+            None => {
+                // Not on disk, as it may be a key or a password.
                 let mut spool = Spool::in_memory()?;
-                spool.write_all(bytes)?;
+                if let Some(password) = password {
+                    spool.write_all(&[password, &b"\n"[..]].concat())?;
+                }
+                spool.write_all(&call.stdin)?;
                 let spool = Arc::new(spool);
-                spools.insert(bytes, Arc::clone(&spool));
+                spools.push((one, Arc::clone(&spool)));
                 Input::Spool(spool)
             }
         };
-        let mut host = Host::named(name).map_err(io::Error::other)?;
-        host.port = *port;
+        Host::named(&host.name).map_err(io::Error::other)?;
+        let command = match host.user {
+            Some(_) => sudo::command(&words(call), password.is_some()),
+            None => remote_command(call),
+        };
         jobs.push(Job {
-            start: ssh.launch(&host, &remote_command(call)).into(),
-            host,
+            start: ssh.launch(host, &command).into(),
+            host: host.clone(),
             input,
         });
     }
     Ok(jobs)
 }
 
-/// The command line for the remote login shell.
+fn words(call: &ScriptCall) -> Vec<&[u8]> {
+    let args = call.args.iter().map(String::as_bytes);
+    [call.script.as_bytes()].into_iter().chain(args).collect()
+}
+
+/// The command line for root's login shell.
 fn remote_command(call: &ScriptCall) -> Vec<std::ffi::OsString> {
-    let mut words = vec![call.script.as_bytes()];
-    words.extend(call.args.iter().map(String::as_bytes));
-    ssh::multiline_script(scripts::REMOTE_WRAPPER, &words)
+    ssh::multiline_script(scripts::REMOTE_WRAPPER, &words(call))
 }
 
 fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {

@@ -7,7 +7,6 @@ use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
-use dsau_transfer::keys::KeyStore;
 
 use super::answers::{Action, Answers};
 use super::client;
@@ -22,6 +21,7 @@ use super::names::ResolvedHost;
 use super::question;
 use super::text;
 use super::transaction::addresses;
+use super::trust::Trust;
 
 /// What happens to a client that cannot be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         let before = self.recover()?;
         let (site, master) = self.managed()?;
-        let names = names.iter().map(|name| self.take_ssh_port(name));
+        let names = names.iter().map(|name| self.take_login(name));
         let (managed, others): (Vec<_>, Vec<_>) = names.partition(|name| managed_name(&site, name).is_some());
         let waiting = self.load_retries()?;
         let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
@@ -99,6 +99,7 @@ impl Wizard<'_> {
             members.push(Member::new(ResolvedHost { name, addresses }, true));
         }
         let mut fleet = Fleet::new(self.remote, members);
+        self.follow_moves(&site.clients);
         fleet.all(|member| client::probe(&member.host.name));
         let mut alone = Vec::new();
         let told: Vec<(String, String)> = fleet
@@ -226,16 +227,16 @@ impl Wizard<'_> {
             .filter(|member| member.fault.is_none() || alone.contains(&member.host.name))
             .map(|member| member.host.name.clone())
             .collect();
-        let store = KeyStore::at(self.paths.ppkeys());
+        let mut trust = Trust::read(self.paths);
         for member in fleet.members.iter().filter(|member| gone.contains(&member.host.name)) {
-            if member.host.addresses.is_empty() {
+            if member.host.addresses.is_empty() && !trust.has_name(&member.host.name) {
                 self.note(&format!(
                     "The name {} no longer resolves: remove its key from {} by hand.",
                     member.host.name,
-                    store.dir().display()
+                    self.paths.ppkeys().display()
                 ));
             }
-            local::distrust(&store, &member.host.addresses)?;
+            trust.remove(&member.host)?;
         }
         let names: Vec<&str> = gone.iter().map(String::as_str).collect();
         self.remove_from_policy(master, &names)?;
@@ -254,7 +255,7 @@ fn find_name(clients: &[String], name: &str) -> Option<String> {
     let exact = clients.iter().find(|client| client.eq_ignore_ascii_case(&wanted));
     let mut short = clients
         .iter()
-        .filter(|client| client.split('.').next() == Some(wanted.as_str()));
+        .filter(|client| dsau_base::hosts::short_name(client) == wanted);
     // An ambiguous short name matches nothing.
     match (exact, short.next(), short.next()) {
         (Some(found), _, _) | (None, Some(found), None) => Some(found.clone()),

@@ -2,20 +2,40 @@
 
 use std::path::{Path, PathBuf};
 
+use bstr::ByteSlice;
+
 use dsau_base::diag::Exit;
+use dsau_base::hosts::Host;
+use dsau_base::rcconf::{RcFile, UnknownLines};
 
 use super::answers::{Action, Answers};
 use super::cluster::PackageSettings;
 use super::error::WizardError;
 use super::fleet::Fleet;
 use super::local;
+use super::logins;
 use super::menu::{Wizard, worst_exit};
-use super::names::ResolvedHost;
-use super::ssh_ports;
+use super::names::{NameError, ResolvedHost};
 use super::text;
 
 /// The list, an answer file.
 const FILE: &str = "csync_wizard_retry.txt";
+
+/// A line of the list: one of its clients was named with `--no-run`.
+const NO_RUN: &str = "# --no-run";
+
+/// The clients of a list, and whether it has [`NO_RUN`]. An invalid line must not block the wizard, and is dropped.
+fn read_list(file: &Path) -> Result<(Vec<Host>, bool), WizardError> {
+    let bytes = match std::fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(WizardError::io(format!("cannot read {}", file.display())))?,
+    };
+    let text = dsau_base::text::read(&bytes).unwrap_or(bytes.as_slice().into());
+    let answers = |line: &[u8]| Answers::parse(&RcFile::parse(FILE, line, UnknownLines::Refuse).ok()?).ok();
+    let clients = text.lines().filter_map(answers).flat_map(|answers| answers.clients);
+    let clients = clients.filter_map(|client| logins::parse(&client)).collect();
+    Ok((clients, text.lines().any(|line| line == NO_RUN.as_bytes())))
+}
 
 impl Wizard<'_> {
     /// The list of a single master, and that on the package's file system if the package runs here. Only the last is written.
@@ -32,19 +52,23 @@ impl Wizard<'_> {
 
     pub(super) fn load_retries(&self) -> Result<Vec<String>, WizardError> {
         let mut clients = Vec::new();
-        for file in self.retry_files().iter().filter(|file| file.exists()) {
-            for client in Answers::load(file)?.clients {
-                let (name, _) = ssh_ports::split(&client);
-                // A port on the command line replaces that of the failed attempt.
-                if self.remote.port(name).is_none() {
-                    self.take_ssh_port(&client);
-                }
-                if !clients.iter().any(|known| known == name) {
-                    clients.push(name.to_string());
+        for file in self.retry_files() {
+            for mut client in read_list(&file)?.0 {
+                // A login on the command line replaces that of the failed attempt.
+                client.port = client.port.filter(|_| self.remote.port(&client.name).is_none());
+                client.user = client.user.filter(|_| self.remote.user(&client.name).is_none());
+                let name = self.take_login(&client.to_string());
+                if !clients.contains(&name) {
+                    clients.push(name);
                 }
             }
         }
         Ok(clients)
+    }
+
+    fn retries_without_run(&self) -> bool {
+        let mut lists = self.retry_files().into_iter().filter_map(|file| read_list(&file).ok());
+        lists.any(|(_, no_run)| no_run)
     }
 
     fn store_retries(&self, clients: Vec<String>) -> Result<(), WizardError> {
@@ -54,10 +78,12 @@ impl Wizard<'_> {
         {
             let answers = Answers {
                 action: Action::Add,
-                clients,
+                clients: clients.iter().map(|name| self.with_login(name)).collect(),
                 ..Answers::NONE
             };
-            self.store_answers(answers, &file)?;
+            let no_run = self.options.no_run || self.retries_without_run();
+            let text = answers.to_text() + &if no_run { format!("{NO_RUN}\n") } else { String::new() };
+            local::write(&file, text.as_bytes(), 0o600)?;
         }
         files.iter().try_for_each(|file| local::remove(file))
     }
@@ -68,8 +94,12 @@ impl Wizard<'_> {
         if !file.exists() {
             return Ok(());
         }
-        let clients = Answers::load(&file)?.clients;
-        self.add_retries(&clients.iter().map(|name| self.take_ssh_port(name)).collect::<Vec<_>>())?;
+        let (clients, _) = read_list(&file)?;
+        let names: Vec<String> = clients
+            .iter()
+            .map(|client| self.take_login(&client.to_string()))
+            .collect();
+        self.add_retries(&names)?;
         local::remove(&file)
     }
 
@@ -83,10 +113,11 @@ impl Wizard<'_> {
             self.dialog.say("All requested clients are configured.")?;
             return Ok(before);
         }
+        self.options.no_run |= self.retries_without_run();
         Ok(worst_exit(self.add(&clients)?, before))
     }
 
-    /// Updates the list after a run. `lost`: names that could not be resolved.
+    /// Updates the list after a run. `lost`: names that could not be used; only those that may yet resolve are listed.
     pub(super) fn record_failed(
         &mut self,
         master: &ResolvedHost,
@@ -94,6 +125,7 @@ impl Wizard<'_> {
         lost: &[String],
     ) -> Result<(), WizardError> {
         let done = fleet.succeeded_names();
+        let (lost, refused): (Vec<String>, Vec<String>) = lost.iter().cloned().partition(|name| self.may_resolve(name));
         let failed: Vec<String> = fleet
             .failed()
             .map(|(member, _)| member.host.name.clone())
@@ -102,7 +134,8 @@ impl Wizard<'_> {
         let mut clients = self.load_retries()?;
         // A name that did not resolve before may be listed without its domain.
         let is = |full: &String, name: &String| full == name || full.split('.').next() == Some(name.as_str());
-        clients.retain(|name| !done.iter().any(|full| is(full, name)) && *name != master.name);
+        clients
+            .retain(|name| !done.iter().any(|full| is(full, name)) && *name != master.name && !refused.contains(name));
         for name in &failed {
             if !clients.contains(name) {
                 clients.push(name.clone());
@@ -117,6 +150,10 @@ impl Wizard<'_> {
             self.dialog.say(text::MISSPELLED)?;
         }
         Ok(())
+    }
+
+    pub(super) fn may_resolve(&self, name: &str) -> bool {
+        matches!(self.resolve_client(name), Err(NameError::Unknown(_)))
     }
 
     /// Removes clients from the list. Returns whether one was there.

@@ -111,8 +111,8 @@ pub fn answers(file: &str, wizard: &str) -> String {
 pub const NEXT: &str = "\
 Nothing runs automatically yet. To apply the configuration on all clients now:\n\n\
 \x20   cfrun\n\n\
-To have each client do it every hour from then on:\n\n\
-\x20   csync_wizard --enable cron && cfrun";
+To have each client do it every five minutes from then on:\n\n\
+\x20   csync_wizard --enable schedule && cfrun";
 
 /// Choice 2.
 pub const ADD: &str = "This option will configure additional clients to the cfengine domain.";

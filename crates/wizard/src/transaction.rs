@@ -9,15 +9,17 @@ use std::path::PathBuf;
 
 use dsau_base::rcconf;
 use dsau_base::sys::Paths;
+use dsau_base::text::same_host;
 use dsau_transfer::keys::KeyStore;
 
 use super::answers::{Action, Answers};
 use super::backup::Backups;
-use super::client::{self, CONFIGURED};
+use super::client::{self, CONFIGURED, ClientError};
 use super::cluster::{self, PACKAGE_DIR};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files::{self, PolicyFile};
+use super::first_run::FirstRun;
 use super::fleet::Fleet;
 use super::journal::Journal;
 use super::local;
@@ -26,6 +28,7 @@ use super::menu::Wizard;
 use super::names::ResolvedHost;
 use super::recover::Interrupted;
 use super::text;
+use super::trust::Trust;
 
 /// What the steps of [`SET_UP`] work with.
 pub(super) struct Run<'w> {
@@ -41,8 +44,8 @@ pub(super) struct Run<'w> {
     pub members: Vec<String>,
     /// The policy files that were written.
     pub made: Vec<PolicyFile>,
-    /// The first run of cfagent on this system failed, which does not fail the run.
-    pub agent: Option<WizardError>,
+    /// The first run of cfagent on this system, and why it failed, which does not fail the run.
+    pub agent: Option<(FirstRun, Option<ClientError>)>,
 }
 
 impl Run<'_> {
@@ -129,10 +132,14 @@ impl Wizard<'_> {
         stop: bool,
         change: impl FnOnce(&mut Self) -> Result<R, WizardError>,
     ) -> Result<R, WizardError> {
-        let saved_files = files_to_save(self.paths, keys)?;
+        let saved_files = files_to_save(self.paths, &journal.touched, keys)?;
         let mut journal = journal.clone();
-        let with_port = journal.touched.iter().filter(|name| self.remote.port(name).is_some());
-        journal.ssh_ports = with_port.map(|name| self.with_ssh_port(name)).collect();
+        let logins = journal.touched.iter().map(|name| (name, self.with_login(name)));
+        journal.logins = logins
+            .filter(|(name, login)| *name != login)
+            .map(|(_, login)| login)
+            .collect();
+        journal.no_run = self.options.no_run;
         journal.store(self.paths)?;
         let run = Interrupted {
             journal: journal.clone(),
@@ -191,10 +198,20 @@ fn exchange_keys(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wizar
         },
     );
     wizard.note(text::KEYS_SENT);
-    for member in run.clients.succeeded() {
-        if let Some(key) = &member.key {
-            local::trust(&store, &member.host.addresses, key)?;
+    let (mut trust, mut listed) = (Trust::read(wizard.paths), run.site.clients.clone());
+    for member in run.clients.members.iter_mut().filter(|member| member.fault.is_none()) {
+        let Some(key) = &member.key else { continue };
+        match trust.other_owner(&member.host.name, key).map(String::from) {
+            Some(other) if listed.iter().any(|name| same_host(name, &other)) => {
+                member.fault = Some(ClientError::CopiedKey(other));
+                continue;
+            }
+            // It was taken out of cfrun.hosts by hand.
+            Some(other) => trust.unname(&other)?,
+            None => {}
         }
+        trust.add(&member.host, key)?;
+        listed.push(member.host.name.clone());
     }
     Ok(())
 }
@@ -237,7 +254,7 @@ fn write_policy(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wizard
             clients.push(client);
         }
     }
-    run.made = wizard.write_policy(&run.master, &clients)?;
+    run.made = wizard.write_policy(&run.master, &clients, &run.clients.succeeded_names())?;
     Ok(())
 }
 
@@ -269,10 +286,10 @@ fn start_service(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wizar
 /// Installs the first policy on members and clients. A client that fails is left out; a member that fails ends the run.
 fn configure_clients(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), WizardError> {
     if !run.nodes.members.is_empty() {
-        roll_out(&mut run.nodes, &run.made);
+        roll_out(&mut run.nodes, &run.made, wizard.options.no_run);
         cluster::all_done(&mut run.nodes)?;
     }
-    roll_out(&mut run.clients, &run.made);
+    roll_out(&mut run.clients, &run.made, wizard.options.no_run);
     wizard.drop_failed(&run.master, &run.clients)
 }
 
@@ -282,12 +299,14 @@ fn record_answers(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wiza
         return wizard.record(&run.master);
     }
     wizard.store_answers(wizard.recorded(run), &wizard.paths.wizard_answers())?;
-    run.agent = local::run_agent(wizard.paths).err();
+    let (host, paths) = (wizard.host, wizard.paths);
+    let done = client::first_run("", wizard.options.no_run).run(&cluster::ThisNode { host, paths });
+    run.agent = Some(done.unwrap_or_else(|error| (FirstRun::default(), Some(error))));
     Ok(())
 }
 
-/// The files to save before a run (name in the backup, path), with the trusted keys of these addresses.
-fn files_to_save(paths: &Paths, keys: &[IpAddr]) -> Result<Vec<(String, PathBuf)>, WizardError> {
+/// The files to save before a run (name in the backup, path), with the trusted keys of these hosts and addresses.
+fn files_to_save(paths: &Paths, hosts: &[String], keys: &[IpAddr]) -> Result<Vec<(String, PathBuf)>, WizardError> {
     let master = paths.master().join("inputs");
     let mut list: Vec<(String, PathBuf)> = Vec::new();
     for name in files::NAMES {
@@ -299,11 +318,7 @@ fn files_to_save(paths: &Paths, keys: &[IpAddr]) -> Result<Vec<(String, PathBuf)
     for name in ["csync", "csync.conf"] {
         list.push((format!("package_{name}"), paths.at(PACKAGE_DIR).join(name)));
     }
-    let store = KeyStore::at(paths.ppkeys());
-    for address in keys {
-        let file = store.trusted_file(local::USER, *address)?;
-        list.push((format!("{KEY_PREFIX}{address}"), file));
-    }
+    list.extend(Trust::read(paths).files(hosts, keys)?);
     Ok(list)
 }
 

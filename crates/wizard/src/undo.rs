@@ -9,6 +9,7 @@ use dsau_base::text::read_file;
 
 use super::backup::{Backups, SavedFile, is_version};
 use super::client;
+use super::cluster::ThisNode;
 use super::current_config::{CurrentConfig, value};
 use super::error::WizardError;
 use super::fleet::Fleet;
@@ -148,6 +149,10 @@ impl Wizard<'_> {
         staging::follow_restore(self.paths)?;
         if CurrentConfig::read(self.paths)?.policy_host.is_none() {
             self.remove_prepared()?;
+            let (host, paths) = (self.host, self.paths);
+            if let Err(error) = client::stop_schedule("").run(&ThisNode { host, paths }) {
+                self.note(&format!("On this system, {error}."));
+            }
         }
         // Without policy files this is no master: the directory would make cfservd take it for one.
         if std::fs::remove_dir(self.paths.master().join("inputs")).is_ok() {

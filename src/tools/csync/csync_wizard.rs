@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 
 use crate::tools::cf::policy_check;
+use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::SystemSources;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
@@ -15,8 +16,8 @@ use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::MultiplexOptions;
 use dsau_wizard::{
-    Action, Answers, CurrentConfig, Dialog, Progress, ReplayDialog, SshRemote, SystemClusterHost, SystemNameService,
-    TextDialog, Wizard, WizardError,
+    Action, Answers, CurrentConfig, Dialog, Package, Progress, ReplayDialog, SshRemote, SystemClusterHost,
+    SystemNameService, TextDialog, Wizard, WizardError,
 };
 
 pub static TOOL: Tool = Tool {
@@ -30,6 +31,8 @@ pub static TOOL: Tool = Tool {
 
 /// Seconds that a connection to a client stays open for the next step.
 const KEEP: u32 = 60;
+/// Options with which no client is added.
+const NOT_ADDING: [&str; 6] = ["remove", "check", "undo", "backups", "examples", "disable"];
 
 #[derive(clap::Args)]
 struct Options {
@@ -57,13 +60,22 @@ struct Options {
     /// List the examples in cf.main, and which are on
     #[arg(long, group = "what")]
     examples: bool,
-    /// Enable an example in cf.main, or staging
+    /// Enable an example in cf.main, staging or roaming
     #[arg(long, value_name = "EXAMPLE", conflicts_with = "what")]
     enable: Vec<String>,
-    /// Disable an example in cf.main, or staging
+    /// Disable an example in cf.main, staging or roaming
     #[arg(long, value_name = "EXAMPLE", group = "what")]
     disable: Vec<String>,
-    /// Make this system the master of these clients, or add them to it, without asking
+    /// Install dsau on the clients where it is missing or older, from the programs of this system
+    #[arg(long, conflicts_with_all = NOT_ADDING)]
+    install: bool,
+    /// As --install, from this deb or rpm package; may be repeated for other formats and architectures
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with_all = NOT_ADDING)]
+    package: Vec<PathBuf>,
+    /// Add the clients without applying the policy, so that 'cfrun --preview' can come first
+    #[arg(long, conflicts_with_all = NOT_ADDING)]
+    no_run: bool,
+    /// Make this system the master of these clients, or add them to it, without asking; USER@CLIENT uses sudo
     #[arg(value_name = "CLIENT", conflicts_with = "what")]
     clients: Vec<String>,
 }
@@ -75,14 +87,28 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Some(file) => Some(recorded(file)?),
         None => named_clients(&options.clients, &paths)?,
     };
+    let install = options.install || !options.package.is_empty();
+    if install && answers.is_none() && !options.retry {
+        return Err(Fail::usage("--install needs clients").hint("name them, or use @cfrun for all that are managed"));
+    }
+    let packages = options
+        .package
+        .iter()
+        .map(|file| Package::read(file).map_err(Fail::usage));
+    let adding = dsau_wizard::Options {
+        install,
+        packages: packages.collect::<Result<_, _>>()?,
+        no_run: options.no_run,
+    };
     let prefix = paths.at("/") != Path::new("/");
     if !prefix && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure cfengine"));
     }
     // If connections cannot be kept open, each step opens its own.
     let csshsetup = io::stdin().is_terminal().then(|| paths.opt().join("bin/csshsetup"));
-    let remote =
-        SshRemote::new(MultiplexOptions::prepare(&paths, KEEP, false).ok(), progress()).with_csshsetup(csshsetup);
+    let remote = SshRemote::new(MultiplexOptions::prepare(&paths, KEEP, false).ok(), progress())
+        .with_csshsetup(csshsetup)
+        .with_password_prompt(Box::new(password_prompt::for_sudo));
     let mut out = Out::stdout();
     let (terminal, mut input) = (io::stdin().is_terminal(), io::stdin().lock());
     let (mut talks, mut replays);
@@ -105,6 +131,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         remote: &remote,
         host: &SystemClusterHost,
         dialog,
+        options: adding,
     };
     if !options.enable.is_empty() {
         let done = wizard.switch_examples(&options.enable, true).map_err(failed)?;
@@ -162,19 +189,12 @@ fn named_clients(lists: &[String], paths: &Paths) -> Result<Option<Answers>, Fai
     }))
 }
 
-/// The hosts of host lists, as `HOST` or `HOST:PORT`.
+/// The hosts of host lists, as `[USER@]HOST[:PORT]`.
 fn expand(lists: &[String]) -> Result<Vec<String>, Fail> {
     let (mut clients, mut sources) = (Vec::new(), SystemSources::default());
     for list in lists {
-        for host in hosts::expand_with(list, &mut sources).map_err(Fail::usage)?.iter() {
-            if host.user.as_ref().is_some_and(|user| user != "root") {
-                return Err(Fail::usage(format!("{host}: the wizard can log in only as root")));
-            }
-            clients.push(match host.port {
-                Some(port) => format!("{}:{port}", host.name),
-                None => host.name.clone(),
-            });
-        }
+        let hosts = hosts::expand_with(list, &mut sources).map_err(Fail::usage)?;
+        clients.extend(hosts.iter().map(ToString::to_string));
     }
     sources.report_notes(TOOL.name);
     if sources.skipped > 0 {

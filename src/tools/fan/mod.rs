@@ -15,7 +15,7 @@ mod exit_status;
 mod groups;
 mod list_sources;
 pub(in crate::tools) mod output;
-mod password_prompt;
+pub(super) mod password_prompt;
 mod processes;
 mod reports;
 pub mod spellings;

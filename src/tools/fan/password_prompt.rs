@@ -8,6 +8,11 @@ use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 /// The longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
 
+/// Asks for the password of sudo on other hosts. `None` without an answer.
+pub fn for_sudo() -> Option<Vec<u8>> {
+    ask("password for sudo: ").ok()?
+}
+
 /// Turns echo off; restores the terminal when dropped.
 struct NoEcho {
     tty: File,

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use clap::{Args, ValueHint};
 
+use super::logins::Logins;
+use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::{SystemSources, unusable_list};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out};
@@ -28,7 +30,7 @@ pub static TOOL: Tool = Tool {
 #[command(group = clap::ArgGroup::new("server").args(["hosts", "device", "add_members"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("listed").args(["hosts", "add"]).multiple(true))]
 struct Options {
-    /// Make this system the log server of these hosts, without asking
+    /// Make this system the log server of these hosts, without asking; USER@HOST uses sudo
     #[arg(short = 'w', long, value_name = "HOSTS", value_hint = ValueHint::Hostname)]
     hosts: Vec<String>,
     /// The log directory [default: /clog]
@@ -75,6 +77,10 @@ struct Options {
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     let lists = [&options.hosts[..], &options.add, &options.remove].concat();
+    let paths = Paths::from_env();
+    let remote = SshRemote::new(None, None).with_password_prompt(Box::new(password_prompt::for_sudo));
+    let logins = Logins::read(&paths, remote);
+    let expand = |list: &str| expand(list).map(|hosts| logins.take(hosts));
     let hosts = expand(&lists.join("\n")).map_err(|error| unusable_list(None, &error))?;
     if hosts.is_empty() && !lists.is_empty() {
         return Err(Fail::usage("the host list is empty").hint("see hostlist(7)"));
@@ -82,7 +88,6 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     if options.host_key.is_some() && hosts.len() > 1 {
         return Err(Fail::usage("--host-key requires exactly one host"));
     }
-    let paths = Paths::from_env();
     if paths.at("/") == Path::new("/") && !nix::unistd::geteuid().is_root() {
         return Err(Fail::new(Exit::Failed, "only root can configure log consolidation"));
     }
@@ -90,7 +95,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let (mut input, mut out) = (io::BufReader::new(io::stdin()), Out::stdout());
     let mut wizard = Wizard {
         paths: &paths,
-        remote: &SshRemote::new(None, None),
+        remote: &logins,
         dialog: &mut TextDialog::new(&mut input, &mut out, io::stdin().is_terminal()),
         failures: Vec::new(),
     };

@@ -5,6 +5,7 @@ pub mod clog;
 pub mod clog_tail;
 pub mod clog_wizard;
 pub mod clogd;
+mod logins;
 mod printer;
 mod selection;
 

@@ -105,7 +105,7 @@ impl Wizard<'_> {
                 host: host.name.clone(),
                 script: REMOTE_COMMAND,
                 args: args.iter().map(|arg| arg.to_string()).collect(),
-                stdin: Vec::new(),
+                stdin: [].into(),
             });
         }
         let mut remote = self.remote.run_all(&calls).into_iter().map(result);

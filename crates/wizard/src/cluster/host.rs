@@ -1,5 +1,6 @@
-//! What the wizard does on this node beside its files: questions about the cluster, storage, scripts. Tests replace it.
+//! What the wizard does on this node beside its files: questions about the cluster, storage, scripts, pushes. Tests replace it.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +9,7 @@ use ipnetwork::IpNetwork;
 
 use super::membership::PACKAGE;
 use crate::process::run_with_input;
+use crate::reach::{self, PushFailure};
 use crate::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 use crate::{WizardError, local, scripts};
 use dsau_base::sys::Paths;
@@ -36,6 +38,9 @@ pub trait ClusterHost {
     fn disk_conflicts(&self, _paths: &Paths, _names: Vec<Name>) -> Result<Vec<DiskConflict>, MemberError> {
         Ok(Vec::new())
     }
+
+    /// Why a push does not reach each of those clients that it does not.
+    fn try_push(&self, paths: &Paths, clients: &[String]) -> BTreeMap<String, PushFailure>;
 
     /// Runs here what a [`ScriptRunner`] runs on the other members.
     fn script(&self, paths: &Paths, call: &ScriptCall) -> Result<ScriptOutput, RemoteError>;
@@ -68,6 +73,10 @@ impl ClusterHost for SystemClusterHost {
             Some(configuration) => check_new_storage(&configuration, PACKAGE, names, paths),
             None => Ok(Vec::new()),
         }
+    }
+
+    fn try_push(&self, paths: &Paths, clients: &[String]) -> BTreeMap<String, PushFailure> {
+        reach::try_push(paths, clients)
     }
 
     fn script(&self, paths: &Paths, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {

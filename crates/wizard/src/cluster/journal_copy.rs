@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use crate::WizardError;
 use crate::answers::Answers;
 use crate::backup::Backups;
+use crate::bundle;
 use crate::client::{self, RunState};
 use crate::journal::{self, Journal};
 use crate::local;
@@ -47,18 +48,8 @@ impl Wizard<'_> {
             return Ok(());
         }
         let tmp = local::tmpdir(self.paths).map_err(WizardError::io("cannot read the journal"))?;
-        let from = [run.backups.dir(), &tmp].map(|dir| dir.to_string_lossy().into_owned());
-        let args = [
-            "-c",
-            "--exclude=./v_*",
-            "-C",
-            &from[0],
-            ".",
-            "-C",
-            &from[1],
-            journal::FILE,
-        ];
-        let archive = local::archive(&args)?;
+        let parts = [(run.backups.dir(), "."), (&tmp, journal::FILE)];
+        let archive = bundle::pack(&parts, &|name| name.starts_with(b"v_"))?;
         let mut nodes = self.named(&journal.members);
         nodes.all(|node| client::copy_run(&node.host.name, archive.clone()));
         if journal
@@ -78,18 +69,9 @@ impl Wizard<'_> {
             return Ok(());
         }
         let tmp = local::tmpdir(self.paths).map_err(WizardError::io("cannot read the journal"))?;
-        let from = [self.paths.ppkeys(), tmp].map(|dir| dir.to_string_lossy().into_owned());
-        let args = [
-            "-c",
-            "-C",
-            &from[0],
-            "next.priv",
-            "next.pub",
-            "-C",
-            &from[1],
-            journal::FILE,
-        ];
-        let archive = local::archive(&args)?;
+        let keys = self.paths.ppkeys();
+        let parts = [(&*keys, "next.priv"), (&keys, "next.pub"), (&tmp, journal::FILE)];
+        let archive = bundle::pack(&parts, &|_| false)?;
         let mut nodes = self.named(&journal.members);
         nodes.all(|node| client::copy_run(&node.host.name, archive.clone()));
         Ok(node_step::all_done(&mut nodes)?)

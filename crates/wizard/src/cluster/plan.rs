@@ -53,7 +53,7 @@ impl<'w> Wizard<'w> {
         wanted.retain(|name| !cluster.has(name));
         let (clients, lost) = self.members(&wanted, &master, &site.clients)?;
         let mut clients = Fleet::new(self.remote, clients);
-        clients.all(|member| client::probe(&member.host.name));
+        self.probe_clients(&mut clients)?;
         if new {
             self.check_storage(&cluster, "all", &Storage::of(package))?;
         }
@@ -67,7 +67,7 @@ impl<'w> Wizard<'w> {
         let asked = Answers {
             action: Action::Master,
             policy_host: Some(master.name.clone()),
-            clients: wanted,
+            clients: self.without_refused(&wanted, &lost),
             package: Some(package.clone()),
         };
         let mut journal = Journal::new(Some(asked), clients.succeeded_names(), site.running.is_some());
@@ -175,7 +175,7 @@ impl<'w> Wizard<'w> {
             return Ok(Vec::new());
         };
         let names = cluster.node_names();
-        let names = names.map(|name| Ok(names::find(self.names, name, name == cluster.here)?.name));
+        let names = names.map(|name| Ok(names::find_qualified(self.names, name, name == cluster.here)?.name));
         names.collect()
     }
 
@@ -204,7 +204,7 @@ impl<'w> Wizard<'w> {
         let name = match known.and_then(full) {
             Some(name) => name,
             None => {
-                let own = names::find(self.names, &self.own_name()?, true)?;
+                let own = names::find_qualified(self.names, &self.own_name()?, true)?;
                 format!("{PACKAGE}.{}", own.domain())
             }
         };

@@ -337,27 +337,16 @@ impl Wizard<'_> {
     }
 }
 
-/// What all members have alike: keys, policy and the files of the package, as a tar archive.
+/// What all members have alike: keys, policy and the files of the package, as a bundle.
 pub fn member_files(paths: &Paths) -> Result<Vec<u8>, WizardError> {
     // With staging, this node's copy is a revision; the working tree may hold a draft.
     let policy = staging::staged_master(paths).map_or_else(|| paths.master(), |_| paths.work());
-    let dirs = [paths.work(), policy, paths.at("/etc/cmcluster")];
-    let [work, master, package] = dirs.map(|dir| dir.to_string_lossy().into_owned());
-    local::archive(&[
-        "-c",
-        "--exclude=.*",
-        "--exclude=next.*",
-        "--exclude=*.old",
-        "-C",
-        &work,
-        "ppkeys",
-        "-C",
-        &master,
-        "inputs",
-        "-C",
-        &package,
-        "csync",
-    ])
+    let (work, package) = (paths.work(), paths.at("/etc/cmcluster"));
+    let is_excluded = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"next.") || name.ends_with(b".old");
+    crate::bundle::pack(
+        &[(&work, "ppkeys"), (&policy, "inputs"), (&package, "csync")],
+        &is_excluded,
+    )
 }
 
 /// Runs a cluster command out of reach of the terminal's signals.

@@ -92,7 +92,7 @@ impl Members<'_> {
         let read = |name| staging::served_policy(self.paths, None, name);
         let (update, server) = (read("update.conf")?, read("cfservd.conf")?);
         self.list(host, true)?;
-        let warning = client::set_up(host, &update, &server, &rc)
+        let (_, warning) = client::set_up(host, [&update, &server], &rc, false)
             .and_then(|step| step.run(self.remote))
             .map_err(at_host)?;
         errors.extend(warning.map(at_host));

@@ -8,7 +8,7 @@ fn arguments_survive_the_login_shell() {
         host: "h".into(),
         script: "set -e\nprintf '[%s]' \"$@\" # it's\n",
         args: words.map(String::from).to_vec(),
-        stdin: Vec::new(),
+        stdin: Arc::default(),
     });
     let mut shell = Command::new("/bin/sh");
     shell.env("DSAU_ROOT", "/nonexistent").arg("-c").args(&command);
@@ -50,7 +50,11 @@ fn each_host_has_its_own_result() {
             host: format!("h{n}.example.com"),
             script: "cat; echo \"$1 $host\"; exit \"$2\"",
             args: vec![format!("it's {n}"), n.to_string()],
-            stdin: if n % 2 == 0 { b"even\n".to_vec() } else { Vec::new() },
+            stdin: if n % 2 == 0 {
+                b"even\n"[..].into()
+            } else {
+                Arc::default()
+            },
         })
         .collect();
     let results = ssh.run_all(&scripts);

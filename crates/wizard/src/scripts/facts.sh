@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Prints facts as lines of a keyword and a value: time, key, trusted keys at the master's addresses $@, policy files,
-# cfservd, the last run of cfagent, and the number of changes that a run would make now.
+# cfservd, the last run of cfagent, failures to fetch, and the number of changes that a run would make now.
 R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
 date '+now %s'
@@ -37,7 +37,8 @@ last=${last##*"
 said=$("$R/opt/dsau/sbin/cfagent" --dry-run --no-lock --no-splay --json </dev/null 2>/dev/null)
 case $said in
 *'"event":"summary"'*)
-    printf '%s\n' "$said" | awk '/"phase":"main"/ && /"outcome":"repaired"/ { n++ } END { print "drift " n + 0 }'
+    printf '%s\n' "$said" | awk '/"phase":"update"/ && /"outcome":"failed"/ { print "update " $0 }
+        /"phase":"main"/ && /"outcome":"repaired"/ { n++ } END { print "drift " n + 0 }'
     ;;
 esac
 exit 0

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Ends management: stops cfservd, moves the policy to inputs.removed, and removes the key of the master at the addresses
+# Ends management: stops cfservd and cfexecd, moves the policy to inputs.removed, and removes the key of the master at the addresses
 # $@. Prints the start-up file.
 set -eu
 R=${DSAU_ROOT:-}
@@ -8,6 +8,7 @@ rc=$R/etc/rc.config.d/cfservd
 said=$work/.stop.$$
 trap 'rm -f "$said"' EXIT
 "$R/sbin/init.d/cfservd" stop </dev/null >"$said" 2>&1 || { cat "$said" >&2; exit 1; }
+stop_schedule
 if [ -e "$work/inputs/update.conf" ]; then
     rm -rf "$work/inputs.removed"
     mv "$work/inputs" "$work/inputs.removed"

@@ -9,26 +9,41 @@ pub const NOT_ROOT: i32 = 91;
 pub const OTHER_ADDRESS: i32 = 92;
 /// Exit status of [`SET_UP`]: only the run of cfagent failed.
 pub const AGENT_FAILED: i32 = 93;
+/// Exit statuses of [`INSTALL_PACKAGE`], which has then changed nothing.
+pub const OTHER_ARCHITECTURE: i32 = 94;
+pub const UP_TO_DATE: i32 = 95;
 
 /// The wrapper of a script on this host.
 pub const LOCAL_WRAPPER: &str = include_str!("locked.sh");
 /// The wrapper of a script on another host.
 pub const REMOTE_WRAPPER: &str = concat!(include_str!("decode.sh"), include_str!("locked.sh"));
+/// What goes around that for a user other than root.
+pub const SUDO_WRAPPER: &str = include_str!("sudo.sh");
 
+pub const INSPECT: &str = include_str!("inspect.sh");
+pub const INSTALL_PROGRAMS: &str = include_str!("install_programs.sh");
+pub const INSTALL_PACKAGE: &str = include_str!("install_package.sh");
+pub const FIREWALL: &str = include_str!("firewall.sh");
+pub const FIRST_RUN: &str = include_str!("first_run.sh");
+pub const STOP_SCHEDULE: &str = concat!(include_str!("stop_schedule.sh"), "stop_schedule\n");
 pub const PROBE: &str = include_str!("probe.sh");
 pub const PREPARE: &str = concat!(include_str!("hosts_file.sh"), include_str!("prepare.sh"));
-pub const UNDO: &str = concat!(include_str!("hosts_file.sh"), include_str!("undo.sh"));
+pub const UNDO: &str = concat!(
+    include_str!("hosts_file.sh"),
+    include_str!("stop_schedule.sh"),
+    include_str!("undo.sh")
+);
 pub const TRUST: &str = include_str!("trust.sh");
 pub const DISTRUST: &str = include_str!("distrust.sh");
-pub const RECEIVE: &str = include_str!("receive.sh");
+pub const RECEIVE: &str = concat!(include_str!("unpack.sh"), include_str!("receive.sh"));
 pub const WRITE_FILE: &str = include_str!("write_file.sh");
-pub const SET_UP: &str = include_str!("set_up.sh");
+pub const SET_UP: &str = concat!(include_str!("set_up.sh"), include_str!("first_run.sh"));
 pub const START: &str = include_str!("start.sh");
-pub const FORGET: &str = include_str!("forget.sh");
+pub const FORGET: &str = concat!(include_str!("stop_schedule.sh"), include_str!("forget.sh"));
 pub const MEMBER_KEY: &str = include_str!("member_key.sh");
 pub const READ_FILE: &str = include_str!("read_file.sh");
 pub const REMOVE_FILE: &str = include_str!("remove_file.sh");
-pub const COPY_RUN: &str = include_str!("copy_run.sh");
+pub const COPY_RUN: &str = concat!(include_str!("unpack.sh"), include_str!("copy_run.sh"));
 pub const RUN_STATE: &str = include_str!("run_state.sh");
 pub const END_RUN: &str = include_str!("end_run.sh");
 pub const REPLAY: &str = include_str!("replay.sh");

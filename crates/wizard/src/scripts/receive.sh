@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Standard input is a tar archive of $1 bytes with ppkeys, inputs and csync, the directory of the package of that name. Replaces each
+# Standard input is a bundle of $1 bytes with ppkeys, inputs and csync, the directory of the package of that name. Replaces each
 # file atomically. An own key that differs is kept as localhost.*.old. Prints the start-up file.
 set -eu
 umask 077
@@ -9,9 +9,7 @@ rc=$R/etc/rc.config.d/cfservd
 new=$work/.member.$$
 trap 'rm -rf "$new"' EXIT
 mkdir -p "$new"
-cat >"$new/all"
-[ "$(wc -c <"$new/all")" -eq "$1" ] || { echo 'the files arrived truncated' >&2; exit 1; }
-tar -x -f "$new/all" --no-same-owner -C "$new"
+unpack "$1" "$new"
 put() { # directory, place
     (umask 022; mkdir -p "$2")
     (cd "$new/$1" && find . -type d) | while IFS= read -r dir; do (umask 022; mkdir -p "$2/$dir"); done

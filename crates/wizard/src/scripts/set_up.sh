@@ -1,7 +1,9 @@
 # shellcheck shell=sh
-# Standard input has update.conf, cfservd.conf and the start-up file, $1, $2 and $3 bytes long. Replaces each
-# atomically, creates WORK/bin, starts or restarts cfservd, and runs cfagent once.
+# Standard input has update.conf, cfservd.conf and the start-up file, $2, $3 and $4 bytes long. Replaces each
+# atomically, creates WORK/bin, and starts or restarts cfservd. $1 is for first_run.sh, which follows.
 set -eu
+mode=$1
+shift
 R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
 for dir in "$work/inputs" "$work/bin" "$R/etc/rc.config.d"; do [ -d "$dir" ] || mkdir -p "$dir"; done
@@ -29,4 +31,5 @@ for tool in cfagent cfexecd cfservd cfrun cfkey; do
 done
 # Into a file: a daemon that kept our pipe open would keep ssh waiting.
 "$R/sbin/init.d/cfservd" restart </dev/null >"$all" 2>&1 || { cat "$all" >&2; exit 1; }
-"$R/opt/dsau/sbin/cfagent" --no-lock --no-splay --inform </dev/null >"$all" 2>&1 || { cat "$all" >&2; exit 93; }
+rm -f "$all"
+set -- "$mode"

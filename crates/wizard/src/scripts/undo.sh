@@ -19,6 +19,7 @@ back() { # saved name, place
     fi
 }
 if [ ! -e "$old/update.conf" ] && [ -d "$work/inputs" ] && [ ! -e "$old/aside" ]; then
+    stop_schedule
     rm -rf "$work/inputs.removed"
     mv "$work/inputs" "$work/inputs.removed"
     : >"$old/aside"

@@ -1,0 +1,73 @@
+//! What the first run of cfagent on a host has done, from the output of `first_run.sh`.
+
+use bstr::ByteSlice;
+use serde_json::Value;
+
+use dsau_base::hosts::Host;
+use dsau_base::log::clean;
+use dsau_base::text::counted;
+
+/// Files that are listed by name.
+const MAX_LISTED: usize = 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FirstRun {
+    /// Why it could not fetch the policy.
+    pub cannot_fetch: Option<String>,
+    /// Why promises of the policy failed.
+    failures: Vec<String>,
+    /// Files that existed before, and were changed or removed.
+    replaced: Vec<String>,
+    /// The number of the run in `cfagent --history`.
+    number: u64,
+}
+
+impl FirstRun {
+    /// Reads the JSON lines of failed promises and of `cfagent --history RUN`, and ignores all others.
+    pub(super) fn parse(output: &[u8]) -> FirstRun {
+        let mut run = FirstRun::default();
+        for line in output
+            .lines()
+            .filter_map(|line| serde_json::from_slice::<Value>(line).ok())
+        {
+            let text = |name: &str| clean(line[name].as_str().unwrap_or_default());
+            if line["outcome"] == "failed" && line["phase"] == "update" && line["action"] == "copy" {
+                run.cannot_fetch.get_or_insert(text("why"));
+            } else if line["outcome"] == "failed" {
+                run.failures.push(text("why"));
+            } else if line["before"]["kind"].is_string() && !text("path").contains("/var/opt/dsau/cfengine/") {
+                run.replaced.push(text("path"));
+                run.number = line["run"].as_u64().unwrap_or_default();
+            }
+        }
+        run
+    }
+
+    /// The closing lines about a host. `login`: none for this system.
+    pub(super) fn report(&self, name: &str, login: Option<&Host>) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Some(first) = self.failures.first() {
+            let promises = counted(self.failures.len(), "promise");
+            lines.push(format!("The first run on {name} failed to keep {promises}: {first}"));
+        }
+        if self.replaced.is_empty() {
+            return lines;
+        }
+        let command = |option: &str| match login {
+            Some(host) if host.user.is_some() => format!("cexec --sudo -w {host} cfagent {option} {}", self.number),
+            Some(host) => format!("cexec -w {host} cfagent {option} {}", self.number),
+            None => format!("cfagent {option} {}", self.number),
+        };
+        lines.push(format!("The first run on {name} changed existing files:"));
+        lines.extend(self.replaced.iter().take(MAX_LISTED).map(|path| format!("    {path}")));
+        if self.replaced.len() > MAX_LISTED {
+            lines.push(format!("  to list all:      {}", command("--history")));
+        }
+        lines.push(format!("  to restore them:  {}", command("--undo")));
+        lines
+    }
+
+    pub(super) fn has_replaced(&self) -> bool {
+        !self.replaced.is_empty()
+    }
+}

@@ -1,0 +1,228 @@
+//! The keys of clients on the master: by address, and with roaming also by name.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use bstr::ByteSlice;
+
+use super::current_config::CurrentConfig;
+use super::error::WizardError;
+use super::local::{self, USER};
+use super::master::write_policy_file;
+use super::menu::Wizard;
+use super::names::ResolvedHost;
+use super::transaction::KEY_PREFIX;
+use dsau_base::hosts::CfrunHosts;
+use dsau_base::sys::Paths;
+use dsau_base::text::{TextFormat, same_host};
+use dsau_transfer::keys::{KeyStore, Location, NamedKey, PublicKey};
+
+/// The name for `--enable` and `--disable`.
+pub(super) const ROAMING: &str = "roaming";
+/// Its line in `--examples`.
+pub(super) const ABOUT_ROAMING: &str = "clients are recognized by their keys, at any address.";
+/// The setting in cfrun.hosts.
+const SETTING: &str = "hostnamekeys";
+
+/// Whether clients get keys by name. They do on a master that is not set up yet, because the template says so.
+pub(super) fn is_roaming(paths: &Paths) -> bool {
+    let file = paths.master().join("inputs/cfrun.hosts");
+    !file.exists() || CfrunHosts::read(&file).is_ok_and(|list| list.host_name_keys)
+}
+
+pub(super) struct Trust<'a> {
+    paths: &'a Paths,
+    store: KeyStore,
+    is_roaming: bool,
+    /// The valid keys by name.
+    named: Vec<NamedKey>,
+}
+
+impl<'a> Trust<'a> {
+    pub fn read(paths: &'a Paths) -> Self {
+        let store = KeyStore::at(paths.ppkeys());
+        let stored = store.all_named();
+        Trust {
+            paths,
+            is_roaming: is_roaming(paths),
+            named: stored.iter().filter_map(|named| store.named(&named.name)).collect(),
+            store,
+        }
+    }
+
+    /// Another host that is known by this key.
+    pub fn other_owner(&self, name: &str, key: &PublicKey) -> Option<&str> {
+        let other = self
+            .named
+            .iter()
+            .find(|named| named.key == *key && !same_host(&named.name, name));
+        other.map(|named| named.name.as_str())
+    }
+
+    /// Trusts a key that came over ssh, in the place of the host's earlier one.
+    pub fn add(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
+        // A host that has moved away from one of the addresses keeps its key.
+        for other in self
+            .named
+            .iter_mut()
+            .filter(|other| !same_host(&other.name, &host.name))
+        {
+            if other.addresses.iter().any(|address| host.addresses.contains(address)) {
+                other.addresses.retain(|address| !host.addresses.contains(address));
+                self.store.store_named(other)?;
+            }
+        }
+        let earlier = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
+        local::trust(&self.store, &host.addresses, key)?;
+        // Members of the master's cluster share its key.
+        if self.is_roaming && self.store.load_local()?.public() != *key {
+            self.name(host, key)?;
+        } else {
+            self.unname(&host.name)?;
+        }
+        let left: Vec<IpAddr> = earlier
+            .into_iter()
+            .filter(|old| !host.addresses.contains(old))
+            .collect();
+        local::distrust(&self.store, &left)
+    }
+
+    /// Removes the key of a host wherever it is stored, and no key of another host that is stored by name.
+    pub fn remove(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
+        let mut addresses = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
+        let is_free = |address: &&IpAddr| self.named.iter().all(|other| !other.addresses.contains(address));
+        addresses.extend(host.addresses.iter().filter(is_free));
+        local::distrust(&self.store, &addresses)?;
+        self.unname(&host.name)
+    }
+
+    pub fn has_name(&self, name: &str) -> bool {
+        self.named.iter().any(|named| same_host(&named.name, name))
+    }
+
+    fn take(&mut self, name: &str) -> Option<NamedKey> {
+        Location::forget(self.paths, name);
+        let position = self.named.iter().position(|named| same_host(&named.name, name))?;
+        Some(self.named.swap_remove(position))
+    }
+
+    fn name(&mut self, host: &ResolvedHost, key: &PublicKey) -> Result<(), WizardError> {
+        let named = NamedKey {
+            name: host.name.clone(),
+            key: *key,
+            addresses: host.addresses.clone(),
+        };
+        self.store.store_named(&named)?;
+        self.named.push(named);
+        Ok(())
+    }
+
+    /// Leaves the key of a host to its addresses.
+    pub fn unname(&mut self, name: &str) -> Result<(), WizardError> {
+        self.take(name);
+        self.store.named_file(name).map_or(Ok(()), |file| local::remove(&file))
+    }
+
+    /// The files that may change when hosts with these names and addresses are added or removed: name in a backup, path.
+    pub fn files(&self, names: &[String], addresses: &[IpAddr]) -> Result<Vec<(String, PathBuf)>, WizardError> {
+        let (mut all_names, mut all_addresses) = (names.to_vec(), addresses.to_vec());
+        for named in &self.named {
+            if names.iter().any(|name| same_host(name, &named.name)) {
+                all_addresses.extend(&named.addresses);
+            } else if named.addresses.iter().any(|address| addresses.contains(address)) {
+                all_names.push(named.name.clone());
+            }
+        }
+        let named = |name: &String| Some((format!("{KEY_PREFIX}@{name}"), self.store.named_file(name)?));
+        let mut files: Vec<_> = all_names.iter().filter_map(named).collect();
+        for address in all_addresses {
+            files.push((
+                format!("{KEY_PREFIX}{address}"),
+                self.store.trusted_file(USER, address)?,
+            ));
+        }
+        files.sort();
+        files.dedup();
+        Ok(files)
+    }
+}
+
+/// cfrun.hosts with the setting at its top, or without it.
+fn with_setting(old: &[u8], on: bool) -> Vec<u8> {
+    let (format, text) = TextFormat::read(old).unwrap_or((TextFormat::default(), old.into()));
+    let is_setting = |line: &[u8]| {
+        line.split_once_str("=")
+            .is_some_and(|(key, _)| key.trim() == SETTING.as_bytes())
+    };
+    let line = format!("{SETTING} = true{}", format.line_end());
+    let kept = text.lines_with_terminator().filter(|line| !is_setting(line));
+    let new = bstr::concat(on.then_some(line.as_bytes()).into_iter().chain(kept));
+    format.write(&new).unwrap_or(new)
+}
+
+impl Wizard<'_> {
+    /// `--enable roaming` and `--disable roaming`. No client is contacted. Can be repeated.
+    pub(super) fn switch_roaming(&mut self, on: bool) -> Result<(), WizardError> {
+        let site = CurrentConfig::read(self.paths)?;
+        if site.policy_host.is_none() {
+            return if on { Ok(()) } else { Err(WizardError::NotMaster) };
+        }
+        let file = self.paths.master().join("inputs/cfrun.hosts");
+        let old = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
+        if on != is_roaming(self.paths) {
+            write_policy_file(self.paths, "cfrun.hosts", &with_setting(&old, on))?;
+        }
+        let (mut trust, mut problems) = (Trust::read(self.paths), Vec::new());
+        if on {
+            problems = self.name_keys(&mut trust, &site.clients)?;
+        } else {
+            for named in trust.store.all_named() {
+                let is_at_home = self
+                    .names
+                    .addresses(&named.name)
+                    .iter()
+                    .any(|now| named.addresses.contains(now));
+                let problem = format!("{} has another address now: add it again.", named.name);
+                problems.extend((!is_at_home).then_some(problem));
+                trust.unname(&named.name)?;
+            }
+        }
+        self.dialog.line(if on {
+            "Roaming is enabled: clients are recognized by their keys, at any address."
+        } else {
+            "Roaming is disabled: each key is accepted only from the addresses that it is stored for."
+        })?;
+        Ok(problems.iter().try_for_each(|problem| self.dialog.line(problem))?)
+    }
+
+    /// Names the keys that are stored for the addresses of clients. Returns a sentence for each client that is left out.
+    fn name_keys(&self, trust: &mut Trust<'_>, clients: &[String]) -> Result<Vec<String>, WizardError> {
+        let (own, mut found, mut problems) = (trust.store.load_local()?.public(), Vec::new(), Vec::new());
+        for name in clients.iter().filter(|name| !trust.has_name(name)) {
+            let mut addresses = self.names.addresses(name);
+            let key = trust.store.key_of(name, &addresses);
+            addresses.retain(|address| trust.store.key_of("", &[*address]) == key);
+            let name = name.clone();
+            match key {
+                Some(key) if key == own => {}
+                Some(key) => found.push((ResolvedHost { name, addresses }, key)),
+                None => problems.push(format!("No key is stored for the address of {name}: add it again.")),
+            }
+        }
+        for (host, key) in &found {
+            let twin = found.iter().find(|(other, its)| its == key && other.name != host.name);
+            match twin
+                .map(|(other, _)| other.name.as_str())
+                .or(trust.other_owner(&host.name, key))
+            {
+                Some(other) => problems.push(format!(
+                    "{} has the same key as {other}, and stays bound to its address.",
+                    host.name
+                )),
+                None => trust.name(host, key)?,
+            }
+        }
+        Ok(problems)
+    }
+}

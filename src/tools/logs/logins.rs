@@ -1,0 +1,100 @@
+//! The users as which clog_wizard logs in to hosts: as named now, as named earlier, or as csync_wizard does.
+
+use std::cell::RefCell;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+use dsau_base::hosts::Host;
+use dsau_base::sys::{self, Paths};
+use dsau_master::fleet::same_name;
+use dsau_wizard::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote, remembered_logins};
+
+/// Has a line `USER@HOST` for each host that was reached as a named user.
+const FILE: &str = "/var/opt/dsau/clog_wizard.logins";
+
+pub(super) struct Logins {
+    remote: SshRemote,
+    file: PathBuf,
+    named: RefCell<Vec<Host>>,
+    stored: RefCell<Vec<Host>>,
+    of_csync: Vec<Host>,
+}
+
+fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {
+    hosts
+        .iter()
+        .rfind(|host| host.user.is_some() && same_name(&host.name, name))
+}
+
+impl Logins {
+    pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
+        let file = paths.at(FILE);
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        Logins {
+            remote,
+            file,
+            named: RefCell::default(),
+            stored: RefCell::new(text.lines().filter_map(|line| Host::parse(line).ok()).collect()),
+            of_csync: remembered_logins(paths),
+        }
+    }
+
+    /// Returns the hosts without their users, which count from now on.
+    pub fn take(&self, mut hosts: Vec<Host>) -> Vec<Host> {
+        for host in hosts.iter_mut().filter(|host| host.user.is_some()) {
+            self.named.borrow_mut().push(Host {
+                port: None,
+                ..host.clone()
+            });
+            host.user = None;
+        }
+        hosts
+    }
+
+    /// Stores the users that were named for these hosts.
+    fn remember<'a>(&self, reached: impl Iterator<Item = &'a str>) -> io::Result<()> {
+        let (named, mut stored) = (self.named.borrow(), self.stored.borrow_mut());
+        let before = stored.clone();
+        for login in reached
+            .filter_map(|name| find(&named, name))
+            .filter(|login| !before.contains(login))
+        {
+            stored.retain(|old| !same_name(&old.name, &login.name));
+            stored.push(login.clone());
+        }
+        if *stored == before {
+            return Ok(());
+        }
+        let text: String = stored.iter().map(|login| login.to_string() + "\n").collect();
+        sys::replace(&self.file, text.as_bytes(), 0o600)
+    }
+}
+
+impl ScriptRunner for Logins {
+    fn run(&self, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {
+        let result = self.run_all(std::slice::from_ref(call)).pop();
+        result.unwrap_or_else(|| Err(io::Error::other("no answer").into()))
+    }
+
+    fn run_all(&self, calls: &[ScriptCall]) -> Vec<Result<ScriptOutput, RemoteError>> {
+        for call in calls {
+            let (named, stored) = (self.named.borrow(), self.stored.borrow());
+            let lists = [&named[..], &stored, &self.of_csync];
+            if let Some(user) = lists.iter().find_map(|hosts| find(hosts, &call.host)?.user.clone()) {
+                self.remote.set_user(&call.host, &user);
+            }
+        }
+        let results = self.remote.run_all(calls);
+        let reached = calls.iter().zip(&results).filter(|(_, result)| result.is_ok());
+        if let Err(error) = self.remember(reached.map(|(call, _)| call.host.as_str())) {
+            let file = self.file.display();
+            dsau_base::diag::stderr_line(&format!("clog_wizard: warning: cannot write {file}: {error}"));
+        }
+        results
+    }
+
+    fn set_port(&self, host: &str, port: u16) {
+        self.remote.set_port(host, port);
+    }
+}
