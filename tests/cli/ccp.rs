@@ -315,3 +315,13 @@ fn omitted_target_and_hosts_are_said() {
     let output = run(&hosts, &[file, &format!("{file}.copy")]);
     assert!(err(&output).contains("on this machine only"), "{}", err(&output));
 }
+
+#[test]
+fn relays_cannot_use_sudo() {
+    let hosts = Hosts::new();
+    for sudo in ["--sudo", "--sudo-user=daemon"] {
+        let output = run(&hosts, &["--tree", sudo, "-w", "n[1-4]", "/etc/passwd", "f"]);
+        assert_eq!(output.status.code(), Some(2), "{}", err(&output));
+    }
+    assert_eq!(hosts.called(), [""; 0]);
+}

@@ -489,6 +489,41 @@ fn with_sudo(hosts: &Hosts) -> std::ffi::OsString {
     path
 }
 
+/// As sudo-rs 0.2.5: takes the end of its input for a password, and prints a newline after each.
+const SUDO_RS: &str = r#"#!/bin/bash
+[ "$1" != -V ] || exec echo sudo-rs 0.2.5 >&2
+prompt=$3
+shift 4
+for try in 1 2 3; do
+    [ -z "$prompt" ] || printf '[sudo: %s] Password: ' "$prompt" >&2
+    IFS= read -r p
+    echo >&2
+    [ "$p" != right ] || exec "$@" 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-
+    echo try >>$HOME/tries
+    echo 'sudo: Authentication failed, try again.' >&2
+done
+exit 1
+"#;
+
+#[test]
+fn sudo_rs_gets_one_attempt() {
+    let hosts = Hosts::new();
+    let path = with_sudo(&hosts);
+    support::write_program(hosts.home("bin").join("sudo"), SUDO_RS);
+    let args = ["--no-gauge", "--sudo", "-w", "n1", "echo said >&2; exit 7"];
+    let said = on_terminal_with(&hosts, &path, &args, "right");
+    assert_eq!(said.trim(), "n1: said\r\ncexec: n1: exit status 7");
+    let said = on_terminal_with(&hosts, &path, &args, "wrong");
+    assert!(
+        said.contains("n1: dsau: sudo failed") && said.contains("exit status 1\r"),
+        "{said}"
+    );
+    assert_eq!(
+        std::fs::read_to_string(hosts.home("n1").join("tries")).unwrap(),
+        "try\n"
+    );
+}
+
 fn traces() -> Vec<String> {
     let names = std::fs::read_dir("/dev/shm").unwrap();
     let names = names.map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned());
@@ -590,11 +625,15 @@ fn script_timeout_kills_children() {
 
 /// Runs `cexec` on a terminal, answers the password prompt and returns the output.
 fn on_terminal(hosts: &Hosts, args: &[&str], password: &str) -> String {
+    on_terminal_with(hosts, &with_sudo(hosts), args, password)
+}
+
+fn on_terminal_with(hosts: &Hosts, path: &std::ffi::OsStr, args: &[&str], password: &str) -> String {
     let mut command = std::process::Command::new(assert_cmd::cargo::cargo_bin("cexec"));
     command
         .env("DSAU_SSH", hosts.dir.path().join("ssh"))
         .env("DSAU_ROOT", hosts.dir.path().join("root"))
-        .env("PATH", with_sudo(hosts))
+        .env("PATH", path)
         .args(args);
     let mut terminal = rexpect::session::spawn_command(command, Some(300_000)).unwrap();
     terminal.exp_string("password for sudo: ").unwrap();

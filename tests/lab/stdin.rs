@@ -5,7 +5,7 @@ use std::process::Child;
 
 use crate::behaviour::gone;
 use crate::fanout::cexec;
-use support::lab::{Lab, Shared, ended};
+use support::lab::{Lab, Ran, Shared, ended};
 use support::output::sorted;
 
 /// Two hosts where `op` may use sudo with a password. The master counts the starts of ssh.
@@ -194,5 +194,78 @@ fn enter_and_usr1_show_pending_hosts() {
             "{}",
             ran.err
         );
+    });
+}
+
+/// Runs ccp as `op` on a terminal.
+fn ccp(lab: &Lab, options: &str, password: &str) -> Ran {
+    let mut child = lab.type_to("master", &format!("exec ccp -l op {options}"));
+    see(&mut child, "password for sudo: ");
+    type_in(&mut child, &format!("{password}\n"));
+    let ran = ended(child);
+    assert_eq!(ran.out.matches("password for sudo").count(), 0, "{}", ran.all());
+    ran
+}
+
+#[test]
+fn copies_pass_through_sudo() {
+    HOSTS.with(|lab| {
+        let good = |options: &str| {
+            let ran = ccp(lab, options, "s3cret \\pass");
+            assert_eq!(ran.code, 0, "{options}: {}", ran.all());
+            ran.out
+        };
+        lab.ok(
+            "master",
+            "mkdir -p /root/site/empty /root/back && cd /root/site && seq 500000 >big && echo key >key && chmod 600 key &&
+            chown daemon big",
+        );
+        // The second host has no tar, and sudo asks for no password there.
+        lab.ok("client2", "mv /usr/bin/tar /root && cp -p /etc/sudoers /root && echo 'op ALL=(ALL) NOPASSWD: ALL' >>/etc/sudoers");
+        let shown = good("--sudo -n -r -w 'client[1-2]' /root/site /root");
+        assert!(shown.contains("client1: would create site/key"), "{shown}");
+        lab.ok("client1", "! test -e /root/site");
+        good("--sudo -rp -w 'client[1-2]' /root/site /root");
+        let look = "cd /root/site && stat -c '%n %U %a %Y' * && sha256sum big key";
+        for host in ["client1", "client2"] {
+            assert_eq!(lab.ok(host, look), lab.ok("master", look));
+        }
+        // The repetition needs sudo too.
+        lab.ok("client1", "rm /root/site/key");
+        good("--retry all");
+        assert_eq!(lab.ok("client1", look), lab.ok("master", look));
+        good("--sudo --rcopy -r -w 'client[1-2]' /root/site /root/back");
+        lab.ok("master", "cd /root && diff -r site back/site.client1 && diff -r site back/site.client2");
+        // This account has no login shell.
+        good("--sudo-user daemon -w client1 /root/site/key /tmp/given");
+        assert_eq!(lab.ok("client1", "stat -c %U /tmp/given"), "daemon\n");
+        let secret = "grep -rlsa 's3[c]ret' /dev/shm /tmp /var /run /root /home; :";
+        assert_eq!(lab.ok("master", secret) + &lab.ok("client1", secret), "");
+        lab.ok("client2", "mv /root/tar /usr/bin && mv /root/sudoers /etc");
+        lab.ok("master", "cexec --mux-exit");
+    });
+}
+
+#[test]
+fn refused_sudo_copies_nothing() {
+    HOSTS.with(|lab| {
+        lab.ok("master", "touch /etc/refused /root/refused");
+        lab.ok(
+            "client2",
+            "cp -p /etc/sudoers /root && echo 'root ALL=(ALL) ALL' >/etc/sudoers",
+        );
+        for (host, password) in [("client1", "guess"), ("client2", "s3cret \\pass")] {
+            let ran = ccp(
+                lab,
+                &format!("--sudo -w {host} --same-path /etc/refused /root/refused"),
+                password,
+            );
+            assert_eq!(ran.code, 1, "{}", ran.all());
+            // Once, although there are two directories.
+            assert_eq!(ran.out.matches("dsau: sudo failed").count(), 1, "{}", ran.all());
+            assert_eq!(lab.ok(host, "ls -A /etc /root | grep -e refused -e '^.ccp' || :"), "");
+        }
+        lab.ok("client2", "mv /root/sudoers /etc");
+        lab.ok("master", "cexec --mux-exit");
     });
 }

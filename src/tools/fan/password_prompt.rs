@@ -5,6 +5,8 @@ use std::io::{self, Read, Write};
 
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
+use dsau_base::diag::{Exit, Fail};
+
 /// The longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
 
@@ -56,5 +58,14 @@ pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
             other if answer.len() < MAX_PASSWORD => answer.push(other),
             _ => return Err(io::Error::other("the response is too long")),
         }
+    }
+}
+
+/// The password for `--sudo`; empty without a terminal.
+pub fn ask_for_sudo() -> Result<Vec<u8>, Fail> {
+    match ask("password for sudo: ") {
+        Ok(answer) => Ok(answer.unwrap_or_default()),
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(Fail::silent(Exit::Code(130))),
+        Err(error) => Err(Fail::new(Exit::Internal, "cannot prompt for the password").because(error)),
     }
 }

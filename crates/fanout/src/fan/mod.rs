@@ -46,8 +46,10 @@ pub use spool::Spool;
 pub use stop_signals::{Activity, StopSignals};
 pub use transcripts::{OutputGroup, Transcripts};
 pub use window::{default_window, widest_window};
-pub use wrapper::{CommandWrapper, OnDisconnect, PayloadSizes, SCRIPT_LIMIT};
+pub use wrapper::{CommandWrapper, OnDisconnect, PayloadSizes, SCRIPT_LIMIT, Sudo};
 
+#[cfg(test)]
+mod copy_fixtures;
 #[cfg(test)]
 mod session_tests;
 #[cfg(test)]

@@ -3,9 +3,13 @@
 //! Everything is sent over standard input and kept there in files without a name. So nothing is visible in a process
 //! list, and there is no limit of length.
 
+mod dialogue;
+
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
+
+pub use dialogue::Sudo;
 
 use super::spool::Spool;
 use crate::ssh::{self, EndMarker, quote};
@@ -114,18 +118,23 @@ impl CommandWrapper {
     /// Writes the standard input for all hosts and gives the sizes of its parts. With a password, use
     /// [`Spool::in_memory`].
     pub fn payload(&self, words: &[OsString], spool: &mut Spool) -> io::Result<PayloadSizes> {
+        let (bytes, sizes) = self.payload_bytes(words);
+        spool.write_all(&bytes)?;
+        Ok(sizes)
+    }
+
+    fn payload_bytes(&self, words: &[OsString]) -> (Vec<u8>, PayloadSizes) {
         let beginning = self.beginning(words);
         let script = self.script.as_deref().unwrap_or_default();
-        if let Some(password) = &self.sudo {
-            spool.write_all(password)?;
-            spool.write_all(b"\n")?;
-        }
-        spool.write_all(&beginning)?;
-        spool.write_all(script)?;
-        Ok(PayloadSizes {
+        let password = self.sudo.as_ref().map(|password| [password.as_slice(), b"\n"].concat());
+        let sizes = PayloadSizes {
             beginning: beginning.len(),
             script: script.len(),
-        })
+        };
+        (
+            [password.unwrap_or_default().as_slice(), &beginning, script].concat(),
+            sizes,
+        )
     }
 
     /// The command that receives the payload on a host.
@@ -155,7 +164,12 @@ impl CommandWrapper {
             bond,
         ];
         arguments.extend(marker.iter().flat_map(|marker| marker.arguments()).map(str::as_bytes));
-        let program = [ssh::EXIT_IF_ABANDONED, include_str!("wrapper/receive.sh")].concat();
+        let sudo_rs = if self.sudo.is_some() {
+            include_str!("wrapper/sudo_rs.sh")
+        } else {
+            ""
+        };
+        let program = [ssh::EXIT_IF_ABANDONED, sudo_rs, include_str!("wrapper/receive.sh")].concat();
         ssh::multiline_script(&ssh::without_comments(&program), &arguments)
     }
 }

@@ -4,7 +4,7 @@ mod rcopy;
 mod record;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -21,12 +21,12 @@ use super::reports::{OtherArguments, ReportOptions};
 use super::target_options::TargetOptions;
 use super::targets::{GroupsOf, Targets};
 use super::{cannot_run, cannot_write};
-use super::{reports, split_list};
+use super::{password_prompt, reports, split_list};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, Host};
 use dsau_fanout::fan::upload::{FileList, Upload, UploadOptions, UploadStats};
-use dsau_fanout::fan::{self, Job, Report, StopSignals};
+use dsau_fanout::fan::{self, Input, Job, Report, State, StopSignals, Sudo};
 use record::CopyReport;
 
 /// From this size on, in bytes, a fast cipher saves more time than it takes to ask ssh for its version.
@@ -70,8 +70,14 @@ struct Options {
     rcopy: bool,
     /// Let N hosts that have it pass it on to the others [default: the square root of their number]
     #[arg(long, value_name = "N", require_equals = true, value_parser = value_parser!(u32).range(1..),
-        conflicts_with_all = ["per_host", "rcopy", "recon"])]
+        conflicts_with_all = ["per_host", "rcopy", "recon", "sudo", "sudo_user"])]
     tree: Option<Option<u32>>,
+    /// Read and write on the hosts as root; the password of sudo is asked for once
+    #[arg(long)]
+    sudo: bool,
+    /// As --sudo, but read and write as this user, whom root becomes
+    #[arg(long, value_name = "USER")]
+    sudo_user: Option<OsString>,
     /// The name that a single source gets on the hosts; passed to the relays of --tree.
     #[arg(long, hide = true)]
     source_name: Option<String>,
@@ -92,6 +98,23 @@ struct Transfer<'a> {
     sources: Vec<&'a OsStr>,
     target: BString,
     into: bool,
+}
+
+/// Sudo, and the hosts where it has failed. These get no further transfer: each would count as another failed attempt.
+struct SudoAccess {
+    sudo: Option<Sudo>,
+    refused: HashSet<String>,
+}
+
+/// Asks for the password if the options need it.
+fn sudo(options: &Options) -> Result<Option<Sudo>, Fail> {
+    if !options.sudo && options.sudo_user.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(Sudo {
+        password: password_prompt::ask_for_sudo()?,
+        user: options.sudo_user.clone(),
+    }))
 }
 
 /// Groups the sources of the command line by target.
@@ -226,12 +249,16 @@ fn copy_all(
     let mut worst = Exit::Done;
     let all = transfers(options, paths)?;
     say_where(options, targets, paths, &all);
+    let mut access = SudoAccess {
+        sudo: sudo(options)?,
+        refused: HashSet::new(),
+    };
     for transfer in all {
         if stop.signal().is_some() {
             record.cut_short();
             break;
         }
-        let status = copy(options, targets, &transfer, stop, record)?;
+        let status = copy(options, targets, &transfer, &mut access, stop, record)?;
         if status.code() > worst.code() {
             worst = status;
         }
@@ -260,6 +287,7 @@ fn copy(
     options: &Options,
     targets: &Targets,
     transfer: &Transfer<'_>,
+    access: &mut SudoAccess,
     stop: &StopSignals,
     record: &mut CopyReport,
 ) -> Result<Exit, Fail> {
@@ -285,6 +313,7 @@ fn copy(
     // With --per-host, hosts without a file are skipped.
     let recipients = targets.hosts.iter().zip(targets.labels()).zip(deliveries);
     let recipients = recipients.filter_map(|((host, label), delivery)| Some((host.clone(), label, delivery?)));
+    let recipients = recipients.filter(|(_, label, _)| !access.refused.contains(label));
     let recipients: Vec<Recipient> = recipients.collect();
     if recipients.is_empty() {
         return Err(Fail::silent(Exit::Failed));
@@ -306,8 +335,13 @@ fn copy(
             stop,
             &mut sink,
         )?,
-        None => deliver(targets, &recipients, 0, stop, &mut sink)?,
+        None => deliver(targets, &recipients, 0, access.sudo.as_ref(), stop, &mut sink)?,
     };
+    for (job, ((_, label, delivery), report)) in recipients.iter().zip(&reports).enumerate() {
+        if access.sudo.is_some() && matches!(report.state, State::Exited(_)) && !delivery.outcome(job).started {
+            access.refused.insert(label.clone());
+        }
+    }
     record.add(&reports);
     sink.finish().map_err(cannot_write)?;
     let worst = exit_status(TOOL.name, &reports, stop, StatusRule::HostState);
@@ -344,16 +378,18 @@ fn deliver(
     targets: &Targets,
     recipients: &[Recipient],
     first: usize,
+    sudo: Option<&Sudo>,
     stop: &StopSignals,
     sink: &mut OutputSink,
 ) -> Result<Vec<Report>, Fail> {
-    let mut command: Option<(Arc<Upload>, Arc<[OsString]>)> = None;
+    let mut latest: Option<(Arc<Upload>, Arc<[OsString]>, Input)> = None;
     let job = |(host, _, delivery): &Recipient| {
-        let words = match &command {
-            Some((known, words)) if Arc::ptr_eq(known, delivery) => words,
-            _ => &command.insert((Arc::clone(delivery), delivery.command().into())).1,
-        };
-        targets.job(host, words, delivery.input(first))
+        latest.take_if(|(known, ..)| !Arc::ptr_eq(known, delivery));
+        let (_, command, input) = latest.get_or_insert_with(|| {
+            let (command, input) = delivery.start(first, sudo);
+            (Arc::clone(delivery), command.into(), input)
+        });
+        targets.job(host, command, input.clone())
     };
     let jobs: Vec<Job> = recipients.iter().map(job).collect();
     sink.first_job = first;

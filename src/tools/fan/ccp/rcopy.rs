@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
-use super::{CopyReport, Options, TOOL, output_sink};
+use super::{CopyReport, Options, TOOL, output_sink, sudo};
 use crate::tools::fan::exit_status::{StatusRule, exit_status};
 use crate::tools::fan::targets::Targets;
 use crate::tools::fan::{cannot_run, cannot_write};
@@ -47,8 +47,9 @@ pub(super) fn run(
     let keep = options.preserve;
     let fetch = Download::new(named, Path::new(place), labels.clone(), options.recursive, keep)
         .map_err(|e| Fail::new(Exit::Failed, place.as_bytes().as_bstr()).because(e))?;
-    let command = fetch.command().into();
-    let job = |host| targets.job(host, &command, fetch.input());
+    let (command, input) = fetch.start(sudo(options)?.as_ref());
+    let command = command.into();
+    let job = |host| targets.job(host, &command, input.clone());
     let jobs: Vec<Job> = targets.hosts.iter().map(job).collect();
     let mut sink = output_sink(options, &targets.hosts, labels);
     let reports = fan::run(&jobs, &targets.options, Some(stop), &mut sink).map_err(cannot_run)?;

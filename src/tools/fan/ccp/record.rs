@@ -47,6 +47,12 @@ pub(super) fn resume(args: &[OsString], options: &Options, run: &RunReport) -> R
             line.push(option.into());
         }
     }
+    if run.sudo && !options.sudo {
+        line.push("--sudo".into());
+    }
+    if let (Some(user), None) = (&run.sudo_user, &options.sudo_user) {
+        line.push(format!("--sudo-user={user}").into());
+    }
     line.push("--".into());
     line.extend(run.command.iter().map(OsString::from));
     crate::tools::options(&TOOL, &line)
@@ -60,7 +66,7 @@ pub(super) struct CopyReport {
 
 impl CopyReport {
     pub fn begin(options: &Options, targets: &Targets, paths: &[&OsString]) -> Self {
-        let options = kept_options(options).into_iter().filter(|(_, given)| *given);
+        let kept = kept_options(options).into_iter().filter(|(_, given)| *given);
         let from = std::env::current_dir().unwrap_or_default();
         let run = RunReport {
             tool: TOOL.name.into(),
@@ -68,11 +74,14 @@ impl CopyReport {
             exact: from.to_str().is_some() && paths.iter().all(|path| path.to_str().is_some()),
             stdin: false,
             script: None,
-            sudo: false,
-            sudo_user: None,
+            sudo: options.sudo || options.sudo_user.is_some(),
+            sudo_user: options
+                .sudo_user
+                .as_ref()
+                .map(|user| user.to_string_lossy().into_owned()),
             chdir: None,
             env: Vec::new(),
-            options: options.map(|(option, _)| option.to_string()).collect(),
+            options: kept.map(|(option, _)| option.to_string()).collect(),
             from: Some(from.display().to_string()),
             local: targets.local,
             user: targets.ssh.user.clone(),

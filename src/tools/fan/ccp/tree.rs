@@ -48,12 +48,12 @@ pub(super) fn run(
     sink: &mut OutputSink,
 ) -> Result<Vec<Report>, Fail> {
     let (near, rest) = recipients.split_at(relays);
-    let mut reports = deliver(targets, near, 0, stop, sink)?;
+    let mut reports = deliver(targets, near, 0, None, stop, sink)?;
     let well: Vec<usize> = (0..reports.len()).filter(|&at| reports[at].state.is_ok()).collect();
     if !well.is_empty() && stop.signal().is_none() {
         pass_on(options, targets, target, recipients, relays, &well, stop);
     }
-    reports.extend(deliver(targets, rest, relays, stop, sink)?);
+    reports.extend(deliver(targets, rest, relays, None, stop, sink)?);
     Ok(reports)
 }
 

@@ -63,7 +63,7 @@ pub fn wrap(
     let user = user.or_else(|| retried?.sudo_user.as_ref().map(OsString::from));
     let sudo = options.sudo || user.is_some() || retried.is_some_and(|run| run.sudo);
     let password = if sudo && !dry_run {
-        Some(ask_sudo_password()?)
+        Some(password_prompt::ask_for_sudo()?)
     } else {
         None
     };
@@ -75,14 +75,6 @@ pub fn wrap(
         user,
     };
     Ok((wrap, path))
-}
-
-fn ask_sudo_password() -> Result<Vec<u8>, Fail> {
-    match password_prompt::ask("password for sudo: ") {
-        Ok(answer) => Ok(answer.unwrap_or_default()),
-        Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(Fail::silent(Exit::Code(130))),
-        Err(error) => Err(Fail::new(Exit::Internal, "cannot prompt for the password").because(error)),
-    }
 }
 
 fn read_script(path: &PathBuf) -> Result<Vec<u8>, Fail> {

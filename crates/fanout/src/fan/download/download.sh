@@ -1,5 +1,6 @@
 # Sends files from a host (ccp --rcopy). For each "get NAME" on standard input: an archive of that file or directory in records
 # of 10240 bytes, then the SHA-256 of each file in it. $1: "all" to send directories too. NAME is escaped for printf %b.
+# Without tar, the archive is that of plain_reader.rs.
 # For "list PATTERN": the name of each match, in hexadecimal.
 unset CDPATH
 export LC_ALL=C
@@ -8,6 +9,24 @@ refuse() {
     echo "$*" >&2
     say next
     exit 1
+}
+# member PATH: one member of a plain archive. Sets e if it cannot be read.
+member() {
+    [ ! -S "$1" ] || [ -L "$1" ] || { echo "$1: socket ignored" >&2; return; }
+    about=$(stat -c '%f %s %Y' -- "$1") || { e=1; return; }
+    link=. size=0
+    case $about in
+    a???\ *) link=$(readlink -n -- "$1" && echo .) || { e=1; return; } ;;
+    4???\ *) [ -r "$1" ] && [ -x "$1" ] || { echo "$1: Permission denied" >&2; e=1; } ;;
+    8???\ *)
+        [ -r "$1" ] || { echo "$1: Permission denied" >&2; e=1; return; }
+        size=${about#* }
+        size=${size% *}
+        ;;
+    esac
+    printf '%s\0%s\0%s\0' "$about" "$1" "${link%.}"
+    # A file that shrinks is filled up; its digest then differs.
+    [ "$size" = 0 ] || cat -- "$1" /dev/zero 2>/dev/null | head -c "$size"
 }
 get() {
     W=$(printf %b. "$1")
@@ -25,10 +44,17 @@ get() {
     [ "$r" != / ] || refuse "/: the root directory cannot be copied as a whole"
     cd "${r%/*}/" || refuse "$s: cannot be reached"
     b=./${r##*/}
-    say archive
     e=0
-    tar -b20 --format=gnu --hard-dereference --no-unquote -cf - -- "$b" || e=1
-    find "$b" -type f -exec sha256sum -b -- {} +
+    if has_gnu_tar; then
+        say archive
+        tar -b20 --format=gnu --hard-dereference --no-unquote -cf - -- "$b" || e=$?
+        case $e in 126 | 127) exit 127 ;; [1-9]*) e=1 ;; esac
+    else
+        say plain archive
+        walk member "$b"
+        printf '\0'
+    fi
+    every f "$b" sha256sum -b --
     say end
     exit $e
 }
@@ -42,11 +68,19 @@ list() {
     for s; do say "match $(printf %s "$s" | od -An -v -tx1 | tr -d ' \n')"; done
     say listed
 }
+need cat od readlink sha256sum stat tr
 bad=0
 say ready
 while read -r verb a; do
     case $verb in
-    get) (get "$a" "$1") || bad=1 ;;
+    get)
+        (get "$a" "$1")
+        case $? in
+        0) ;;
+        127) echo "cannot run tar; repair or remove it" >&2 && exit 1 ;;
+        *) bad=1 ;;
+        esac
+        ;;
     list) (list "$a") ;;
     done) exit $bad ;;
     esac

@@ -1,6 +1,7 @@
 //! Copies from many hosts, each under a name of its own. Nothing a host sends is trusted: no file leaves the target
 //! directory, no link is followed, and no set-user-ID bit is kept.
 
+mod plain_reader;
 mod staging;
 mod tar_reader;
 
@@ -14,14 +15,16 @@ use bstr::{BString, ByteSlice};
 
 use super::job::Input;
 use super::protocol::{HostProtocol, LoginOutput, ProtocolFactory, Reply};
+use super::wrapper::Sudo;
 use crate::ssh;
 use dsau_base::sys::at::Dir;
 use dsau_base::text::visible;
+use plain_reader::PlainReader;
 use staging::StagingDir;
 use tar_reader::TarReader;
 
 /// The script for the hosts, sent over standard input.
-const DOWNLOAD_SCRIPT: &str = include_str!("download.sh");
+const DOWNLOAD_SCRIPT: &str = concat!(include_str!("../host_programs.sh"), include_str!("download.sh"));
 
 /// The prefix of all lines from the script.
 const MARK: &[u8] = b"dsau-ccp ";
@@ -66,7 +69,7 @@ impl Download {
 
     /// The command that sends the files on a host.
     pub fn command(&self) -> Vec<OsString> {
-        const BEGIN: &str = "S=$(head -c \"$1\"); shift; eval \"$S\"";
+        const BEGIN: &str = "S=$(head -c \"$1\") || exit 1; shift; eval \"$S\"";
         let all: &[u8] = if self.recursive { b"all" } else { b"-" };
         ssh::script(BEGIN, &[DOWNLOAD_SCRIPT.len().to_string().as_bytes(), all])
     }
@@ -74,6 +77,14 @@ impl Download {
     /// The dialogue with that command.
     pub fn input(self: &Arc<Self>) -> Input {
         Input::Protocol(Arc::clone(self) as Arc<dyn ProtocolFactory>)
+    }
+
+    /// [`Download::command`] and [`Download::input`], under sudo if that is given.
+    pub fn start(self: &Arc<Self>, sudo: Option<&Sudo>) -> (Vec<OsString>, Input) {
+        match sudo {
+            Some(sudo) => sudo.wrap(&self.command(), Arc::clone(self) as Arc<dyn ProtocolFactory>),
+            None => (self.command(), self.input()),
+        }
     }
 }
 
@@ -97,7 +108,7 @@ impl ProtocolFactory for Download {
             matches: Vec::new(),
             name: BString::default(),
             names: HashSet::new(),
-            tar: TarReader::default(),
+            reader: ArchiveReader::Tar(TarReader::default()),
             stage: None,
             troubles: Vec::new(),
         })
@@ -112,6 +123,22 @@ enum Phase {
     Archive,
     Sums,
     Over,
+}
+
+/// A host without tar sends a plain archive.
+enum ArchiveReader {
+    Tar(TarReader),
+    Plain(PlainReader),
+}
+
+impl ArchiveReader {
+    /// Gives how many bytes belong to the archive, and whether it has ended.
+    fn feed(&mut self, bytes: &[u8], stage: &mut StagingDir) -> io::Result<(usize, bool)> {
+        Ok(match self {
+            ArchiveReader::Tar(reader) => (reader.feed(bytes, stage)?, reader.ended()),
+            ArchiveReader::Plain(reader) => (reader.feed(bytes, stage)?, reader.ended()),
+        })
+    }
 }
 
 /// A path on a host, and its name here without the suffix.
@@ -152,7 +179,7 @@ struct HostDownload {
     /// The name here of the source being received, and those of all that were requested.
     name: BString,
     names: HashSet<BString>,
-    tar: TarReader,
+    reader: ArchiveReader,
     stage: Option<StagingDir>,
     troubles: Vec<String>,
 }
@@ -217,8 +244,12 @@ impl HostDownload {
                 self.matches
                     .extend(said.strip_prefix(b"match ").and_then(Source::matched));
             }
-            (Phase::Wait, Some(b"archive")) => {
-                self.tar = TarReader::default();
+            (Phase::Wait, Some(said @ (b"archive" | b"plain archive"))) => {
+                self.reader = if said == b"archive" {
+                    ArchiveReader::Tar(TarReader::default())
+                } else {
+                    ArchiveReader::Plain(PlainReader::default())
+                };
                 self.stage = Some(StagingDir::new(&self.download.place, self.download.keep)?);
                 self.phase = Phase::Archive;
             }
@@ -258,11 +289,12 @@ impl HostProtocol for HostDownload {
     fn receive(&mut self, mut bytes: &[u8], reply: &mut Reply) {
         while !bytes.is_empty() && self.phase != Phase::Over {
             if let (Phase::Archive, Some(stage)) = (self.phase, &mut self.stage) {
-                match self.tar.feed(bytes, stage) {
-                    Ok(used) => bytes = &bytes[used..],
+                let (used, ended) = match self.reader.feed(bytes, stage) {
+                    Ok(read) => read,
                     Err(error) => return self.fail(error.to_string(), reply),
-                }
-                if self.tar.ended() {
+                };
+                bytes = &bytes[used..];
+                if ended {
                     self.phase = Phase::Sums;
                 }
                 continue;

@@ -69,7 +69,7 @@ enum Content {
     Link,
 }
 
-fn bad(why: &str) -> io::Error {
+pub(super) fn bad(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the archive cannot be read: {why}"))
 }
 

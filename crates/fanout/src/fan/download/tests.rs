@@ -1,3 +1,5 @@
+mod without_tar;
+
 use super::*;
 use crate::fan::{self, Job, Options, Report, Sink, State, Stream, tar};
 use dsau_base::digest::{hex, sha256};
@@ -25,11 +27,24 @@ fn source(path: &Path) -> (BString, BString) {
 
 /// Fetches from this machine, as from two hosts.
 fn get(sources: &[PathBuf], place: &Path, recursive: bool, keep: bool) -> (Vec<State>, String) {
+    get_on_path(sources, place, recursive, keep, None)
+}
+
+/// As [`get`], with only the programs of this directory.
+fn get_on_path(
+    sources: &[PathBuf],
+    place: &Path,
+    recursive: bool,
+    keep: bool,
+    programs: Option<&Path>,
+) -> (Vec<State>, String) {
     let sources = sources.iter().map(|path| source(path)).collect();
     let download = Download::new(sources, place, vec!["h1".into(), "h2".into()], recursive, keep).unwrap();
+    let mut launch = ssh::local(&download.command());
+    launch.env.extend(programs.map(|dir| ("PATH".into(), dir.into())));
     let job = |host: &str| Job {
         host: Host::parse(host).unwrap(),
-        start: ssh::local(&download.command()).into(),
+        start: launch.clone().into(),
         input: download.input(),
     };
     let mut output = OutputLog::default();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bstr::{BString, ByteSlice};
 
 use super::file_list::{BUFFER, FileEntry, FileKind, FileList};
+use super::plain_archive::{self, Attributes};
 use crate::fan::protocol::Piece;
 use crate::fan::spool::Spool;
 use crate::fan::{sha256sum, tar};
@@ -18,15 +19,25 @@ use dsau_base::text::error_text;
 /// How many archives are kept for further hosts that need the same files.
 const PLANS: usize = 8;
 
+/// The format of an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Format {
+    Tar,
+    /// See [`plain_archive`]. `keep`: with owners and times.
+    Plain {
+        keep: bool,
+    },
+}
+
 /// The packed files, and the archives made of them.
 #[derive(Debug, Default)]
 pub(super) struct ArchiveCache {
     spool: Option<Arc<Spool>>,
     size: u64,
     /// Where the packed entries are in the spool.
-    packed: HashMap<usize, ArchivedEntry>,
+    packed: HashMap<(usize, Format), ArchivedEntry>,
     /// The latest archives, each by a digest of the entries in it.
-    plans: VecDeque<([u8; 32], Arc<Archive>)>,
+    plans: VecDeque<(([u8; 32], Format), Arc<Archive>)>,
     users: HashMap<u32, String>,
     groups: HashMap<u32, String>,
 }
@@ -50,24 +61,31 @@ pub(super) struct Archive {
 impl ArchiveCache {
     /// The archive of these entries, given by ascending index. `keys`: the temporary names of large files on the host.
     /// Fails only when there is no room here.
-    pub fn plan(&mut self, files: &FileList, wanted: &[usize], keys: &[(usize, String)]) -> io::Result<Arc<Archive>> {
+    pub fn plan(
+        &mut self,
+        files: &FileList,
+        wanted: &[usize],
+        keys: &[(usize, String)],
+        format: Format,
+    ) -> io::Result<Arc<Archive>> {
         let mut name = Sha256::new();
         for number in wanted {
             name.update(&number.to_be_bytes());
         }
-        let name = name.finish();
+        let name = (name.finish(), format);
         if let Some((_, plan)) = self.plans.iter().find(|(known, _)| *known == name) {
             return Ok(Arc::clone(plan));
         }
         let mut plan = Archive::default();
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         let mut manifest = Vec::new();
+        let mut attributes = Attributes::default();
         for &number in wanted {
             let entry = &files.entries[number];
-            let packed = match self.packed.get(&number) {
+            let packed = match self.packed.get(&(number, format)) {
                 Some(packed) => *packed,
-                None => match self.pack(files, entry)? {
-                    Ok(packed) => *self.packed.entry(number).or_insert(packed),
+                None => match self.pack(files, entry, format)? {
+                    Ok(packed) => *self.packed.entry((number, format)).or_insert(packed),
                     Err(why) => {
                         plan.troubles.push(format!("{}: {why}", entry.path));
                         continue;
@@ -78,11 +96,15 @@ impl ArchiveCache {
                 Some((at, size)) if *at + *size == packed.at => *size += packed.size,
                 _ => ranges.push((packed.at, packed.size)),
             }
+            if let Format::Plain { keep } = format {
+                attributes.add(entry, keep.then(|| self.owner(entry.uid, entry.gid)));
+            }
             if entry.is_file() {
                 sha256sum::write_line(&mut manifest, &packed.digest, &[b"./", entry.path.as_bytes()].concat());
             }
         }
         let mut rest = Vec::new();
+        attributes.write(&mut rest);
         let large: Vec<u8> = keys
             .iter()
             .flat_map(|(number, key)| {
@@ -91,10 +113,13 @@ impl ArchiveCache {
             })
             .collect();
         if !large.is_empty() {
-            self.small(&mut rest, b"r", &large)?;
+            Self::small(&mut rest, b"r", &large, format)?;
         }
-        self.small(&mut rest, b"m", &manifest)?;
-        tar::end(&mut rest)?;
+        Self::small(&mut rest, b"m", &manifest, format)?;
+        match format {
+            Format::Tar => tar::end(&mut rest)?,
+            Format::Plain { .. } => rest.extend_from_slice(plain_archive::END),
+        }
         // In a file: there may be one archive for each host.
         ranges.push((self.append(&rest)?, rest.len() as u64));
         let spool = self.spool()?;
@@ -125,7 +150,12 @@ impl ArchiveCache {
     }
 
     /// The inner error says why the file cannot be read.
-    fn pack(&mut self, files: &FileList, entry: &FileEntry) -> io::Result<Result<ArchivedEntry, String>> {
+    fn pack(
+        &mut self,
+        files: &FileList,
+        entry: &FileEntry,
+        format: Format,
+    ) -> io::Result<Result<ArchivedEntry, String>> {
         let at = self.size;
         let mut file = match entry.kind {
             FileKind::File => match files.open(entry) {
@@ -142,7 +172,10 @@ impl ArchiveCache {
             },
             None => 0,
         };
-        let header = self.header(entry, size)?;
+        let header = match format {
+            Format::Tar => self.tar_header(entry, size)?,
+            Format::Plain { .. } => plain_archive::header(entry, size),
+        };
         self.append(&header)?;
         let mut digest = entry.digest;
         if let Some(file) = &mut file {
@@ -166,9 +199,11 @@ impl ArchiveCache {
                 self.size = at;
                 return Ok(Err(why));
             }
-            let mut pad = Vec::new();
-            tar::pad(&mut pad, size)?;
-            self.append(&pad)?;
+            if format == Format::Tar {
+                let mut pad = Vec::new();
+                tar::pad(&mut pad, size)?;
+                self.append(&pad)?;
+            }
             digest = sum.finish();
         }
         Ok(Ok(ArchivedEntry {
@@ -178,7 +213,7 @@ impl ArchiveCache {
         }))
     }
 
-    fn header(&mut self, entry: &FileEntry, size: u64) -> io::Result<Vec<u8>> {
+    fn tar_header(&mut self, entry: &FileEntry, size: u64) -> io::Result<Vec<u8>> {
         let path = BString::from([b"d/", entry.path.as_bytes()].concat());
         let (kind, link) = match &entry.kind {
             FileKind::File | FileKind::Large(..) => (b'0', b"".as_bstr()),
@@ -196,7 +231,7 @@ impl ArchiveCache {
             owner: (entry.uid, &user),
             group: (entry.gid, &group),
             size,
-            mtime: u64::try_from(entry.mtime.div_euclid(1_000_000_000)).unwrap_or(0),
+            mtime: entry.seconds(),
         };
         tar::header(&mut bytes, &header)?;
         Ok(bytes)
@@ -216,7 +251,11 @@ impl ArchiveCache {
     }
 
     /// A file for the script on the host, not one of the user's.
-    fn small(&mut self, to: &mut Vec<u8>, name: &[u8], bytes: &[u8]) -> io::Result<()> {
+    fn small(to: &mut Vec<u8>, name: &[u8], bytes: &[u8], format: Format) -> io::Result<()> {
+        if format != Format::Tar {
+            to.extend(plain_archive::file_header(name, bytes.len() as u64));
+            return to.write_all(bytes);
+        }
         let entry = tar::Header {
             path: name.as_bstr(),
             kind: b'0',

@@ -85,6 +85,11 @@ impl FileEntry {
         matches!(self.kind, FileKind::File | FileKind::Large(..))
     }
 
+    /// Its time in an archive: whole seconds since the epoch, and not before that.
+    pub fn seconds(&self) -> u64 {
+        u64::try_from(self.mtime.div_euclid(1_000_000_000)).unwrap_or(0)
+    }
+
     /// The path of its directory; empty for a source.
     pub fn parent(&self) -> &BStr {
         parent(self.path.as_bstr())

@@ -8,8 +8,9 @@ use std::time::Instant;
 
 use bstr::{BString, ByteSlice};
 
+use super::archive::Format;
 use super::file_list::{FileEntry, FileKind};
-use super::shared::{UPLOAD_SCRIPT, Upload};
+use super::shared::{UPLOAD_SCRIPT, Upload, UploadStats};
 use crate::fan::protocol::{HostProtocol, LoginOutput, Piece, Reply, SendWindow};
 use crate::fan::sha256sum;
 use crate::ssh::encode;
@@ -28,15 +29,15 @@ const FEW: (usize, usize) = (16, 2048);
 /// of a command; the limit for those is at least 128 KiB.
 const MANY: (usize, usize) = (4096, 64 << 10);
 
+/// A host without xargs is asked about this many names in a line. The longest ones just fit into the arguments of a command.
+const IN_LINE: usize = 30;
+
 /// From this many bytes on, the host may use openssl for digests: it starts more slowly than sha256sum and computes
 /// several times faster.
 pub(super) const MUCH: u64 = 1 << 20;
 
 /// The prefix of all lines from the script that are not records.
 const MARK: &[u8] = b"dsau-ccp ";
-
-/// The first line of the script.
-const HELLO: &[u8] = b"dsau-ccp ready ";
 
 /// The size of a tar record, in bytes. tar reports each one that it has read.
 pub(super) const RECORD: u64 = 128 << 10;
@@ -76,6 +77,8 @@ pub(super) struct HostUpload {
     greeting: LoginOutput,
     line: Vec<u8>,
     renamed: bool,
+    format: Format,
+    has_xargs: bool,
     ids: (u32, u32),
     has: Vec<Remote>,
     /// The index of the next entry that a record may be about.
@@ -106,6 +109,8 @@ impl HostUpload {
             greeting: LoginOutput::default(),
             line: Vec::new(),
             renamed: false,
+            format: Format::Tar,
+            has_xargs: true,
             ids: (0, 0),
             has: vec![Remote::Missing; upload.files.entries.len()],
             next: 0,
@@ -156,8 +161,8 @@ impl HostUpload {
         }
         match self.phase {
             // The output of a login shell may end without a newline.
-            Phase::Hello if line.contains_str(HELLO) => {
-                let at = line.find(HELLO).unwrap_or_default();
+            Phase::Hello if line.contains_str(MARK) => {
+                let at = line.find(MARK).unwrap_or_default();
                 reply.show(&line[..at]);
                 self.handle_message(&line[at + MARK.len()..], reply);
             }
@@ -185,14 +190,20 @@ impl HostUpload {
         let text = String::from_utf8_lossy(said);
         let words: Vec<&str> = text.split(' ').collect();
         match (self.phase, words.as_slice()) {
-            (Phase::Hello, ["ready", ids, how]) => {
+            (Phase::Hello, ["started"]) => self.record(UploadStats::default()),
+            (Phase::Hello, ["ready", ids, how, lacks @ ..]) => {
                 let ids = ids.split_once(':').map(|(u, g)| (u.parse(), g.parse()));
                 let Some((Ok(uid), Ok(gid))) = ids else {
                     return self.fail("unexpected reply from the host", reply);
                 };
                 (self.ids, self.renamed) = ((uid, gid), *how == "as");
+                if lacks.contains(&"no-tar") {
+                    let keep = self.upload.options.keep;
+                    self.format = Format::Plain { keep };
+                }
+                self.has_xargs = !lacks.contains(&"no-xargs");
                 self.phase = Phase::Look;
-                list("look", &self.upload.names(self.renamed), reply);
+                self.ask("look", &self.upload.names(self.renamed), reply);
             }
             (Phase::Look, ["end"]) if self.upload.options.delete => {
                 self.phase = Phase::List;
@@ -200,7 +211,7 @@ impl HostUpload {
                 let tops =
                     entries.filter(|(_, entry)| matches!(entry.kind, FileKind::Dir) && entry.parent().is_empty());
                 let names = self.names(tops.map(|(number, _)| number));
-                list("list", &names.into(), reply);
+                self.ask("list", &names.into(), reply);
             }
             (Phase::Look | Phase::List, ["end"]) => self.ask_links(reply),
             (Phase::Links, ["end"]) => {
@@ -224,6 +235,24 @@ impl HostUpload {
             (Phase::Go, ["go"]) => self.give(reply),
             _ => {}
         }
+    }
+
+    /// Asks about names, each of which ends with NUL.
+    fn ask(&self, verb: &str, names: &Arc<[u8]>, reply: &mut Reply) {
+        if self.has_xargs {
+            return list(verb, names, reply);
+        }
+        let names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| !name.is_empty()).collect();
+        for names in names.chunks(IN_LINE) {
+            let mut line = format!("{verb} +").into_bytes();
+            for name in names {
+                line.push(b' ');
+                line.extend(encode(name));
+            }
+            line.push(b'\n');
+            reply.send_bytes(line);
+        }
+        reply.send_bytes("end\n");
     }
 
     fn names(&self, numbers: impl Iterator<Item = usize>) -> Vec<u8> {
@@ -307,7 +336,7 @@ impl HostUpload {
             return self.ask_hashes(reply);
         }
         self.phase = Phase::Links;
-        list("links", &self.names(self.asked.iter().copied()).into(), reply);
+        self.ask("links", &self.names(self.asked.iter().copied()).into(), reply);
     }
 
     fn ask_hashes(&mut self, reply: &mut Reply) {
@@ -319,7 +348,7 @@ impl HostUpload {
         self.phase = Phase::Hash;
         let size: u64 = self.asked.iter().map(|&number| self.entry(number).size).sum();
         let verb = if size >= MUCH { "much" } else { "hash" };
-        list(verb, &self.names(self.asked.iter().copied()).into(), reply);
+        self.ask(verb, &self.names(self.asked.iter().copied()).into(), reply);
     }
 
     fn like(&self, wanted: impl Fn(&FileEntry) -> bool) -> Vec<usize> {

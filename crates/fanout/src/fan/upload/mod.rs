@@ -5,21 +5,32 @@
 mod archive;
 mod file_list;
 mod host_upload;
+mod plain_archive;
 mod shared;
 
 pub use file_list::FileList;
 pub use shared::{Upload, UploadOptions, UploadStats};
 
+use std::ffi::OsString;
 use std::sync::Arc;
 
 use super::job::Input;
 use super::protocol::{HostProtocol, ProtocolFactory};
+use super::wrapper::Sudo;
 use host_upload::HostUpload;
 
 impl Upload {
     /// The dialogue with that command. `first`: the index of the run's first job among all hosts of the copy.
     pub fn input(self: &Arc<Self>, first: usize) -> Input {
         Input::Protocol(Arc::new(UploadBatch(Arc::clone(self), first)))
+    }
+
+    /// [`Upload::command`] and [`Upload::input`], under sudo if that is given.
+    pub fn start(self: &Arc<Self>, first: usize, sudo: Option<&Sudo>) -> (Vec<OsString>, Input) {
+        match sudo {
+            Some(sudo) => sudo.wrap(&self.command(), Arc::new(UploadBatch(Arc::clone(self), first))),
+            None => (self.command(), self.input(first)),
+        }
     }
 
     #[cfg(test)]

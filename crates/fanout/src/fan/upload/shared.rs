@@ -13,7 +13,11 @@ use crate::ssh;
 use dsau_base::digest::hex;
 
 /// The script for the hosts. It is sent over standard input; the command line has only its size.
-pub(super) const UPLOAD_SCRIPT: &str = include_str!("upload.sh");
+pub(super) const UPLOAD_SCRIPT: &str = concat!(
+    include_str!("../host_programs.sh"),
+    include_str!("unpack.sh"),
+    include_str!("upload.sh")
+);
 
 /// How files are copied.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +49,8 @@ pub struct UploadStats {
     pub resumed: u64,
     /// The target is no directory: the source got its name.
     pub named: bool,
+    /// The script of the copy has started on the host: login and sudo have succeeded.
+    pub started: bool,
 }
 
 /// A copy of the same files to many hosts.
@@ -88,7 +94,7 @@ impl Upload {
 
     /// The command that receives the copy on a host.
     pub fn command(&self) -> Vec<OsString> {
-        const BEGIN: &str = "S=$(head -c \"$1\"); shift; eval \"$S\"";
+        const BEGIN: &str = "S=$(head -c \"$1\") || exit 1; shift; eval \"$S\"";
         let several = self.files.count() != 1 || self.options.target.ends_with(b"/");
         let only = match self.files.sources.as_slice() {
             [only] => only.name.as_bytes(),

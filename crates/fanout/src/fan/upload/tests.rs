@@ -1,5 +1,6 @@
 mod ahead;
 mod few;
+mod without_tar;
 
 use super::*;
 use crate::fan::{self, Job, Options, Report, Sink, State, Stream};
@@ -45,9 +46,14 @@ fn deliver(files: FileList, options: UploadOptions) -> Sent {
 
 /// As [`deliver`], with the programs of a directory before all others.
 fn deliver_with(files: FileList, options: UploadOptions, programs: Option<&Path>) -> Sent {
+    deliver_on_path(files, options, programs.map(path_with))
+}
+
+/// As [`deliver`], with this search path.
+fn deliver_on_path(files: FileList, options: UploadOptions, path: Option<OsString>) -> Sent {
     let upload = Upload::new(files, options);
     let mut launch = ssh::local(&upload.command());
-    launch.env.extend(programs.map(|dir| ("PATH".into(), path_with(dir))));
+    launch.env.extend(path.map(|path| ("PATH".into(), path)));
     let job = Job {
         host: Host::parse("here").unwrap(),
         start: launch.into(),

@@ -5,7 +5,8 @@
 # times of the source. $1, $3 and all names in lines are escaped for printf %b.
 #
 # A request ends with its names in one of three forms: "N", then N bytes with NUL after each name; "=N", then N bytes with a
-# newline after each name, for printable ASCII only; or "-" and the names in the line itself.
+# newline after each name, for printable ASCII only; or "-" and the names in the line itself. A host without xargs gets "+" in
+# the place of "N": as "-", but the names may contain newlines.
 #
 # Starting a process takes about a millisecond, so the shell does what it can by itself. It reads byte by byte, though, with
 # a system call for each.
@@ -38,7 +39,7 @@ asked() {
     shift 2
     set -f
     case $n in
-    -)
+    [-+])
         for W in $names; do
             word "$W"
             set -- "$@" "$W"
@@ -59,6 +60,12 @@ asked() {
 }
 # take N: copies exactly N bytes of standard input.
 take() { dd bs=131072 iflag=fullblock,count_bytes "count=$1" status=none; }
+say started
+need dd mkdir mv readlink rm sha256sum stat tr
+# What this host lacks, for the sender.
+lacks=
+has_gnu_tar || lacks=' no-tar'
+has_findutils || lacks="$lacks no-xargs"
 word "$3"
 source=$W
 word "$1"
@@ -109,9 +116,9 @@ stage() {
     # The second and third fail because of the first.
     why=$(mkdir "$stage" "$stage/d" "$stage/p" 2>&1) || { why=${why%%"$NEWLINE"*} && fail "${P:-/}: ${why##*: }"; }
     for f in .ccp.part.*; do
-        [ ! -e "$f" ] || find . -maxdepth 1 -name '.ccp.part.*' -type f -user "$uid" -mtime +6 -delete 2>/dev/null
-        break
-    done
+        [ -f "$f" ] && [ ! -L "$f" ] && s=$(stat -c %u:%Y -- "$f") && now=$(date +%s) || continue
+        [ "${s%:*}" != "$uid" ] || [ $((now - ${s#*:})) -lt $((7 * 86400)) ] || rm -f -- "$f"
+    done 2>/dev/null
 }
 
 # part KEY: takes over what an earlier copy left of a file. It must be a plain file of this user with a single link.
@@ -170,7 +177,7 @@ PLACE=$ENTER'
         (
             enter "$t" || exit 1
             e=0
-            if [ ! -e /sys/fs/selinux/enforce ] && [ "$(stat -c %d .)" = "$dev" ]; then
+            if [ ! -e /sys/fs/selinux/enforce ] && command -v find >/dev/null && [ "$(stat -c %d .)" = "$dev" ]; then
                 exec find "$T/d$s" -mindepth 1 -maxdepth 1 ! -type d -exec mv -f -t . -- {} +
             fi
             for f in "$T/d$s"/* "$T/d$s"/.*; do
@@ -213,7 +220,7 @@ after() {
 # Compares the digests of what arrived. For much data openssl needs a tenth of the time; if it is missing or finds a
 # difference, sha256sum decides.
 check() {
-    if [ "$1" = much ] && command -v openssl >/dev/null; then
+    if [ "$1" = much ] && command -v openssl >/dev/null && command -v cmp >/dev/null; then
         if [ "$alone" ]; then
             openssl dgst -sha256 -r -- "./$source"
         else
@@ -234,8 +241,7 @@ put_alone() {
     sync . 2>/dev/null || :
 }
 
-put() {
-    stage
+untar() {
     if [ "$keep" != keep ]; then
         how='--no-same-owner -m'
     elif [ "$uid" = 0 ]; then
@@ -246,9 +252,30 @@ put() {
     # tar prints a dot for each record that it has read, so that the sender does not fill the buffer of sshd.
     [ "$1" != much ] || how="$how --checkpoint=1 --checkpoint-action=dot"
     say go
-    # The list m is last in the archive: without it the stream was cut, even if tar saw no error.
     # Large records need fewer system calls.
-    tar -b 256 -xpf - $how -C "$stage" && [ -f "$stage/m" ] || fail "the copy arrived truncated"
+    tar -b 256 -xpf - $how -C "$stage"
+    case $? in
+    0) ;;
+    126 | 127) fail "cannot run tar; repair or remove it" ;;
+    *) fail "the copy arrived truncated" ;;
+    esac
+}
+
+put() {
+    stage
+    case $lacks in
+    *no-tar*)
+        unpack
+        case $? in
+        0) ;;
+        2) fail "the copy arrived truncated" ;;
+        *) fail "cannot store the copy in ${P:-/}" ;;
+        esac
+        ;;
+    *) untar "$1" ;;
+    esac
+    # The list m is last in the archive: without it the stream was cut, even if tar saw no error.
+    [ -f "$stage/m" ] || fail "the copy arrived truncated"
     if [ -e "$stage/r" ]; then
         while read -r k n; do
             word "$n"
@@ -312,29 +339,37 @@ put_few() {
 }
 
 put_all() {
-    find . -type f -exec sync {} + 2>/dev/null
+    every f . sync 2>/dev/null
     if [ "${name:-$source}" != "$source" ] && { [ -e "./$source" ] || [ -L "./$source" ]; }; then
         mv -T -- "./$source" "./$name" || exit 1
     fi
-    find . -type d -exec sh -c 'eval "$PLACE"' "$P" "$stage" "$(stat -c %d .)" {} + || bad=1
+    every d . /bin/sh -c 'eval "$PLACE"' "$P" "$stage" "$(stat -c %d .)" || bad=1
     # The directories that are left in the stage are those whose files were moved.
-    find . -type d -exec sh -c 'cd -- "$0/" && exec sync -- "$@"' "$P" {} + 2>/dev/null
+    every d . /bin/sh -c 'cd -- "$0/" && exec sync -- "$@"' "$P" 2>/dev/null
 }
+
+print0() { printf '%s\0' "$1"; }
+walk_all() { for top do [ ! -e "$top" ] && [ ! -L "$top" ] || walk print0 "$top"; done; }
 
 eval "$ENTER"
 # Looking up the names of owners takes longer than everything else, so it is done only where owners are kept.
 look='%f %s %u %g - - %.9Y %n'
 [ "$keep" != keep ] || look='%f %s %u %g %U %G %.9Y %n'
-say ready "$uid:$gid" "${name:+as}"
+say ready "$uid:$gid" "${name:+as}$lacks"
 while read -r verb a b c; do
     case $verb in
     look)
         case $a in
         [-=]*) asked "$a" "$b $c" stat --printf "$look\n" -- ;;
-        *) asked "$a" "" stat --printf "$look\0" -- | tr '\n\0' '\0\n' ;;
+        *) asked "$a" "$b $c" stat --printf "$look\0" -- | tr '\n\0' '\0\n' ;;
         esac
         ;;
-    list) asked "$a" "$b $c" sh -c 'exec find "$@" -print0' sh | tr '\n\0' '\0\n' ;;
+    list)
+        case $lacks in
+        *no-xargs*) asked "$a" "$b $c" walk_all ;;
+        *) asked "$a" "$b $c" /bin/sh -c 'exec find "$@" -print0' sh ;;
+        esac | tr '\n\0' '\0\n'
+        ;;
     links) asked "$a" "$b $c" readlink -z -- | tr '\n\0' '\0\n' ;;
     hash) asked "$a" "$b $c" sha256sum -b -- ;;
     much)

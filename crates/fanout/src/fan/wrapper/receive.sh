@@ -6,6 +6,9 @@
 #
 # sudo closes all inherited descriptors, so the shell below it opens the files through /proc of this shell. Standard
 # input of sudo has the password only: a wrong one is tried once and not three times.
+for x in head mktemp rm tail wc $3; do
+    command -v "$x" >/dev/null || { echo "dsau: $x: command not found; install it on this host" >&2; exit 1; }
+done
 mask=$(umask)
 umask 077
 P='' w='' S=''
@@ -28,7 +31,9 @@ if [ "$6" = tied ]; then
     late "$s" 2>/dev/null
 fi
 [ "$6" != input ] || in=3
-if [ "$3" ]; then
+if [ "$3" ] && is_sudo_rs; then
+    printf '%s\n' "$P" | sudo_rs /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ stderr 3<&- 8<&- 9<&- &
+elif [ "$3" ]; then
     printf '%s\n' "$P" | $S sudo -S -p '' -- /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ 3<&- 8<&- 9<&- &
 else
     $S /bin/sh /dev/fd/8 "$4" "$5" "$6" '' <&$in 3<&- &

@@ -8,6 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{HostUpload, MUCH, Phase, Remote};
 use crate::fan::protocol::{Piece, Reply, SendWindow};
+use crate::fan::upload::archive::Format;
 use crate::fan::upload::file_list::{FileKind, parent};
 use crate::fan::upload::shared::UploadStats;
 use crate::ssh::encode;
@@ -138,7 +139,8 @@ impl HostUpload {
         }
     }
 
-    fn record(&self, outcome: UploadStats) {
+    pub(super) fn record(&self, mut outcome: UploadStats) {
+        outcome.started = true;
         self.upload.outcomes().insert(self.job, outcome);
     }
 
@@ -206,7 +208,7 @@ impl HostUpload {
             .iter()
             .filter_map(|&n| Some((n, upload.keys.get(&n)?.clone())));
         let large: Vec<(usize, String)> = large.collect();
-        let plan = match upload.pack().plan(&upload.files, &self.wanted, &large) {
+        let plan = match upload.pack().plan(&upload.files, &self.wanted, &large, self.format) {
             Ok(plan) => plan,
             Err(error) => {
                 return self.fail(format!("cannot store the data to send: {}", error_text(&error)), reply);
@@ -248,8 +250,12 @@ impl HostUpload {
         self.archive.clone_from(&plan.pieces);
         reply.count_into(Arc::clone(&upload.written));
         if size >= MUCH {
-            self.phase = Phase::Go;
             reply.send_bytes("put much\n");
+            match self.format {
+                Format::Tar => self.phase = Phase::Go,
+                // Only tar reports what it has read.
+                Format::Plain { .. } => self.give(reply),
+            }
         } else {
             reply.send_bytes(if self.few() { "put few\n" } else { "put\n" });
             self.give(reply);

@@ -1,0 +1,77 @@
+//! Runs a command under sudo whose standard input is a dialogue ([`crate::fan::protocol`]), such as that of a copy.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::sync::Arc;
+
+use super::{CommandWrapper, OnDisconnect};
+use crate::fan::job::Input;
+use crate::fan::protocol::{HostProtocol, Piece, ProtocolFactory, Reply};
+
+/// How a command gets other rights than those of the login.
+#[derive(Clone)]
+pub struct Sudo {
+    /// The password, which may be empty.
+    pub password: Vec<u8>,
+    /// The user that root becomes.
+    pub user: Option<OsString>,
+}
+
+impl Sudo {
+    /// The command and input that run these under sudo. The command must be one for `/bin/sh`.
+    pub fn wrap(&self, command: &[OsString], dialogue: Arc<dyn ProtocolFactory>) -> (Vec<OsString>, Input) {
+        let wrapper = CommandWrapper {
+            // The login shell of a service account runs no command.
+            env: vec![("SHELL".into(), "/bin/sh".into())],
+            sudo: Some(self.password.clone()),
+            user: self.user.clone(),
+            ..CommandWrapper::default()
+        };
+        let (payload, sizes) = wrapper.payload_bytes(command);
+        let factory = AfterPayload {
+            payload: payload.into(),
+            inner: dialogue,
+        };
+        let command = wrapper.receive(&sizes, "", 0, OnDisconnect::EndInput, None);
+        (command, Input::Protocol(Arc::new(factory)))
+    }
+}
+
+/// Sends the payload of the wrapper, and leaves the rest to `inner`.
+struct AfterPayload<T> {
+    payload: Arc<[u8]>,
+    inner: T,
+}
+
+/// Leaves out the payload, which has the password.
+impl<T: fmt::Debug> fmt::Debug for AfterPayload<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AfterPayload")
+            .field("inner", &self.inner)
+            .finish_non_exhaustive()
+    }
+}
+
+impl ProtocolFactory for AfterPayload<Arc<dyn ProtocolFactory>> {
+    fn begin(self: Arc<Self>, job: usize) -> Box<dyn HostProtocol> {
+        Box::new(AfterPayload {
+            payload: Arc::clone(&self.payload),
+            inner: Arc::clone(&self.inner).begin(job),
+        })
+    }
+}
+
+impl HostProtocol for AfterPayload<Box<dyn HostProtocol>> {
+    fn start(&mut self, reply: &mut Reply) {
+        reply.send(Piece::Bytes(Arc::clone(&self.payload)));
+        self.inner.start(reply);
+    }
+
+    fn receive(&mut self, bytes: &[u8], reply: &mut Reply) {
+        self.inner.receive(bytes, reply);
+    }
+
+    fn end(&mut self, succeeded: bool) -> Vec<String> {
+        self.inner.end(succeeded)
+    }
+}
