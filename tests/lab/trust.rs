@@ -472,3 +472,63 @@ fn control_c_at_password_prompt_restores_terminal() {
     lab.ok("master", &format!("{ASK} csshsetup --yes-host-keys 'client[1-2]'"));
     assert_eq!(lab.ok("master", "ssh -o BatchMode=yes client2 hostname"), "client2\n");
 }
+
+#[test]
+fn setup_works_without_ed25519() {
+    let Some(lab) = lab(3) else { return };
+    // client1 is in FIPS mode.
+    let keygen = "#!/bin/sh\ncase \"$*\" in *'-t ed25519'*) echo 'ED25519 keys are not allowed in FIPS mode' >&2; exit 255 ;; esac\n\
+        exec /usr/bin/ssh-keygen \"$@\"\n";
+    lab.write("client1", "/usr/local/bin/ssh-keygen", keygen);
+    lab.ok(
+        "client1",
+        "chmod 755 /usr/local/bin/ssh-keygen && ssh-keygen -q -t ecdsa -N '' -f /root/host &&
+        mv /root/host /etc/ssh/ssh_host_ecdsa_key && mv /root/host.pub /etc/ssh/ssh_host_ecdsa_key.pub &&
+        sed -i -e '1i PubkeyAcceptedAlgorithms -*ed25519*\\nHostKeyAlgorithms -*ed25519*\\nHostKey /etc/ssh/ssh_host_ecdsa_key' \
+        /etc/ssh/sshd_config",
+    );
+    lab.reload_sshd("client1");
+    lab.install_askpass("client1");
+    lab.ok("client1", &format!("{ASK} csshsetup --yes-host-keys client2"));
+    lab.ok("client1", "ssh -o BatchMode=yes client2 true && rm /root/.ssh/id_*");
+    // The other hosts prefer Ed25519.
+    lab.ok("master", &format!("{ASK} csshsetup --yes-host-keys -r 'client[1-2]'"));
+    for (from, to) in [("master", "client1"), ("client1", "client2"), ("client2", "client1")] {
+        lab.ok(from, &format!("ssh -o BatchMode=yes {to} true"));
+    }
+    lab.ok("master", "csshsetup --undo -r 'client[1-2]'");
+    lab.ok("client1", "! test -s /root/.ssh/authorized_keys");
+    // A key with a passphrase gets no substitute without one.
+    lab.ok(
+        "master",
+        "cd /root/.ssh && rm id_ecdsa* && ssh-keygen -p -N secret -f id_ed25519",
+    );
+    let ran = lab.sh("master", &format!("{ASK} csshsetup --yes-host-keys client2"));
+    assert_eq!(ran.code, 1, "{}", ran.all());
+    assert_eq!(
+        lab.ok("master", "cd /root/.ssh && echo id_*"),
+        "id_ed25519 id_ed25519.pub\n"
+    );
+}
+
+#[test]
+fn default_sshd_needs_another_user_than_root() {
+    let Some(lab) = lab(2) else { return };
+    lab.ok(
+        "client1",
+        "sed -i /^PermitRootLogin/d /etc/ssh/sshd_config && useradd -m admin && echo admin:lab | chpasswd -c SHA256",
+    );
+    lab.reload_sshd("client1");
+    let ran = lab.sh("master", &format!("{ASK} csshsetup --yes-host-keys client1"));
+    assert_eq!(ran.code, 1, "{}", ran.all());
+    for hint in ["PermitRootLogin prohibit-password", "'csshsetup admin@client1'"] {
+        assert!(ran.err.contains(hint), "{}", ran.all());
+    }
+    lab.ok("master", &format!("{ASK} csshsetup admin@client1"));
+    let login = "ssh -o BatchMode=yes admin@client1 id -un";
+    assert_eq!(lab.ok("master", login), "admin\n");
+    // As with a cloud image: the key works, and only the host key is unknown.
+    lab.ok("master", "rm -r /root/.ssh/dsau /root/.ssh/config");
+    lab.ok("master", "setsid -w csshsetup --yes-host-keys admin@client1");
+    assert_eq!(lab.ok("master", login), "admin\n");
+}

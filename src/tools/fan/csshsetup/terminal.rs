@@ -108,7 +108,7 @@ fn confirm(stop: Option<&StopSignals>) -> io::Result<Option<String>> {
         answer.clear();
         write!(
             terminal,
-            "Compare with the output of 'ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub' on each host.\n\
+            "Compare with the output of 'cat /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -' on each host.\n\
              Trust these keys and pin them? (yes/no) "
         )?;
         while !answer.ends_with(b"\n") {

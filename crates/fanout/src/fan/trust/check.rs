@@ -257,7 +257,7 @@ impl Trust<'_> {
         why
     }
 
-    fn locked(&self, file: &Path) -> bool {
+    pub(super) fn locked(&self, file: &Path) -> bool {
         let told = self.keygen(&["-y".into(), "-P".into(), "".into(), "-f".into(), file.into()]);
         told.is_err_and(|error| error.to_string().contains("passphrase"))
     }

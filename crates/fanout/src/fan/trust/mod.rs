@@ -17,7 +17,7 @@ use crate::ssh::known_hosts::{self, HostConfig, PublicKey};
 use crate::ssh::{self, Launch, Ssh};
 use dsau_base::hosts::Host;
 
-/// The types of user keys, as ssh-keygen names them. The first one is made where there is no key.
+/// The types of user keys, as ssh-keygen names them. Where there is no key, the first one that ssh-keygen allows is made.
 pub const TYPES: [&str; 3] = ["ed25519", "ecdsa", "rsa"];
 
 /// How much output of a host is kept, in bytes: enough for a line for each of 10,000 members.
@@ -138,12 +138,62 @@ impl Trust<'_> {
         let mut existing = std::iter::once(&made).chain(others).filter(|file| file.exists());
         let file = match existing.next() {
             Some(file) => file.clone(),
-            None => {
-                self.make_key(&made)?;
-                made
-            }
+            None => self.make_first_key(&dir, made)?,
         };
-        match public(&file) {
+        self.public_line(&file)
+    }
+
+    /// Makes the wanted key. Where the user has named no type and ssh-keygen refuses the usual one, as in FIPS mode, makes
+    /// one of the next type. Gives its file.
+    fn make_first_key(&self, dir: &Path, wanted: PathBuf) -> io::Result<PathBuf> {
+        let kind = self.key_type.as_deref().unwrap_or(type_of(&wanted));
+        let Err(error) = self.make_key(&wanted, kind) else {
+            return Ok(wanted);
+        };
+        if self.key_type.is_none() && kind == TYPES[0] {
+            let is_usual = wanted == dir.join(format!("id_{kind}"));
+            for kind in &TYPES[1..] {
+                let file = if is_usual {
+                    dir.join(format!("id_{kind}"))
+                } else {
+                    wanted.clone()
+                };
+                if self.make_key(&file, kind).is_ok() {
+                    return Ok(file);
+                }
+            }
+        }
+        Err(error)
+    }
+
+    /// The files of the keys to try where a host has refused this one although it is installed, best first: a host in FIPS
+    /// mode accepts no Ed25519 key. They need not exist. None if the user has named a type, or if a passphrase may be the cause.
+    fn substitutes(&self, refused: &str, identities: &[PathBuf]) -> Vec<PathBuf> {
+        let is_refused = |file: &&PathBuf| public(file).is_none_or(|line| line == refused) && file.exists();
+        if self.key_type.is_some()
+            || !is_ed25519(refused)
+            || identities.iter().filter(is_refused).any(|file| self.locked(file))
+        {
+            return Vec::new();
+        }
+        let usable = |file: &&PathBuf| {
+            file.exists() && public(file).is_some_and(|line| !is_ed25519(&line)) && !self.locked(file)
+        };
+        let usual = TYPES[1..].iter().map(|kind| self.home.join(format!(".ssh/id_{kind}")));
+        let missing = usual.filter(|file| identities.contains(file) && !file.exists());
+        identities.iter().filter(usable).cloned().chain(missing).collect()
+    }
+
+    /// The public key of one of [`Trust::substitutes`], which is made if it does not exist.
+    fn substitute_key(&self, file: &Path) -> io::Result<String> {
+        if !file.exists() {
+            self.make_key(file, type_of(file))?;
+        }
+        self.public_line(file)
+    }
+
+    fn public_line(&self, file: &Path) -> io::Result<String> {
+        match public(file) {
             Some(line) => Ok(line),
             None => self.keygen(&["-y".into(), "-P".into(), "".into(), "-f".into(), file.into()]),
         }
@@ -161,7 +211,7 @@ impl Trust<'_> {
         keys
     }
 
-    fn make_key(&self, file: &Path) -> io::Result<()> {
+    fn make_key(&self, file: &Path, kind: &str) -> io::Result<()> {
         let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten();
         let user = user.map_or_else(|| "root".to_string(), |user| user.name);
         let name = nix::unistd::gethostname().unwrap_or_default();
@@ -169,7 +219,7 @@ impl Trust<'_> {
         let made = self.keygen(&[
             "-q".into(),
             "-t".into(),
-            self.key_type.as_deref().unwrap_or(type_of(file)).into(),
+            kind.into(),
             "-N".into(),
             "".into(),
             "-C".into(),
@@ -224,13 +274,14 @@ impl Trust<'_> {
         }
     }
 
-    /// The keys of hosts that accept this user.
-    fn collect(&self, hosts: &[Host]) -> io::Result<Vec<Result<Member, String>>> {
-        let kind = self.key_type.as_deref().unwrap_or_default();
+    /// The keys of hosts that accept this user. `substitute`: the type of a key to take in the place of the Ed25519 key.
+    fn collect(&self, hosts: &[Host], substitute: Option<&str>) -> io::Result<Vec<Result<Member, String>>> {
+        let kind = substitute.or(self.key_type.as_deref()).unwrap_or_default();
+        let purpose: &[u8] = if substitute.is_some() { b"substitute" } else { b"" };
         let answers = self.on_each(
             "collecting keys",
             hosts,
-            &ssh::multiline_script(COLLECT, &[kind.as_bytes()]),
+            &ssh::multiline_script(COLLECT, &[kind.as_bytes(), purpose]),
             Input::Nothing,
         )?;
         Ok(answers.iter().map(member).collect())
@@ -280,6 +331,11 @@ pub fn shared(members: &[(Host, &HostConfig, Member)]) -> String {
         }
     }
     text
+}
+
+/// Whether a line of authorized_keys without options has an Ed25519 key.
+fn is_ed25519(key: &str) -> bool {
+    key.starts_with("ssh-ed25519 ")
 }
 
 /// Read from the file beside the private key.

@@ -86,7 +86,11 @@ impl Setup<'_> {
                     .why
                     .extend(why.into_iter().map(|why| format!("on the host, {why}"))),
                 Err(why) if password.is_some() => {
-                    seen.notes.push(format!("cannot run diagnostics on the host: {why}"));
+                    let hint = self.root_hint(index).filter(|_| why.contains("Permission denied"));
+                    seen.notes.push(format!(
+                        "cannot run diagnostics on the host: {why}{}",
+                        hint.unwrap_or_default()
+                    ));
                 }
                 Err(_) if !ask && takes_password(seen) => {
                     seen.notes

@@ -5,10 +5,10 @@ use std::fs::OpenOptions;
 use std::io;
 use std::path::PathBuf;
 
-use super::{Setup, SetupOutcome};
+use super::{Setup, SetupOutcome, cause};
 use crate::fan::trust::password::{InstallResult, PasswordLogin, PasswordMethod, login, password_method, who};
-use crate::ssh;
 use crate::ssh::known_hosts::HostConfig;
+use crate::ssh::{self, Cause};
 use dsau_base::hosts;
 
 /// How often a host is tried, as ssh does (`NumberOfPasswordPrompts`).
@@ -23,6 +23,14 @@ enum Asker {
     /// ssh on the terminal, one host after the other: it is older than 8.4.
     Ssh,
     Nobody,
+}
+
+/// The hosts where a key could not be set up, by what they have refused.
+#[derive(Default)]
+struct Refusals {
+    password_refused: Vec<(usize, PasswordMethod)>,
+    /// The key is installed, and the host has named no reason.
+    key_refused: Vec<(usize, PasswordMethod)>,
 }
 
 fn choose_prompt(version: Option<(u32, u32)>) -> Asker {
@@ -108,6 +116,11 @@ impl Setup<'_> {
         };
         let (with, mut alone): (Vec<_>, Vec<_>) = rows.iter().partition(|(index, _)| passwords.contains_key(index));
         let mut again = self.offer(&with, &passwords, key, Some(&program), false)?;
+        // Before the same password is typed again.
+        if let Some(hint) = again.iter().find_map(|(index, _)| self.root_hint(*index)) {
+            self.dialog
+                .warn(None, &format!("the password of root was rejected{hint}"))?;
+        }
         let mut tries = 1;
         if again.len() > 1 {
             // A password that several hosts refuse was mistyped, or these have another one in common.
@@ -200,7 +213,19 @@ impl Setup<'_> {
         Ok(Some(passwords))
     }
 
-    /// Tries the passwords on all hosts at once. Returns the hosts that refused theirs.
+    /// What to add to the message about a rejected password, if it is that of root.
+    pub(super) fn root_hint(&self, index: usize) -> Option<String> {
+        let host = bare(self.hosts[index].clone());
+        (login(&self.hosts[index], &self.effective[index], &self.trust.ssh) == "root").then(|| {
+            format!(
+                "; by default sshd rejects even the correct password of root (PermitRootLogin prohibit-password): log in as a \
+                 user with sudo, as in 'csshsetup admin@{host}' and 'csync_wizard --install admin@{host}'"
+            )
+        })
+    }
+
+    /// Tries the passwords on all hosts at once. Returns the hosts that refused theirs. A host that does not accept the
+    /// installed key gets others, as long as there are substitutes.
     fn offer(
         &mut self,
         rows: &[(usize, PasswordMethod)],
@@ -209,6 +234,42 @@ impl Setup<'_> {
         program: Option<&PathBuf>,
         serial: bool,
     ) -> io::Result<Vec<(usize, PasswordMethod)>> {
+        let first = self.offer_key(rows, passwords, key, program, serial)?;
+        let mut by_identities: BTreeMap<Vec<PathBuf>, Vec<(usize, PasswordMethod)>> = BTreeMap::new();
+        for row in first.key_refused {
+            by_identities
+                .entry(self.effective[row.0].identities.clone())
+                .or_default()
+                .push(row);
+        }
+        for (identities, mut rows) in by_identities {
+            for file in self.trust.substitutes(key, &identities) {
+                if rows.is_empty() || self.stopped() {
+                    break;
+                }
+                let Ok(substitute) = self.trust.substitute_key(&file) else {
+                    continue;
+                };
+                let names = hosts::fold(&self.hosts_at(&rows.iter().map(|row| row.0).collect::<Vec<_>>()));
+                let text = format!("{names}: the Ed25519 key is not accepted; trying {}", file.display());
+                self.dialog.say(None, &text)?;
+                rows = self
+                    .offer_key(&rows, passwords, &substitute, program, serial)?
+                    .key_refused;
+            }
+        }
+        Ok(first.password_refused)
+    }
+
+    /// Installs one key, and tests it.
+    fn offer_key(
+        &mut self,
+        rows: &[(usize, PasswordMethod)],
+        passwords: &BTreeMap<usize, Vec<u8>>,
+        key: &str,
+        program: Option<&PathBuf>,
+        serial: bool,
+    ) -> io::Result<Refusals> {
         let effective: Vec<HostConfig> = rows.iter().map(|(index, _)| self.effective[*index].clone()).collect();
         let offers: Vec<PasswordLogin<'_>> = rows
             .iter()
@@ -231,15 +292,21 @@ impl Setup<'_> {
                 installed[n] = result;
             }
         }
-        let (mut fine, mut refused) = (Vec::new(), Vec::new());
+        let (mut fine, mut refusals) = (Vec::new(), Refusals::default());
         for (&(index, way), installed) in rows.iter().zip(installed) {
             match installed {
-                InstallResult::Done(told) => fine.push((index, told.notes)),
+                InstallResult::Done(told) => fine.push((index, way, told.notes)),
                 InstallResult::Refused(why) => {
                     let user = who(&self.hosts[index], &self.effective[index], &self.trust.ssh);
-                    refused.push((index, way));
+                    refusals.password_refused.push((index, way));
+                    let hint = self.root_hint(index).unwrap_or_default();
                     self.results[index] = Some(SetupOutcome::Failed(format!(
-                        "the key could not be installed: the password for {user} was rejected: {why}"
+                        "the key could not be installed: the password for {user} was rejected: {}{hint}",
+                        if hint.is_empty() {
+                            &why
+                        } else {
+                            why.trim_end_matches('.')
+                        }
                     )));
                 }
                 InstallResult::Closed(why) | InstallResult::Failed(why) => {
@@ -247,8 +314,11 @@ impl Setup<'_> {
                 }
             }
         }
-        let which: Vec<usize> = fine.iter().map(|(index, _)| *index).collect();
-        for ((index, notes), state) in fine.into_iter().zip(self.check(&which)?) {
+        let which: Vec<usize> = fine.iter().map(|(index, ..)| *index).collect();
+        for ((index, way, notes), state) in fine.into_iter().zip(self.check(&which)?) {
+            if notes.is_empty() && cause(&state) == Some(Cause::Auth) {
+                refusals.key_refused.push((index, way));
+            }
             self.results[index] = Some(match (state.is_ok(), notes.is_empty()) {
                 (true, _) => SetupOutcome::Done,
                 (false, true) => SetupOutcome::Failed(format!(
@@ -259,7 +329,7 @@ impl Setup<'_> {
                 (false, false) => SetupOutcome::Failed(format!("the key is installed, but {}", notes.join("; "))),
             });
         }
-        Ok(refused)
+        Ok(refusals)
     }
 }
 

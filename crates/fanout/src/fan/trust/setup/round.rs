@@ -7,6 +7,9 @@ use crate::fan::trust;
 use crate::fan::trust::files::Verb;
 use dsau_base::text::counted;
 
+/// The members that one does not reach, each with the reason; or why that is unknown.
+type Unreached = Result<Vec<(String, String)>, String>;
+
 impl Setup<'_> {
     /// Collects the keys of all hosts, distributes them, and tests every connection.
     pub fn between_all(&mut self) -> io::Result<()> {
@@ -15,7 +18,7 @@ impl Setup<'_> {
             .collect();
         let mut members = Vec::new();
         let mut whole = Vec::new();
-        let told = self.trust.collect(&self.hosts_at(&ready))?;
+        let told = self.trust.collect(&self.hosts_at(&ready), None)?;
         let pinned = self.pinned_keys();
         for (&index, told) in ready.iter().zip(told) {
             let proven = pinned.by_name.get(&self.effective[index].known_as);
@@ -40,6 +43,11 @@ impl Setup<'_> {
                 Err(why) => self.failure(index, &format!("cannot collect its keys: {why}"))?,
             }
         }
+        let with_ed25519 = whole
+            .iter()
+            .zip(&members)
+            .filter(|(_, (_, member))| trust::is_ed25519(&member.key));
+        let with_ed25519: Vec<usize> = with_ed25519.map(|(&index, _)| index).collect();
         let text = {
             let effective = whole.iter().map(|&index| &self.effective[index]);
             let rows = members.into_iter().zip(effective);
@@ -69,7 +77,7 @@ impl Setup<'_> {
                 Err(why) => self.failure(index, &format!("cannot install the keys of the other hosts: {why}"))?,
             }
         }
-        let rows = self.trust.matrix(&self.hosts_at(&reached))?;
+        let rows = self.test_connections(&reached, &with_ed25519)?;
         let mut bad = Vec::new();
         for (&index, row) in reached.iter().zip(rows) {
             match row {
@@ -89,6 +97,29 @@ impl Setup<'_> {
             }
         }
         self.matrix(&reached, &bad)
+    }
+
+    /// Tests every connection. A member whose Ed25519 key is refused, as by a host in FIPS mode, gets a key of another type.
+    fn test_connections(&self, members: &[usize], with_ed25519: &[usize]) -> io::Result<Vec<Unreached>> {
+        let hosts = self.hosts_at(members);
+        let mut rows = self.trust.matrix(&hosts)?;
+        for kind in trust::TYPES[1..].iter().filter(|_| self.trust.key_type.is_none()) {
+            let is_refused = |row: &Unreached| row.iter().flatten().any(|(_, why)| why.contains("Permission denied"));
+            let refused = members
+                .iter()
+                .zip(&rows)
+                .filter(|(index, row)| with_ed25519.contains(index) && is_refused(row));
+            let refused = self.hosts_at(&refused.map(|(&index, _)| index).collect::<Vec<_>>());
+            let keys = refused.iter().zip(self.trust.collect(&refused, Some(kind))?);
+            let lines = keys.filter_map(|(host, member)| Some(format!("key {} {}\n", host.name, member.ok()?.key)));
+            let text: String = lines.collect();
+            if !text.is_empty() {
+                // A host that does not take the keys fails the test.
+                self.trust.there(&hosts, Verb::Add, "", &text)?;
+                rows = self.trust.matrix(&hosts)?;
+            }
+        }
+        Ok(rows)
     }
 
     /// Prints which hosts reach which, unless all do. Rows are the origins.
