@@ -518,6 +518,7 @@ fn sudo_rs_gets_one_attempt() {
         said.contains("n1: dsau: sudo failed") && said.contains("exit status 1\r"),
         "{said}"
     );
+    assert!(!said.contains("Killed"), "{said}");
     assert_eq!(
         std::fs::read_to_string(hosts.home("n1").join("tries")).unwrap(),
         "try\n"

@@ -15,7 +15,7 @@ static HOSTS: Shared = Shared::new(|| {
         lab.ok(
             host,
             "useradd -m -s /bin/bash op && echo 'op:s3cret \\pass' | chpasswd -c SHA256 &&
-            printf 'Defaults env_reset,use_pty\\nop ALL=(ALL:ALL) ALL\\n' >/root/sudoers && chmod 440 /root/sudoers &&
+            printf 'Defaults env_reset,use_pty\\nroot,op ALL=(ALL:ALL) ALL\\n' >/root/sudoers && chmod 440 /root/sudoers &&
             mv /root/sudoers /etc/sudoers && mkdir /home/op/.ssh && cp /root/.ssh/authorized_keys /home/op/.ssh &&
             chown -R op: /home/op/.ssh",
         );

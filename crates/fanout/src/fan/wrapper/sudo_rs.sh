@@ -17,8 +17,9 @@ sudo_rs() {
     h=$!
     exec 4>&-
     {
-        /bin/sh -c 'echo $$ >&2; exec "$@"' sh $S sudo -S -p 'dsau-asks
-' -- "$@" 2>&1 >&6 5<&- 6>&-
+        # In a subshell, so that this shell's "Killed" is not shown.
+        (exec /bin/sh -c 'echo $$ >&2; exec "$@"' sh $S sudo -S -p 'dsau-asks
+' -- "$@" 2>&1 >&6 5<&- 6>&-)
         printf '\ndsau-status %s\n' $?
     } <&5 2>/dev/null | {
         read -r p

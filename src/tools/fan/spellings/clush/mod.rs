@@ -374,8 +374,10 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
     let Some(first) = command.words.first() else {
         return Err(Fail::usage("no files to copy"));
     };
-    if worker(&command)? {
-        return Err(Fail::usage("files are copied over ssh as the login user").hint("use -l for another user"));
+    if worker(&command)? || sudo {
+        return Err(
+            Fail::usage("files are copied over ssh as the login user").hint("use -l for another user, or 'ccp --sudo'")
+        );
     }
     // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {
@@ -396,9 +398,6 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         None => command.push("--same-path"),
     }
     command.push("--recursive");
-    if sudo {
-        command.push("--sudo");
-    }
     if command.has("-p") {
         command.push("--preserve");
     }
