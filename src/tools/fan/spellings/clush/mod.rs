@@ -375,7 +375,9 @@ fn copy(mut command: CommandLine, sudo: bool, groups: &GroupsOf) -> Result<Exit,
         return Err(Fail::usage("no files to copy"));
     };
     if worker(&command)? || sudo {
-        return Err(Fail::usage("files are copied over ssh as the login user").hint("use -l for another user"));
+        return Err(
+            Fail::usage("files are copied over ssh as the login user").hint("use -l for another user, or 'ccp --sudo'")
+        );
     }
     // Without --dest each file goes to its own path, and copies from hosts to the directory of the first file.
     let dest = match command.value("--dest") {
