@@ -60,6 +60,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         refuse_running(&site.connect(&site.node_names()).0)?;
         return super::preview::cold_start(&site, &chosen)?.print(&TOOL);
     }
+    if !others.is_empty() {
+        // A node that is left out may have newer files.
+        super::connect_current(&site, &site.node_names(), false)?;
+    }
     let nodes = super::connect_current(&site, &chosen, true).map_err(|fail| {
         if named.is_empty() {
             fail.hint("to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'")

@@ -9,11 +9,11 @@ use super::start::wait_for;
 use super::{ClusterNodes, ControlError, Presence, Progress, presence, running_on};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, Step};
+use crate::engine::{Engine, EngineError, EngineState, Mode, NodeEvent, Simulation, Step};
 use crate::files::heartbeat_links;
 use crate::model::{ClusterConfig, Node, PackageConfig};
 use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, Request};
-use crate::node::{HaltedNodes, Member};
+use crate::node::{HaltedNodes, Member, Power, power_state};
 use crate::plan;
 use dsau_base::sys::Paths;
 
@@ -71,9 +71,10 @@ impl Change {
             let whole = !self.removed().is_empty() || before.cluster.name != after.cluster.name;
             super::refuse_detached(nodes, |name| whole || before.package(name) != after.package(name))?;
         }
-        let Some((_, state)) = nodes.running() else {
+        let Some((member, state)) = nodes.running() else {
             return Ok(());
         };
+        self.refuse_detached(member)?;
         // The node would reload the package from its old file.
         let changed = self.after.1.packages.iter().filter(|package| {
             let before = self
@@ -87,6 +88,27 @@ impl Change {
         self.refuse(&state)
     }
 
+    /// The cluster also knows of detached packages on nodes that do not answer.
+    fn refuse_detached(&self, member: &Member) -> Result<(), ControlError> {
+        let (Some((_, before)), removed) = (&self.before, self.removed()) else {
+            return Ok(());
+        };
+        for (package, mode) in Engine::new(member).flags()?.modes {
+            let Mode::Detached(nodes) = mode else { continue };
+            let is_changed = before.package(&package) != self.after.1.package(&package);
+            if let Some(node) = nodes
+                .into_iter()
+                .find(|node| is_changed || removed.contains(&node.as_str()))
+            {
+                return Err(ControlError::Detached {
+                    packages: package,
+                    node,
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that no silent member can be running the cluster, while none of the connected nodes does. It would get a change
     /// that nothing has checked against its packages, or run them beside a cluster that has removed it. `down`: nodes that the
     /// administrator has declared off.
@@ -95,18 +117,19 @@ impl Change {
             return Ok(());
         };
         let (halted, removed) = (HaltedNodes::read(paths), self.removed());
-        let is_doubtful = |node: &&Node| {
-            let is_connected = nodes.members.iter().any(|member| member.name == *node.name);
-            // A removal lets the others start without it, so the memory of a halt is not enough.
-            !is_connected
-                && !down.contains(&node.name)
-                && (!halted.has(&node.name) || removed.contains(&node.name.as_str()))
-        };
-        let silent: Vec<&Node> = before.cluster.nodes.iter().filter(is_doubtful).collect();
+        let is_silent =
+            |node: &&Node| !down.contains(&node.name) && nodes.members.iter().all(|member| member.name != *node.name);
+        let mut silent: Vec<&Node> = before.cluster.nodes.iter().filter(is_silent).collect();
         // Without a DC, Pacemaker knows nothing of the others yet.
         if silent.is_empty() || nodes.running().is_some_and(|(_, state)| state.dc.is_some()) {
             return Ok(());
         }
+        // A removal lets the others start without the node, so there the memory of a halt is never enough.
+        silent.retain(|node| {
+            removed.contains(&node.name.as_str())
+                || !halted.has(&node.name)
+                || matches!(power_state(paths, node), Power::On)
+        });
         let mut answers = presence(&silent, paths).into_iter();
         match answers.find(|(_, presence)| *presence != Presence::Down) {
             Some((node, _)) => Err(ControlError::MayBeRunning(node.to_string())),
@@ -210,7 +233,8 @@ fn restarts(old: &PackageConfig, new: &PackageConfig, state: &EngineState) -> bo
 pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result<(), ControlError> {
     let (applied, configuration) = &change.after;
     let running = nodes.running();
-    if let Some((_, state)) = &running {
+    if let Some((member, state)) = &running {
+        change.refuse_detached(member)?;
         change.refuse(state)?;
     }
     let staying = |member: &&Member| configuration.cluster.node(&member.name).is_some();
@@ -342,7 +366,10 @@ fn patch(engine: &Engine<'_>, change: &Change) -> Result<(), ControlError> {
         let patch = patch.map_err(ControlError::Cib)?;
         tries += 1;
         match engine.patch(&patch) {
-            Err(error) if error.is_outdated_patch() && tries < TRIES => {}
+            // A cluster that has just formed changes its configuration several times a second.
+            Err(error) if error.is_outdated_patch() && tries < 2 * TRIES => {
+                std::thread::sleep(Duration::from_millis(100) * tries as u32);
+            }
             done => return Ok(done?),
         }
     }

@@ -88,16 +88,21 @@ pub fn cluster_name(info: &NodeInfo) -> Option<String> {
 }
 
 /// The newest configuration that any of the nodes has, and a node that has it. If both halves of a split cluster were changed, two
-/// can have the same generation: the one on more nodes counts.
+/// can have the same generation: that of a running node counts, or else the one on more nodes.
 pub fn newest<'a>(infos: impl IntoIterator<Item = &'a NodeInfo>) -> Option<(Applied, &'a NodeInfo)> {
     let found: Vec<(Applied, &NodeInfo)> = infos
         .into_iter()
         .filter_map(|info| Some((applied(info)?, info)))
         .collect();
     let nodes_with = |applied: &Applied| found.iter().filter(|(other, _)| other == applied).count();
-    let best = found
-        .iter()
-        .max_by_key(|(applied, _)| (applied.generation, nodes_with(applied), applied.to_bytes()));
+    let best = found.iter().max_by_key(|(applied, info)| {
+        (
+            applied.generation,
+            info.pacemaker,
+            nodes_with(applied),
+            applied.to_bytes(),
+        )
+    });
     best.cloned()
 }
 

@@ -192,8 +192,11 @@ impl Proposal {
             Some((applied, key)) => (Some(read_applied(applied)?), key),
             None => (None, None),
         };
-        let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
+        let mut after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
         let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
+        if !absent.is_empty() {
+            after.0.generation = after.0.generation.max(generation_by_time());
+        }
         let prefix = |name: &str, ip: std::net::IpAddr| {
             let at = nodes.members.iter().position(|member| member.name == name)?;
             let mut addresses = infos[at].interfaces.iter().flat_map(|interface| &interface.addresses);
@@ -331,6 +334,13 @@ impl Proposal {
     }
 }
 
+/// For a change that not all members see. One of them may hold changes that the others have missed, and then the later change
+/// must have the higher generation. Seconds since 2026, because Pacemaker's epoch has 31 bits.
+fn generation_by_time() -> u64 {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_secs().saturating_sub(1_767_225_600).min(1 << 30)
+}
+
 fn read_applied(applied: Applied) -> Result<(Applied, Configuration), ProposalError> {
     let configuration = Configuration::read(&applied).map_err(ControlError::Configuration)?;
     Ok((applied, configuration))
@@ -435,7 +445,7 @@ mod tests {
             cluster: cluster.then(|| ("c".to_string(), "new".to_string())),
             packages: packages.iter().map(|p| (p.to_string(), Default::default())).collect(),
             deleted: vec!["old".to_string()],
-            is_undo: false,
+            ..Texts::default()
         };
         let before = applied("c1", &[("old", "1"), ("web", "1")]);
         let now = applied("c1", &[("old", "1"), ("web", "2"), ("db", "1")]);

@@ -230,10 +230,9 @@ impl NodeAgent {
             let first = problems.first().map(|problem| problem.message.clone());
             format!("{}: {}", path.display(), first.unwrap_or_default())
         })?;
-        daemons::start(
-            &self.paths,
-            &plan::cib(&configuration.cluster, &configuration.packages, &applied),
-        )
+        let detached = (&*this_node(), &*package::present(&self.paths));
+        let cib = plan::cib_with_detached(&configuration.cluster, &configuration.packages, &applied, detached);
+        daemons::start(&self.paths, &cib)
     }
 
     /// Lets users do what the applied files allow them, and reserves units for their packages.

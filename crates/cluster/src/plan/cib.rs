@@ -9,7 +9,7 @@ use super::network::SubnetMonitors;
 use super::package;
 use super::xml::Element;
 use crate::applied::Applied;
-use crate::engine::attributes;
+use crate::engine::{MODE, Mode, attributes};
 use crate::files::unfenced_nodes;
 use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig};
 
@@ -25,6 +25,16 @@ pub(super) const PACKAGES: &str = "packages";
 /// The configuration with which a cluster starts. Its epoch is the generation of what was applied, so that of several
 /// members the one with the newest configuration prevails.
 pub fn cib(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Applied) -> String {
+    cib_with_detached(cluster, packages, applied, ("", &[]))
+}
+
+/// As [`cib`], for a node that runs these packages already. Pacemaker would stop them while the node waits for a quorum.
+pub fn cib_with_detached(
+    cluster: &ClusterConfig,
+    packages: &[PackageConfig],
+    applied: &Applied,
+    (node, detached): (&str, &[String]),
+) -> String {
     let root = Element::new("cib")
         .set("validate-with", "pacemaker-3.5")
         .set("crm_feature_set", "3.2.0")
@@ -32,6 +42,18 @@ pub fn cib(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Applie
         .set("epoch", applied.generation)
         .set("num_updates", 0);
     let mut configuration = configuration(cluster, packages, applied);
+    let resources = configuration
+        .children
+        .iter_mut()
+        .filter(|section| section.name == "resources");
+    for resource in resources.flat_map(|section| &mut section.children) {
+        if detached.iter().any(|name| name == resource.id()) {
+            let mode = Mode::Detached(vec![node.to_string()]).to_string();
+            let pairs = [(MODE, mode.as_str()), ("maintenance", "true")];
+            let id = format!("{}-meta_attributes", resource.id());
+            resource.children.extend(Element::pairs("meta_attributes", &id, pairs));
+        }
+    }
     let constraints = configuration
         .children
         .iter_mut()

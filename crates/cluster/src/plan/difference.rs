@@ -175,15 +175,21 @@ fn keep_runtime_settings(current: &Element, wanted: &mut Element) {
             .children
             .iter()
             .find(|other| is_package(other) && other.id() == package.id());
-        let set = running.and_then(|running| running.child("meta_attributes"));
-        let pairs = set.into_iter().flat_map(|set| &set.children);
-        let kept = pairs.filter(|pair| pair.get("name").is_some_and(|name| RUNTIME.contains(&name)));
-        if let Some(meta) = package
-            .children
-            .iter_mut()
-            .find(|child| child.name == "meta_attributes")
-        {
-            meta.children.extend(kept.cloned());
+        // Depending on its version, crm_resource adds them to our set or to one of its own.
+        let sets = running.into_iter().flat_map(|running| &running.children);
+        for set in sets.filter(|set| set.name == "meta_attributes") {
+            let mut kept = set.clone();
+            kept.children
+                .retain(|pair| pair.get("name").is_some_and(|name| RUNTIME.contains(&name)));
+            match package
+                .children
+                .iter_mut()
+                .find(|own| own.name == set.name && own.id() == set.id())
+            {
+                Some(own) => own.children.extend(kept.children),
+                None if kept.children.is_empty() => {}
+                None => package.children.push(kept),
+            }
         }
     }
 }

@@ -30,7 +30,7 @@ mod package;
 mod tests;
 pub(crate) mod xml;
 
-pub use cib::cib;
+pub use cib::{cib, cib_with_detached};
 pub use corosync::{CONF_HEADER, corosync_conf, corosync_conf_adding};
 pub use difference::difference;
 pub use fencing::{LOCK_AGENT, WatchdogError, is_watchdog, names_plug, needs_unfencing, watchdog_timeouts};

@@ -41,6 +41,18 @@ fn later() -> Applied {
 }
 
 #[test]
+fn patch_keeps_a_mode_in_a_set_of_its_own() {
+    testkit::needs!("crm_verify");
+    let (cluster, packages) = (cluster(3, FENCED, ""), [package("web", ""), package("db", "")]);
+    let detached = ("n1", &["web".to_string()][..]);
+    let text = crate::plan::cib_with_detached(&cluster, &packages, &Applied::default(), detached);
+    let patch = difference(&text, &cluster, &packages[..1], &later()).unwrap();
+    let result = patched(&text, &patch).to_string();
+    verify(&result);
+    assert!(result.contains("detached:n1") && result.contains("name=\"maintenance\""));
+}
+
+#[test]
 fn patch_changes_what_differs_and_nothing_else() {
     testkit::needs!("crm_verify");
     let before = [package("web", ""), package("db", ""), package("old", "")];
