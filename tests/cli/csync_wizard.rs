@@ -54,7 +54,7 @@ fn master_setup_shows_the_screens_of_the_manual() {
     );
     assert_eq!(
         site.read("m", "called"),
-        "service start\nagent --no-lock --no-splay --inform\n"
+        "service start\nagent --no-lock --no-splay --json\n"
     );
     // Only root can read the answers.
     let answers = site
@@ -119,7 +119,7 @@ fn clients_are_configured_with_the_master() {
         );
         assert_eq!(
             site.read(client, "called"),
-            "service restart\nagent --no-lock --no-splay --inform\n"
+            "service restart\nagent --no-lock --no-splay --json\n"
         );
     }
 }
@@ -499,9 +499,9 @@ fn answers_of_another_master_are_refused() {
 fn clients_come_from_groups_and_files() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir_all(dir.path().join("etc/dsau/groups.d")).unwrap();
-    fs::write(dir.path().join("etc/dsau/groups.d/a.groups"), "web: op@web1\n").unwrap();
+    fs::write(dir.path().join("etc/dsau/groups.d/a.groups"), "web:\n").unwrap();
     fs::write(dir.path().join("hosts"), "web1\nweb[2\n").unwrap();
-    for (list, refusal) in [("@web", "op@web1: the wizard can"), ("^hosts", "invalid entries")] {
+    for (list, refusal) in [("@web", "the host list is empty"), ("^hosts", "invalid entries")] {
         assert_cmd::Command::new(env!("CARGO_BIN_EXE_csync_wizard"))
             .env("DSAU_ROOT", dir.path())
             .current_dir(dir.path())
@@ -578,7 +578,8 @@ fn options_have_their_documented_status() {
         &["--json"][..],
         &["--check", "--retry"],
         &["--remove"],
-        &["--remove", "admin@c1"],
+        &["--install"],
+        &["--no-run", "--check"],
         &["--undo", "--backups"],
         &["-f", "x", "--check"],
     ] {

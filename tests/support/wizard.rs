@@ -45,7 +45,7 @@ pub struct Site {
 
 /// Stands in for cfservd and cfagent: notes that it was called. The name in /proc must be that of a cfservd for the start
 /// script, so it is a copy of sleep.
-const AGENT: &str = "#!/bin/sh\necho \"agent $*\" >>\"${DSAU_ROOT}/called\"\n[ ! -e \"${DSAU_ROOT}/agent-fails\" ]\n";
+const AGENT: &str = "#!/bin/sh\n[ \"$1\" != --history ] || exit 0\necho \"agent $*\" >>\"${DSAU_ROOT}/called\"\n[ ! -e \"${DSAU_ROOT}/agent-fails\" ]\n";
 
 impl Site {
     pub fn new(hosts: &[&str]) -> Site {

@@ -125,7 +125,11 @@ impl Sources for Servers {
             return Err(SourceError::Unreachable(why.clone()));
         }
         if !self.open.contains_key(name) {
-            let addresses = sync::resolve(name, self.port)?;
+            let is_own_name = || nix::unistd::gethostname().is_ok_and(|own| own.eq_ignore_ascii_case(name));
+            let addresses = match sync::resolve(name, self.port) {
+                Err(_) if is_own_name() => Vec::new(),
+                resolved => resolved?,
+            };
             if !self.force_net
                 && addresses
                     .iter()

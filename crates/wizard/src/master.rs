@@ -162,7 +162,7 @@ impl<'w> Wizard<'w> {
         let members = || run.nodes.succeeded().chain(run.clients.succeeded());
         for member in members() {
             let name = &member.host.name;
-            lines.extend(member.first_run.report(name, Some(&self.remote.login(name))));
+            lines.extend(member.first_run.report(name, Some(&self.remote.ssh_login(name))));
             has_replaced |= member.first_run.has_replaced();
         }
         if has_replaced {

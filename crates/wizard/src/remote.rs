@@ -4,6 +4,7 @@ mod sudo;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -68,7 +69,7 @@ pub enum RemoteError {
     /// ssh could not connect or log in.
     #[error("{0}")]
     Unreachable(SshFailure),
-    /// The last line of sudo, or of the shell that did not find it.
+    /// With the last line of sudo.
     #[error("sudo failed there: {0}")]
     Sudo(String),
     /// ssh could not be started, or timed out.
@@ -109,6 +110,11 @@ pub trait ScriptRunner {
             user: self.user(host).filter(|user| user != "root"),
             port: self.port(host),
         }
+    }
+
+    /// As [`ScriptRunner::login`], under the name by which ssh knows the host's key.
+    fn ssh_login(&self, host: &str) -> Host {
+        self.login(host)
     }
 
     /// Connects to this address from now on, and expects the host key of `host` there.
@@ -304,6 +310,14 @@ impl ScriptRunner for SshRemote {
         self.users.borrow().get(host).cloned()
     }
 
+    fn ssh_login(&self, host: &str) -> Host {
+        let name = if self.short_first(host) { short_name(host) } else { host };
+        Host {
+            name: name.to_string(),
+            ..self.login(host)
+        }
+    }
+
     fn set_address(&self, host: &str, address: IpAddr) {
         self.addresses.borrow_mut().insert(host.to_string(), address);
     }
@@ -333,8 +347,32 @@ struct SshCall<'a> {
     /// With the name for ssh. A user is not root.
     host: Host,
     ssh: ssh::Ssh,
-    /// For sudo.
-    password: Option<&'a [u8]>,
+    /// For sudo; may be empty.
+    password: &'a [u8],
+}
+
+impl SshCall<'_> {
+    fn is_like(&self, other: &SshCall<'_>) -> bool {
+        let (own, its) = (self.call, other.call);
+        (own.script, &own.args, self.password) == (its.script, &its.args, other.password)
+            && self.host.user.is_some() == other.host.user.is_some()
+            && (Arc::ptr_eq(&own.stdin, &its.stdin) || own.stdin == its.stdin)
+    }
+
+    /// The remote command and its input.
+    fn prepare(&self) -> io::Result<(Vec<OsString>, Input)> {
+        if self.host.user.is_none() && self.call.stdin.is_empty() {
+            return Ok((remote_command(self.call), Input::Nothing));
+        }
+        // Not on disk, as it may hold a key or a password.
+        let mut spool = Spool::in_memory()?;
+        let command = match self.host.user {
+            Some(_) => sudo::begin(self.call, self.password, &mut spool)?,
+            None => remote_command(self.call),
+        };
+        spool.write_all(&self.call.stdin)?;
+        Ok((command, Input::Spool(Arc::new(spool))))
+    }
 }
 
 fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptOutput, RemoteError>> {
@@ -372,57 +410,34 @@ fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptO
 }
 
 fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
-    // Most hosts have the same input, which may be large.
-    let mut spools: Vec<(&SshCall<'_>, Arc<Spool>)> = Vec::new();
-    let mut jobs = Vec::with_capacity(calls.len());
+    // Most hosts have the same command and input, which may be large.
+    let mut jobs: Vec<Job> = Vec::with_capacity(calls.len());
+    let mut prepared: Vec<(&SshCall<'_>, Vec<OsString>, Input)> = Vec::new();
     for one in calls {
-        let SshCall {
-            call,
-            host,
-            ssh,
-            password,
-        } = one;
-        let has_same_input = |other: &SshCall<'_>| {
-            other.password == *password
-                && (Arc::ptr_eq(&other.call.stdin, &call.stdin) || other.call.stdin == call.stdin)
-        };
-        let input = match spools.iter().find(|(other, _)| has_same_input(other)) {
-            _ if call.stdin.is_empty() && password.is_none() => Input::Nothing,
-            Some((_, spool)) => Input::Spool(Arc::clone(spool)),
+        let position = match prepared.iter().position(|(other, ..)| one.is_like(other)) {
+            Some(position) => position,
             None => {
-                // Not on disk, as it may be a key or a password.
-                let mut spool = Spool::in_memory()?;
-                if let Some(password) = password {
-                    spool.write_all(&[password, &b"\n"[..]].concat())?;
-                }
-                spool.write_all(&call.stdin)?;
-                let spool = Arc::new(spool);
-                spools.push((one, Arc::clone(&spool)));
-                Input::Spool(spool)
+                let (command, input) = one.prepare()?;
+                prepared.push((one, command, input));
+                prepared.len() - 1
             }
         };
-        Host::named(&host.name).map_err(io::Error::other)?;
-        let command = match host.user {
-            Some(_) => sudo::command(&words(call), password.is_some()),
-            None => remote_command(call),
-        };
+        let (_, command, input) = &prepared[position];
+        Host::named(&one.host.name).map_err(io::Error::other)?;
         jobs.push(Job {
-            start: ssh.launch(host, &command).into(),
-            host: host.clone(),
-            input,
+            start: one.ssh.launch(&one.host, command).into(),
+            host: one.host.clone(),
+            input: input.clone(),
         });
     }
     Ok(jobs)
 }
 
-fn words(call: &ScriptCall) -> Vec<&[u8]> {
-    let args = call.args.iter().map(String::as_bytes);
-    [call.script.as_bytes()].into_iter().chain(args).collect()
-}
-
 /// The command line for root's login shell.
-fn remote_command(call: &ScriptCall) -> Vec<std::ffi::OsString> {
-    ssh::multiline_script(scripts::REMOTE_WRAPPER, &words(call))
+fn remote_command(call: &ScriptCall) -> Vec<OsString> {
+    let mut words = vec![call.script.as_bytes()];
+    words.extend(call.args.iter().map(String::as_bytes));
+    ssh::multiline_script(scripts::REMOTE_WRAPPER, &words)
 }
 
 fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {

@@ -1,17 +1,16 @@
-//! Runs scripts as root for a user with sudo. The password goes only to hosts that have asked for it, on standard input.
+//! Runs scripts as root for a user with sudo. The password goes only to hosts that have failed without one.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashSet;
 use std::ffi::OsString;
+use std::io;
 
-use bstr::ByteSlice;
-
-use super::{RemoteError, ScriptOutput};
+use super::{RemoteError, ScriptCall, ScriptOutput};
 use crate::scripts;
-use dsau_fanout::ssh;
+use dsau_fanout::fan::{CommandWrapper, OnDisconnect, Spool};
 
-/// On standard error, once sudo has let the script start.
-const STARTED: &str = "dsau-runs-as-root";
+/// The last line of [`CommandWrapper`] if sudo has not let the script start.
+const REFUSED: &str = "dsau: sudo failed";
 
 /// Asks for the password; `None` if there is nobody to ask.
 pub type PasswordPrompt = Box<dyn Fn() -> Option<Vec<u8>>>;
@@ -25,35 +24,47 @@ pub(super) struct Sudo {
 }
 
 impl Sudo {
-    pub fn password_for(&self, host: &str) -> Option<&[u8]> {
-        self.password
-            .get()?
-            .as_deref()
+    /// Empty if the host gets none.
+    pub fn password_for(&self, host: &str) -> &[u8] {
+        let password = self.password.get().and_then(Option::as_deref);
+        password
             .filter(|_| self.hosts.borrow().contains(host))
+            .unwrap_or_default()
     }
 
-    /// Whether a host has asked for a password for the first time, and gets one from now on.
+    /// Whether sudo has failed on a host for the first time, and gets a password from now on.
     pub fn grants_password(&self, host: &str, result: &Result<ScriptOutput, RemoteError>) -> bool {
-        // The words of sudo and of sudo-rs.
-        let is_wanted = |why: &str| why.contains("password is required") || why.contains("authentication is required");
-        matches!(result, Err(RemoteError::Sudo(why)) if is_wanted(why))
+        matches!(result, Err(RemoteError::Sudo(_)))
             && self.password.get_or_init(|| self.prompt.as_ref()?()).is_some()
             && self.hosts.borrow_mut().insert(host.to_string())
     }
 }
 
-/// The command line for the user's login shell. `words`: the script and its arguments.
-pub(super) fn command(words: &[&[u8]], has_password: bool) -> Vec<OsString> {
-    let mode = if has_password { "password" } else { "none" };
-    let own = [mode, STARTED, scripts::REMOTE_WRAPPER].map(str::as_bytes);
-    ssh::multiline_script(scripts::SUDO_WRAPPER, &[&own, words].concat())
+/// Writes password, script and arguments, which the script's own input follows. Returns the command for the user's login shell.
+pub(super) fn begin(call: &ScriptCall, password: &[u8], input: &mut Spool) -> io::Result<Vec<OsString>> {
+    let wrapper = CommandWrapper {
+        script: Some(scripts::LOCAL_WRAPPER.into()),
+        // The user's home may be closed to root.
+        dir: Some("/".into()),
+        sudo: Some(password.to_vec()),
+        ..CommandWrapper::default()
+    };
+    let words = [call.script].into_iter().chain(call.args.iter().map(String::as_str));
+    let sizes = wrapper.payload(&words.map(OsString::from).collect::<Vec<_>>(), input)?;
+    Ok(wrapper.receive(&sizes, "", 0, OnDisconnect::EndInput, None))
 }
 
-/// The output of the script alone, or why it has not started.
-pub(super) fn result(mut output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {
-    let Some(at) = output.stderr.find(STARTED) else {
-        return Err(RemoteError::Sudo(dsau_base::log::clean(&output.last_line())));
-    };
-    output.stderr.drain(..at + STARTED.len());
-    Ok(output)
+/// The output of the script, or what sudo has said if it has not started.
+pub(super) fn result(output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {
+    if output.status == 0 || !output.last_line().starts_with(REFUSED) {
+        return Ok(output);
+    }
+    let text = String::from_utf8_lossy(&output.stderr);
+    let said = text
+        .lines()
+        .map(str::trim)
+        .rfind(|line| !line.is_empty() && !line.starts_with(REFUSED));
+    Err(RemoteError::Sudo(dsau_base::log::clean(
+        said.unwrap_or("it gave no reason"),
+    )))
 }

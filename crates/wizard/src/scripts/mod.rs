@@ -13,12 +13,10 @@ pub const AGENT_FAILED: i32 = 93;
 pub const OTHER_ARCHITECTURE: i32 = 94;
 pub const UP_TO_DATE: i32 = 95;
 
-/// The wrapper of a script on this host.
+/// The wrapper of a script on this host, or below sudo.
 pub const LOCAL_WRAPPER: &str = include_str!("locked.sh");
 /// The wrapper of a script on another host.
 pub const REMOTE_WRAPPER: &str = concat!(include_str!("decode.sh"), include_str!("locked.sh"));
-/// What goes around that for a user other than root.
-pub const SUDO_WRAPPER: &str = include_str!("sudo.sh");
 
 pub const INSPECT: &str = include_str!("inspect.sh");
 pub const INSTALL_PROGRAMS: &str = include_str!("install_programs.sh");

@@ -31,7 +31,10 @@ if [ "$6" = tied ]; then
     late "$s" 2>/dev/null
 fi
 [ "$6" != input ] || in=3
-if [ "$3" ] && is_sudo_rs; then
+if [ "$3" ] && [ -z "$P" ]; then
+    # An empty password would count as a failed attempt.
+    $S sudo -n -- /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ 3<&- 8<&- 9<&- &
+elif [ "$3" ] && is_sudo_rs; then
     printf '%s\n' "$P" | sudo_rs /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ stderr 3<&- 8<&- 9<&- &
 elif [ "$3" ]; then
     printf '%s\n' "$P" | $S sudo -S -p '' -- /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ 3<&- 8<&- 9<&- &
