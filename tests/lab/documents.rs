@@ -36,18 +36,15 @@ fn type_in(lab: &Lab, lines: &[(String, String)]) {
 #[test]
 fn quickstart_works_as_written() {
     let lines = typed("quickstart.md");
-    let run = |line: &(String, String)| line.1.contains("csync_wizard");
+    let run = |line: &(String, String)| line.1.contains("cfrun");
     let commands = lines.iter().position(run).unwrap() + 1;
-    assert!(commands <= 6, "{commands} commands");
-    let Some(lab) = Lab::up(4) else { return };
-    lab.install_askpass("master");
-    // The package is installed already, and questions about passwords and host keys are answered without a terminal.
-    let ask = "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys ";
-    let lines: Vec<(String, String)> = lines
-        .into_iter()
-        .filter(|(_, line)| !line.contains(".deb") && !line.contains("dsau setup") && !line.contains(".cargo/"))
-        .map(|(host, line)| (host, line.replace("csshsetup ", ask)))
-        .collect();
+    assert!(commands <= 4, "{commands} commands");
+    let Some(lab) = Lab::trusted(4) else { return };
+    // tests/packages has the installation, and the questions on a terminal.
+    for client in ["client1", "client2", "client3"] {
+        crate::install::cloud_image(&lab, client, "NOPASSWD:");
+    }
+    let lines: Vec<(String, String)> = lines.into_iter().filter(|(_, line)| !line.contains(".deb")).collect();
     let (sync, rest) = lines.split_at(lines.iter().position(run).unwrap() + 1);
     type_in(&lab, sync);
     for client in ["client1", "client2", "client3"] {
@@ -58,6 +55,7 @@ fn quickstart_works_as_written() {
     // The last command was `--undo`.
     for host in ["master", "client1", "client2", "client3"] {
         assert_eq!(lab.sh(host, "/sbin/init.d/cfservd status").code, 3, "{host}");
+        assert_eq!(lab.sh(host, "/sbin/init.d/cfexecd status").code, 3, "{host}");
     }
 }
 

@@ -17,7 +17,7 @@ fn golden(lab: &Lab, text: &str) {
 }
 
 /// Root cannot log in, and admin has the password `lab`. `tag`: what sudoers says before the command.
-fn cloud_image(lab: &Lab, host: &str, tag: &str) {
+pub fn cloud_image(lab: &Lab, host: &str, tag: &str) {
     let line = format!(
         "set -e; useradd -m -p \"$(getent shadow root | cut -d: -f2)\" admin; echo 'admin ALL=(ALL) {tag} ALL' >/etc/sudoers.d/admin
         install -D -o admin -m 600 /root/.ssh/authorized_keys /home/admin/.ssh/authorized_keys; rm /root/.ssh/authorized_keys
@@ -136,6 +136,7 @@ fn hosts_without_dns_keep_working_at_new_addresses() {
     for (host, name) in [("client1", &*first), ("client2", "box"), ("client3", &third)] {
         pin_as(&lab, host, name);
     }
+    lab.ok("client2", "hostname box");
     lab.ok(
         "master",
         &format!("csync_wizard --enable files --enable staging {first} box alias"),
@@ -247,7 +248,7 @@ fn no_run_leaves_the_first_change_to_a_push() {
         "/sbin/init.d/cfexecd status && cfexecd -p | grep Min55 && test -z \"$(cfagent -KIq)\"",
     );
     lab.ok("client2", "echo mine >/etc/motd; mv /root/.ssh/authorized_keys /root");
-    assert_eq!(lab.sh("master", "csync_wizard --no-run client2 127.0.0.1").code, 1);
+    assert_eq!(lab.sh("master", "csync_wizard --no-run client2 127.0.0.1").code, 4);
     let list = format!("{WORK}/tmpdir/csync_wizard_retry.txt");
     lab.ok(
         "master",

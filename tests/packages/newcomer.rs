@@ -34,5 +34,5 @@ fn quick_start_needs_no_package() {
     let said = run(Command::new(project().join("benches/newcomer"))
         .arg("--programs")
         .arg(built().join("debug")));
-    assert!(said.ends_with(" 6 commands, 3 clients in sync\n"), "{said}");
+    assert!(said.ends_with(" 4 commands, 3 clients in sync\n"), "{said}");
 }
