@@ -24,7 +24,10 @@ fn logs_are_collected_from_setup_to_removal() {
     lab.ok("web", "echo Storage=volatile >>/etc/systemd/journald.conf; systemctl restart systemd-journald; rm -r /var/log/journal");
     lab.ok("web", "mkdir /var/log/app; echo old >/var/log/app/app.log");
 
-    let setup = lab.sh("log", "printf '\\n\\n\\n\\nweb,absent\\n' | clog_wizard");
+    crate::install::cloud_image(&lab, "web", "NOPASSWD:");
+
+    // Later commands remember the user.
+    let setup = lab.sh("log", "printf '\\n\\n\\n\\nadmin@web,absent\\n' | clog_wizard");
     assert!(
         setup.code == 1 && setup.err.contains("absent: cannot resolve"),
         "{}",
@@ -127,7 +130,7 @@ fn rsyslog_receives_and_forwards(lab: &Lab) {
 fn client_authorizes_the_server(lab: &Lab) {
     let key = lab.read("log", "/clog/.clog/key.pub");
     let dialog = lab.ok("web", &format!("printf 'y\\nn\\nlog\\n{key}' | clog_wizard"));
-    lab.ok("web", "rm /root/.ssh/authorized_keys; logger -t test again");
+    lab.ok("web", "rm ~admin/.ssh/authorized_keys; logger -t test again");
     lab.ok("log", &format!("{} --relay", dialog.lines().last().unwrap()));
     lab.wait("log", "clog -t test -g again");
     assert_eq!(lab.ok("log", "clog -t test -o cat"), "before\nunseen\nafter\nagain\n");

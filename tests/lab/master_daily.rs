@@ -173,6 +173,12 @@ impl<'a> Site<'a> {
         self.ok("csync_wizard client2");
         self.assert_motd(&["client2"], if self.is_staged { &good } else { &draft });
 
+        // It connects from another address from now on.
+        lab.ok(
+            "client2",
+            "ip addr replace 10.78.9.2/16 dev eth0; ip route replace 10.78.0.0/16 dev eth0 src 10.78.9.2",
+        );
+
         // One definition of a group serves golden files, cfrun and cexec.
         let group = format!("web{}", self.round);
         self.ok(&format!(

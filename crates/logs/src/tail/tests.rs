@@ -432,7 +432,7 @@ fn copies_of_the_journal_are_skipped() {
         fs::write(path.join(name), "").unwrap();
     }
     let settings = [path.join("sys*"), path.clone()].map(|path| TextLogSetting { path, from_end: false });
-    let found = logs::find(&Paths::under(root.path()), &settings);
+    let found = logs::find(&Paths::under(root.path()), &settings, &mut BTreeSet::new());
     assert_eq!(Vec::from_iter(found.logs.into_keys()), [path.join("dpkg.log")]);
 }
 

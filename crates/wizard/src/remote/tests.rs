@@ -20,7 +20,7 @@ fn arguments_survive_the_login_shell() {
 }
 
 /// A fake ssh. Arguments: `-E log`, options, `--`, host, command.
-fn stand_in(dir: &std::path::Path, body: &str) -> SshRemote {
+fn stand_in(dir: &Path, body: &str) -> SshRemote {
     let program = dir.join("ssh");
     let text = format!(
         "#!/bin/sh\n[ \"$1\" != -E ] || {{ log=$2; shift 2; }}\nwhile [ \"$1\" != -- ]; do shift; done\nhost=$2\nshift 2\n\

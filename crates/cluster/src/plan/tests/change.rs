@@ -45,7 +45,7 @@ fn patch_keeps_a_mode_in_a_set_of_its_own() {
     testkit::needs!("crm_verify");
     let (cluster, packages) = (cluster(3, FENCED, ""), [package("web", ""), package("db", "")]);
     let detached = ("n1", &["web".to_string()][..]);
-    let text = crate::plan::cib_with_detached(&cluster, &packages, &Applied::default(), detached);
+    let text = cib_with_detached(&cluster, &packages, &Applied::default(), detached);
     let patch = difference(&text, &cluster, &packages[..1], &later()).unwrap();
     let result = patched(&text, &patch).to_string();
     verify(&result);
