@@ -14,7 +14,7 @@ pub fn classes(root: &Path) -> Vec<String> {
     if let Ok(version) = std::fs::read_to_string(root.join("etc/debian_version")) {
         let version = version.trim();
         if version.starts_with(|c: char| c.is_ascii_digit()) {
-            out.push(format!("debian_{}", canonify(version)));
+            add_versions(&mut out, "debian", Some(version));
         }
     }
     if root.join("etc/lsb-release").exists() || root.join("usr/bin/lsb_release").exists() {
@@ -26,39 +26,68 @@ pub fn classes(root: &Path) -> Vec<String> {
 }
 
 fn from_os_release(get: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let get = |key: &str| get(key).filter(|value| !value.is_empty());
     let Some(id) = get("ID") else {
         return Vec::new();
     };
+    let version = get("VERSION_ID");
     let mut out = Vec::new();
-    for name in family(&id) {
-        out.push(name.to_string());
-        if let Some(version) = get("VERSION_ID") {
-            out.push(format!("{name}_{}", canonify(&version)));
-            if let Some((major, _)) = version.split_once('.') {
-                out.push(format!("{name}_{}", canonify(major)));
-            }
-        }
-        if let Some(codename) = get("VERSION_CODENAME") {
-            out.push(format!("{name}_{}", canonify(&codename)));
+    for name in names(&id) {
+        add_versions(&mut out, name, version.as_deref());
+        out.extend(get("VERSION_CODENAME").map(|codename| canonify(&format!("{name}_{codename}"))));
+    }
+
+    let (like, platform) = (
+        get("ID_LIKE").unwrap_or_default(),
+        get("PLATFORM_ID").unwrap_or_default(),
+    );
+    let mut relatives: Vec<&str> = like.split_whitespace().flat_map(names).collect();
+    let is_redhat = names(&id).contains(&"redhat") || relatives.contains(&"redhat");
+    let platform_major = platform.strip_prefix("platform:el");
+    // Remixes of Fedora may list rhel too.
+    if platform_major.is_some() || is_redhat && !platform.starts_with("platform:f") {
+        // These are other distributions, not the family.
+        relatives.retain(|name| !["centos", "fedora"].contains(name));
+        for name in names("rhel") {
+            add_versions(&mut out, name, redhat_version(version.as_deref(), platform_major));
         }
     }
-    for like in get("ID_LIKE").unwrap_or_default().split_whitespace() {
-        out.extend(family(like).iter().map(ToString::to_string));
-    }
-    // Rebuilds of Red Hat Enterprise Linux whose ID_LIKE names only fedora.
-    if get("PLATFORM_ID").is_some_and(|platform| platform.starts_with("platform:el")) {
-        out.push("redhat".into());
+    out.extend(relatives.into_iter().map(canonify));
+    for (name, key) in [("debian", "DEBIAN_CODENAME"), ("ubuntu", "UBUNTU_CODENAME")] {
+        out.extend(get(key).map(|codename| canonify(&format!("{name}_{codename}"))));
     }
     out
 }
 
-/// The classes that cfengine 2 policies use for an `ID` of os-release.
-fn family(id: &str) -> Vec<&str> {
+/// Adds `NAME`, `NAME_MAJOR` and `NAME_MAJOR_MINOR`.
+fn add_versions(out: &mut Vec<String>, name: &str, version: Option<&str>) {
+    out.push(canonify(name));
+    if let Some(version) = version {
+        out.extend([version, major(version)].map(|version| canonify(&format!("{name}_{version}"))));
+    }
+}
+
+fn major(version: &str) -> &str {
+    version.split_once('.').map_or(version, |(major, _)| major)
+}
+
+/// The release of RHEL that a relative follows. Some count their own: Amazon Linux 2 and 2018.03, Alibaba Cloud Linux 3.
+fn redhat_version<'a>(version: Option<&'a str>, platform_major: Option<&'a str>) -> Option<&'a str> {
+    let follows = |version: &&str| match platform_major {
+        Some(platform) => major(version) == platform,
+        None => major(version).parse().is_ok_and(|major: u32| (6..20).contains(&major)),
+    };
+    version.filter(follows).or(platform_major)
+}
+
+/// The classes for an `ID` of os-release, with those that cfengine 2 policies use.
+fn names(id: &str) -> Vec<&str> {
     match id {
         "rhel" => vec!["redhat", "rhel"],
         "ol" => vec!["ol", "redhat"],
-        "sles" => vec!["SuSE", "SLES", "sles"],
-        "opensuse" | "opensuse-leap" | "suse" => vec!["SuSE", "suse"],
+        "sles" | "sles_sap" | "sle_hpc" => vec![id, "SuSE", "suse", "SLES", "sles"],
+        "opensuse" | "opensuse-leap" | "opensuse-tumbleweed" => vec![id, "SuSE", "suse", "opensuse"],
+        "suse" | "sled" => vec![id, "SuSE", "suse"],
         other => vec![other],
     }
 }
@@ -96,24 +125,69 @@ mod tests {
         );
     }
 
+    /// `release` has `;` for line breaks.
+    fn classes_of(release: &str) -> String {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(root.path().join("etc")).unwrap();
+        std::fs::write(root.path().join("etc/os-release"), release.replace(';', "\n")).unwrap();
+        classes(root.path()).join(" ")
+    }
+
     #[test]
-    fn id_like_adds_classes_of_the_family() {
-        let release = os_release("ID=\"rocky\"\nVERSION_ID='9.3'\nID_LIKE=\"rhel centos fedora\"\n# no\n");
-        let classes = from_os_release(|key| release.iter().find(|(k, _)| k == key).map(|(_, v)| v.clone()));
-        for class in ["rocky", "rocky_9_3", "rocky_9", "redhat", "centos", "fedora"] {
-            assert!(classes.iter().any(|c| c == class), "{class} is missing in {classes:?}");
+    fn relatives_of_red_hat_have_its_versions() {
+        for (release, expected) in [
+            (
+                "ID=\"rocky\";VERSION_ID='9.3';ID_LIKE=\"rhel centos fedora\";PLATFORM_ID=\"platform:el9\";# no",
+                "redhat redhat_9 redhat_9_3 rhel rhel_9 rhel_9_3 rocky rocky_9 rocky_9_3",
+            ),
+            (
+                "ID=rhel;VERSION_ID=8.10;ID_LIKE=fedora;PLATFORM_ID=platform:el8",
+                "redhat redhat_8 redhat_8_10 rhel rhel_8 rhel_8_10",
+            ),
+            (
+                "ID=centos;VERSION_ID=10;ID_LIKE='rhel fedora'",
+                "centos centos_10 redhat redhat_10 rhel rhel_10",
+            ),
+            (
+                "ID=ol;VERSION_ID=7.9;ID_LIKE=fedora",
+                "ol ol_7 ol_7_9 redhat redhat_7 redhat_7_9 rhel rhel_7 rhel_7_9",
+            ),
+            (
+                "ID=other;VERSION_ID=2;ID_LIKE=fedora;PLATFORM_ID=platform:el9",
+                "other other_2 redhat redhat_9 rhel rhel_9",
+            ),
+            (
+                "ID=amzn;VERSION_ID=2;ID_LIKE='centos rhel fedora'",
+                "amzn amzn_2 redhat rhel",
+            ),
+        ] {
+            assert_eq!(classes_of(release), expected);
         }
     }
 
     #[test]
-    fn rebuilds_of_red_hat_are_redhat() {
-        for text in [
-            "ID=\"ol\"\nVERSION_ID=\"7.9\"\nID_LIKE=\"fedora\"\n",
-            "ID=other\nVERSION_ID=9\nID_LIKE=fedora\nPLATFORM_ID=\"platform:el9\"\n",
+    fn other_families_have_their_classes() {
+        for (release, expected) in [
+            ("ID=fedora;VERSION_ID=41;VERSION_CODENAME=\"\"", "fedora fedora_41"),
+            ("ID=amzn;VERSION_ID=2023;ID_LIKE=fedora", "amzn amzn_2023 fedora"),
+            (
+                "ID=remix;VERSION_ID=39;ID_LIKE='rhel fedora';PLATFORM_ID=platform:f39",
+                "fedora redhat remix remix_39 rhel",
+            ),
+            (
+                "ID=sles;VERSION_ID=16;ID_LIKE=suse",
+                "SLES SLES_16 SuSE SuSE_16 sles sles_16 suse suse_16",
+            ),
+            (
+                "ID=opensuse-leap;VERSION_ID=16;ID_LIKE='suse opensuse'",
+                "SuSE SuSE_16 opensuse opensuse_16 opensuse_leap opensuse_leap_16 suse suse_16",
+            ),
+            (
+                "ID=linuxmint;VERSION_ID=22;ID_LIKE='ubuntu debian';UBUNTU_CODENAME=noble",
+                "debian linuxmint linuxmint_22 ubuntu ubuntu_noble",
+            ),
         ] {
-            let release = os_release(text);
-            let classes = from_os_release(|key| release.iter().find(|(k, _)| k == key).map(|(_, v)| v.clone()));
-            assert!(classes.iter().any(|class| class == "redhat"), "{text}{classes:?}");
+            assert_eq!(classes_of(release), expected);
         }
     }
 
