@@ -24,6 +24,44 @@ fn invalid_file_is_never_installed() {
     );
 }
 
+/// The validator accepts only files beside their destination, as under the `AppArmor` profile of chronyd.
+#[test]
+fn dry_run_validates_beside_the_destination() {
+    testkit::needs!("root");
+    for dest in ["etc", "etc/a,b c", "etc/new/deeper"] {
+        let client = client(&format!(
+            r#"copy: any:: W/golden/a.conf dest="W/{dest}/b.conf" validate="/bin/sh W/check %s""#
+        ));
+        let check = format!(
+            "case $1 in '{0}/{dest}'/*) ;; *) echo denied; exit 1 ;; esac\n[ -e '{0}/etc/a.conf' ] && ! grep typo \"$1\"\n",
+            client.w().display()
+        );
+        client.file("check", &check, 0o644);
+        client.file("etc/a,b c/other", "", 0o644);
+        let modified = || fs::metadata(client.w().join("etc")).unwrap().modified().unwrap();
+        let before = (client.snapshot(), modified());
+        assert_ran(&client.run(&["-n", "--exit-status"]), 0, "b.conf");
+        assert_eq!((client.snapshot(), modified()), before);
+        client.file("golden/a.conf", "typo\n", 0o644);
+        assert_ran(&client.run(&["-n", "--exit-status"]), 1, "(exit status 1): typo");
+    }
+}
+
+/// As with `cf.sshd` on a system that keeps its defaults below `/usr/etc`.
+#[test]
+fn missing_source_creates_nothing_and_a_new_file_is_reverted() {
+    let client = client(&format!(
+        "copy: any:: W/golden/b.conf dest=W/etc/b.conf type=checksum validate=\"/bin/cat %s\"\n{SERVICE}"
+    ));
+    assert_ran(&run(&client), 1, "W/golden/b.conf");
+    assert!(!client.w().join("etc/b.conf").exists());
+    assert_eq!(calls(&client), "");
+    client.file("golden/b.conf", "sick\n", 0o644);
+    assert_eq!(run(&client).status, 1);
+    assert!(!client.w().join("etc/b.conf").exists());
+    assert_eq!(client.read("loaded"), "old\n");
+}
+
 #[test]
 fn validator_must_name_the_file() {
     let ran = run(&client(

@@ -16,7 +16,7 @@
 //! | `special` | links, pipes and devices |
 //! | `install` | fetching files |
 //! | `install_batch`, `background_writer` | putting files in place, many at a time |
-//! | `validate` | `validate=` |
+//! | `validate`, `overlay` | `validate=`, and what its command sees in a dry run |
 //! | `preview` | diffs and digests of what changes |
 //! | `purge` | removing what the source does not have |
 
@@ -30,6 +30,7 @@ mod install;
 mod install_batch;
 mod ledger;
 mod options;
+mod overlay;
 mod owners;
 mod plan;
 mod preview;

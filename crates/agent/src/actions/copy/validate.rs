@@ -9,6 +9,7 @@ use std::time::Duration;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::context::CopyContext;
+use super::overlay;
 use crate::check::{self, Exit, Failed};
 use crate::{BytesPath, Run};
 use dsau_transfer::fsx::{Dir, Place, StagedFile, Wanted, digest_of};
@@ -18,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Whether the staged file may be installed. If not, that is reported and the file is removed.
 pub(super) fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, temp: &BStr) -> bool {
     let file = place.path.with_file_name(temp.as_path());
-    let Err(failed) = check(copy, &file, &place.path) else {
+    let Err(failed) = check(validator(copy), &file, &place.path) else {
         return true;
     };
     let content = place.dir.read(temp).and_then(digest_of).unwrap_or_default();
@@ -28,7 +29,8 @@ pub(super) fn staged(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, t
     false
 }
 
-/// In a dry run: checks the content in the directory for temporary files, and returns it if it is valid.
+/// In a dry run: checks the content in the directory for temporary files, and returns it if it is valid. A validator may be
+/// confined to the destination's directory, or read other files there, so a refusal is checked again in that place.
 pub(super) fn preview(
     run: &mut Run<'_>,
     copy: &CopyContext<'_>,
@@ -46,7 +48,20 @@ pub(super) fn preview(
             ..Wanted::default()
         },
     )?;
-    let result = check(copy, &path.join(temp.as_path()), shown);
+    let command = validator(copy);
+    let result = check(command, &path.join(temp.as_path()), shown).or_else(|failed| {
+        if !is_verdict(&failed) {
+            return Err(failed);
+        }
+        let file = shown.with_file_name(temp.as_path());
+        let second = dir
+            .read(temp.as_bstr())
+            .and_then(|mut content| overlay::with_file(&file, &mut content, || check(command, &file, shown)));
+        match second {
+            Ok(result) if result.as_ref().err().is_none_or(is_verdict) => result,
+            _ => Err(failed),
+        }
+    });
     let file = dir.read(temp.as_bstr());
     dir.unlink(temp.as_bstr())?;
     match result {
@@ -62,9 +77,18 @@ pub(super) fn preview(
     }
 }
 
+/// Whether the validator ran to its end.
+fn is_verdict(failed: &Failed) -> bool {
+    matches!(failed.exit, Exit::Status(status) if status != check::NOT_FOUND)
+}
+
+fn validator<'a>(copy: &'a CopyContext<'_>) -> Option<&'a BStr> {
+    copy.options.validate.as_ref().map(|command| command.as_bstr())
+}
+
 /// The output names the destination instead of the temporary file, so that it is the same on all hosts.
-fn check(copy: &CopyContext<'_>, file: &Path, shown: &Path) -> Result<(), Failed> {
-    let Some(command) = &copy.options.validate else {
+fn check(command: Option<&BStr>, file: &Path, shown: &Path) -> Result<(), Failed> {
+    let Some(command) = command else {
         return Ok(());
     };
     let line = command.replace("%s", shell_word(file.as_os_str().as_bytes()));
