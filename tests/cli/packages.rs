@@ -216,6 +216,22 @@ fn rpm_tools_replace_no_package_and_need_a_readable_database() {
     }
 }
 
+/// The wrapper refuses `--color`, as dnf5 before 5.2.13 does.
+#[test]
+fn dnf_needs_no_color_option() {
+    let script = r#"use_rpm dnf; package lib 1; package app 1 needs lib; index
+        echo color=always >>/etc/dnf/dnf.conf
+        mv /usr/bin/dnf /usr/bin/dnf-real
+        printf '#!/bin/sh\ncase "$*" in *--color*) exit 2 ;; esac\nTERM=xterm exec dnf-real "$@"\n' >/usr/bin/dnf
+        chmod 755 /usr/bin/dnf
+        agent 'app action=install' -n
+        agent 'app action=install'; installed"#;
+    let Some(said) = run(&["dnf", "rpmbuild", "createrepo_c"], script) else {
+        return;
+    };
+    said.has(&["package lib 1-1", "status 0\n", "status 0\ninstalled: app=1 lib=1"]);
+}
+
 #[test]
 fn zypper_waits_for_its_lock_and_a_dead_repository_is_no_failure() {
     let script = r#"use_rpm zypper; package app 1; index

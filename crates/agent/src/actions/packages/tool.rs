@@ -123,7 +123,8 @@ impl Tool {
         match self {
             Tool::Apt => Some(self.line(&["--simulate"], request, &[], names)),
             Tool::Zypper => Some(self.line(&["--non-interactive", "--xmlout"], request, &["--dry-run"], names)),
-            Tool::Dnf | Tool::Yum => Some(self.line(&["--assumeno", "--color=never"], request, &[], names)),
+            // dnf5 before 5.2.13 has no --color.
+            Tool::Dnf | Tool::Yum => Some(self.line(&["--assumeno", "--setopt=color=never"], request, &[], names)),
             Tool::Microdnf => None,
         }
     }
