@@ -1,4 +1,4 @@
-# make            what is shipped: the multi-call dsau and cfservd
+# make            what is shipped: the multi-call dsau and cfservd, for glibc 2.28 and later if micromamba is installed
 # make test       installs what it needs, then: format, lints, unit, tool, lab and manual page tests
 # make demo       sets up, changes and repairs four hosts, and shows every command
 # make demo-ha    a master that survives a power cut: three members of a cluster and two clients
@@ -7,15 +7,24 @@
 # make deb rpm depot   packages of what 'make' built, into target/packages (PROFILE=debug: of what 'cargo build' made)
 # make bench      the benchmarks, side by side with rsync and cf-agent 3 (benches/converged_run --setup installs it)
 #
+# For the build and the packages alike (share/doc/systems.md):
+# GLIBC=system    link against the glibc of this machine, and download no sysroot
+# GLIBC=2.28      fail if the sysroot cannot be had
+# CROSS=aarch64   for another processor, into target/aarch64-unknown-linux-gnu
+#
 # Only 'make install' defines where files go; deb, rpm and depot are made from it.
 
 PROFILE ?= dist
 DESTDIR ?=
 CARGO ?= cargo
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-BUILT := $(TARGET)/$(PROFILE)
+MACHINE := $(or $(CROSS),$(shell uname -m))
+OUT := $(TARGET)$(if $(CROSS),/$(CROSS)-unknown-linux-gnu)
+BUILT := $(OUT)/$(PROFILE)
 LABROOT := $(TARGET)/lab-root
-PACKAGES := $(abspath $(TARGET))/packages
+PACKAGES := $(abspath $(OUT))/packages
+SYSROOT := $(abspath $(TARGET))/sysroot/$(MACHINE)
+EMULATOR := $(if $(CROSS),qemu-$(CROSS) -L $(SYSROOT))
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 # The /sbin/init.d of the manuals. Where /sbin is no link to /usr/sbin, a link is made there.
@@ -27,13 +36,35 @@ SPELLINGS := pdsh pdcp rpdcp dshbak clush clubak nodeset cluset
 OPT := $(DESTDIR)/opt/dsau
 VAR := $(DESTDIR)/var/opt/dsau
 
-.PHONY: dist debug test test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install deb rpm depot
+.PHONY: dist debug test test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
 
-dist:
-	$(CARGO) build --locked --profile dist --package dsau --bin dsau --bin cfservd
+ifneq ($(filter-out 2.28 $(if $(CROSS),,system),$(GLIBC)),)
+$(error GLIBC must be 2.28 or, without CROSS, system)
+endif
+# $(call glibc,PROFILE): what the programs of a profile are linked against.
+HAS_SYSROOT := $(or $(wildcard $(SYSROOT)/checksums $(dir $(SYSROOT))*.conda),$(shell command -v micromamba))
+glibc = $(or $(GLIBC),$(if $(CROSS)$(and $(filter dist,$1),$(filter x86_64 aarch64,$(MACHINE)),$(HAS_SYSROOT)),2.28,system))
+CARGO_FLAGS = --locked $(if $(filter dist,$@),--profile dist --package dsau) $(if $(CROSS),--target $(CROSS)-unknown-linux-gnu)
 
-debug:
-	$(CARGO) build --locked --bin dsau --bin cfservd
+build_system = $(CARGO) build $(CARGO_FLAGS) --bin dsau --bin cfservd
+
+# Only the last link differs, so both kinds share all compiled crates. With --sysroot alone, gcc prefers the files of this machine.
+LINK_FLAGS := $(if $(CROSS),-C linker=$(CROSS)-linux-gnu-gcc) -C 'link-arg=--sysroot=$(SYSROOT)' -C 'link-arg=-B$(SYSROOT)/usr/lib64' \
+	-L 'native=$(SYSROOT)/usr/lib64' -L 'native=$(SYSROOT)/lib64'
+define build_2.28
+pkg/sysroot $(MACHINE) '$(SYSROOT)'
+$(CARGO) rustc $(CARGO_FLAGS) --bin dsau -- $(LINK_FLAGS)
+$(CARGO) rustc $(CARGO_FLAGS) --bin cfservd -- $(LINK_FLAGS)
+pkg/check-glibc $(OUT)/$@/dsau $(OUT)/$@/cfservd
+endef
+
+dist debug:
+	$(build_$(call glibc,$@))
+	$(if $(filter dist-system,$@$(GLIBC)-$(call glibc,$@)),@echo 'make: the programs need the glibc of this machine; see share/doc/systems.md for 2.28')
+
+# A later 'cargo build' links against the glibc of this machine again.
+check-glibc: $(BUILT)/dsau $(BUILT)/cfservd
+	$(if $(filter 2.28,$(call glibc,$(PROFILE))),pkg/check-glibc $^)
 
 lint:
 	$(CARGO) fmt --check
@@ -96,7 +127,7 @@ bench:
 	benches/cluster
 	benches/logs
 
-$(TARGET)/%/dsau $(TARGET)/%/cfservd:
+$(OUT)/%/dsau $(OUT)/%/cfservd:
 	@[ -e $@ ] || { echo "make: $@ is not there: run 'make $*' first" >&2; exit 1; }
 
 # Each tool names its directory, bin or sbin, in the source.
@@ -141,9 +172,9 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	done
 	install -d $(DESTDIR)/usr/share/bash-completion/completions $(DESTDIR)$(ZSHDIR) $(DESTDIR)/usr/share/fish/vendor_completions.d \
 		$(OPT)/share/bash-completion
-	@set -e; for tool in dsau $$($(BUILT)/dsau --list); do \
+	@set -e; for tool in dsau $$($(EMULATOR) $(BUILT)/dsau --list); do \
 		[ -e $(OPT)/bin/$$tool ] || [ -e $(OPT)/sbin/$$tool ] || { echo "make: no link was made for $$tool" >&2; exit 1; }; \
-		say() { $(BUILT)/dsau --completion $$1 $$tool; }; \
+		say() { $(EMULATOR) $(BUILT)/dsau --completion $$1 $$tool; }; \
 		case $$tool in \
 		cfagent | cfrun) say bash >$(OPT)/share/bash-completion/$$tool ;; \
 		*) say bash >$(DESTDIR)/usr/share/bash-completion/completions/$$tool ;; \
@@ -157,29 +188,33 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 
 # dpkg-buildpackage needs debian/ at the top of the tree, so it works in a copy.
 SOURCES := build.rs Cargo.toml Cargo.lock Makefile README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT init man pkg share src
-deb: $(BUILT)/dsau $(BUILT)/cfservd
+deb: check-glibc
 	rm -rf $(PACKAGES)/deb $(PACKAGES)/*.deb
 	install -d $(PACKAGES)/deb/dsau
 	cp -a $(SOURCES) $(PACKAGES)/deb/dsau
 	cp -a pkg/debian $(PACKAGES)/deb/dsau/debian
-	cd $(PACKAGES)/deb/dsau && CARGO_TARGET_DIR=$(abspath $(TARGET)) PROFILE=$(PROFILE) dpkg-buildpackage -us -uc -b -d
+	cd $(PACKAGES)/deb/dsau && CARGO_TARGET_DIR=$(abspath $(TARGET)) PROFILE=$(PROFILE) GLIBC=$(call glibc,$(PROFILE)) \
+		dpkg-buildpackage -us -uc -b -d $(if $(CROSS),--host-type $(CROSS)-linux-gnu)
 	mv $(PACKAGES)/deb/*.deb $(PACKAGES)
 	rm -rf $(PACKAGES)/deb
 
-rpm: $(BUILT)/dsau $(BUILT)/cfservd
+# The defaults of rpmbuild differ between distributions. These are formats that rpm 4.14 reads, also in FIPS mode.
+RPM_FORMAT := --define '_rpmformat 4' --define '_binary_payload w6.xzdio' --define '_binary_filedigest_algorithm 8'
+rpm: check-glibc
 	rm -rf $(PACKAGES)/rpm $(PACKAGES)/*.rpm
 	install -d $(PACKAGES)/rpm/BUILD
-	CARGO_TARGET_DIR=$(abspath $(TARGET)) rpmbuild -bb --quiet $(RPMFLAGS) --define '_topdir $(PACKAGES)/rpm' --define '_rpmdir $(PACKAGES)' \
+	CARGO_TARGET_DIR=$(abspath $(TARGET)) rpmbuild -bb --quiet $(if $(CROSS),--target $(CROSS)) $(RPM_FORMAT) $(RPMFLAGS) \
+		--define '_topdir $(PACKAGES)/rpm' --define '_rpmdir $(PACKAGES)' \
 		--define '_rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm' --define 'dsau_version $(VERSION)' \
 		--define 'dsau_source $(CURDIR)' --define 'profile $(PROFILE)' pkg/rpm/dsau.spec
 	rm -rf $(PACKAGES)/rpm
 
 # A depot for the tools of POSIX 1387.2, as a directory and as one file.
-depot: $(BUILT)/dsau $(BUILT)/cfservd
+depot: check-glibc
 	rm -rf $(PACKAGES)/depot $(PACKAGES)/dsau-$(VERSION).depot $(PACKAGES)/dsau-$(VERSION).depot.tar
 	$(MAKE) -s install DESTDIR=$(PACKAGES)/depot/stage
 	cp -a pkg/depot/scripts $(PACKAGES)/depot/scripts
-	sed -e 's/@VERSION@/$(VERSION)/' -e "s/@MACHINE@/$$(uname -m)/" pkg/depot/dsau.psf.in >$(PACKAGES)/depot/dsau.psf
+	sed -e 's/@VERSION@/$(VERSION)/' -e 's/@MACHINE@/$(MACHINE)/' pkg/depot/dsau.psf.in >$(PACKAGES)/depot/dsau.psf
 	pkg/depot/swpackage $(PACKAGES)/depot/dsau.psf $(PACKAGES)/dsau-$(VERSION).depot
 	pkg/depot/swverify $(PACKAGES)/depot/dsau.psf $(PACKAGES)/dsau-$(VERSION).depot
 	pkg/depot/swverify $(PACKAGES)/depot/dsau.psf $(PACKAGES)/dsau-$(VERSION).depot.tar

@@ -5,6 +5,7 @@ mod booted;
 mod completions;
 mod deb;
 mod depot;
+mod glibc;
 mod harness;
 mod newcomer;
 mod rpm;
