@@ -188,8 +188,8 @@ mod tests {
             RunLockError::Running { seconds: 1, .. }
         ));
         drop(guard);
-        assert_eq!(busy(again(&path, 1299, false)), RunLockError::TooSoon(299));
-        assert!(again(&path, 1299, true).is_ok());
+        assert_eq!(busy(again(&path, 1289, false)), RunLockError::TooSoon(289));
+        assert!(again(&path, 1289, true).is_ok());
         assert!(again(&path, 1599, false).is_ok());
         // A start in the future, after the clock went back, is ignored.
         assert!(again(&path, 10, false).is_ok());

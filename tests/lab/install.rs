@@ -267,3 +267,28 @@ fn no_run_leaves_the_first_change_to_a_push() {
         "! /sbin/init.d/cfexecd status && ! /sbin/init.d/cfexecd configured",
     );
 }
+
+#[test]
+fn undo_keeps_the_keys_of_exactly_the_clients_that_stay() {
+    let Some(lab) = site(3) else { return };
+    let first = lab.address("client1");
+    pin_as(&lab, "client1", &first);
+    lab.ok("master", &format!("csync_wizard --enable files {first}"));
+    move_to(&lab, "client1", "10.78.9.1");
+    assert!(fetches(&lab, "client1"));
+    // client2 gets the address that client1 has left, and cannot be reached during the undo.
+    move_to(&lab, "client2", &first);
+    lab.ok(
+        "master",
+        &format!("echo '{first} client2.{DOMAIN} client2' >>/etc/hosts; ip neigh flush all"),
+    );
+    lab.ok(
+        "master",
+        "csync_wizard client2 && echo ACTION=keys >keys && csync_wizard -f keys",
+    );
+    lab.ok(
+        "master",
+        "cexec --mux-exit; ssh-keygen -R client2; csync_wizard --undo; cfrun --exit-status",
+    );
+    assert!(fetches(&lab, "client1") && !fetches(&lab, "client2"));
+}

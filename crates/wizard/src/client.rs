@@ -386,9 +386,10 @@ pub(super) fn end_run(host: &str, run: &str) -> ClientStep<()> {
 }
 
 /// Replays answers with the wizard of another member. Returns its output.
-pub(super) fn replay(host: &str, answers: &[u8]) -> ClientStep<(String, Exit)> {
+pub(super) fn replay(host: &str, answers: &[u8], no_run: bool) -> ClientStep<(String, Exit)> {
+    let args = Vec::from_iter(no_run.then(|| "--no-run".to_string()));
     ClientStep {
-        call: call(host, scripts::REPLAY, Vec::new(), answers),
+        call: call(host, scripts::REPLAY, args, answers),
         read: Box::new(|output| {
             let exit = if output.status == 0 { Exit::Done } else { Exit::Failed };
             Ok((String::from_utf8_lossy(&output.stdout).into_owned(), exit))

@@ -9,6 +9,7 @@ use super::client::{self, ClientError};
 use super::cluster::ThisNode;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
+use super::logins;
 use super::menu::Wizard;
 use dsau_base::hosts::{self, Host};
 use dsau_base::log::clean;
@@ -18,6 +19,8 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A package file.
 #[derive(Clone, Debug)]
 pub struct Package {
+    /// Absolute.
+    pub(super) path: PathBuf,
     /// `deb` or `rpm`.
     format: &'static str,
     bytes: Arc<[u8]>,
@@ -42,7 +45,8 @@ impl Package {
             _ => return Err(PackageError::Format(path.into())),
         };
         let bytes = bytes.into();
-        Ok(Package { format, bytes })
+        let path = std::path::absolute(path).map_err(|error| PackageError::Read(path.into(), error))?;
+        Ok(Package { path, format, bytes })
     }
 }
 
@@ -94,6 +98,16 @@ pub(super) enum Installed {
 impl Wizard<'_> {
     /// Checks that clients can be configured; with `--install`, makes them so.
     pub(super) fn probe_clients(&mut self, fleet: &mut Fleet<'_>) -> Result<(), WizardError> {
+        let names = fleet.succeeded_names();
+        self.follow_moves(&names);
+        for (name, address) in names
+            .iter()
+            .filter_map(|name| Some((name, logins::moved_to(self.paths, name)?)))
+        {
+            self.note(&format!(
+                "The client {name} has moved to {address}. To give its name to another system, remove it first."
+            ));
+        }
         if self.options.install {
             let systems = self.inspect(fleet);
             let installed = if self.options.packages.is_empty() {

@@ -79,6 +79,13 @@ pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
         .collect()
 }
 
+/// For a client that is named by an address: the other one from which it has last connected, unless that may be a copy's.
+pub(super) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
+    let (own, location) = (name.parse::<IpAddr>().ok()?, Location::read(paths, name)?);
+    let is_certain = location.alternations(jiff::Timestamp::now().as_second()) == 0;
+    Some(location.address).filter(|address| is_certain && *address != own)
+}
+
 impl Wizard<'_> {
     /// Uses the logins in cfrun.hosts from now on.
     pub(super) fn load_logins(&self) {
@@ -111,11 +118,11 @@ impl Wizard<'_> {
         }
     }
 
-    /// Reaches clients that are named by an address at the one from which they have last connected.
+    /// Reaches clients that are named by an address at the one that they have moved to.
     pub(super) fn follow_moves(&self, clients: &[String]) {
-        for name in clients.iter().filter(|name| !is_name(name)) {
-            if let Some(location) = Location::read(self.paths, name) {
-                self.remote.set_address(name, location.address);
+        for name in clients {
+            if let Some(address) = moved_to(self.paths, name) {
+                self.remote.set_address(name, address);
             }
         }
     }

@@ -16,6 +16,7 @@ use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::install::Package;
 use super::local;
+use super::logins;
 use super::names::{self, NameError, NameService, ResolvedHost};
 use super::question::{self, Question};
 use super::remote::ScriptRunner;
@@ -237,6 +238,10 @@ impl Wizard<'_> {
 
     /// With roaming, a name that only ssh_config(5) knows is enough: cfrun finds the host by the addresses of its key.
     pub(super) fn resolve_client(&self, name: &str) -> Result<ResolvedHost, NameError> {
+        if let Some(address) = logins::moved_to(self.paths, name) {
+            let (name, addresses) = (name.to_string(), vec![address]);
+            return Ok(ResolvedHost { name, addresses });
+        }
         let found = names::find(self.names, name, false);
         if matches!(found, Err(NameError::Unknown(_)))
             && trust::is_roaming(self.paths)

@@ -49,6 +49,7 @@ impl Wizard<'_> {
         }
         let (members, lost) = self.members(&site.clients, &master, &site.clients)?;
         let mut fleet = Fleet::new(self.remote, members);
+        self.follow_moves(&site.clients);
         fleet.all(|member| client::probe(&member.host.name));
         self.all_or_none(&fleet, lost.len())?;
 
@@ -93,6 +94,7 @@ impl Wizard<'_> {
         let (site, master) = self.managed()?;
         let (members, lost) = self.members(&run.journal.touched, &master, &site.clients)?;
         let mut fleet = Fleet::new(self.remote, members);
+        self.follow_moves(&site.clients);
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         if run.is_copy {
             self.take_next_keys()?;

@@ -1,8 +1,10 @@
 //! `--retry`: the list of clients that could not be configured, and another attempt for them.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
+use serde::{Deserialize, Serialize};
 
 use dsau_base::diag::Exit;
 use dsau_base::hosts::Host;
@@ -12,6 +14,7 @@ use super::answers::{Action, Answers};
 use super::cluster::PackageSettings;
 use super::error::WizardError;
 use super::fleet::Fleet;
+use super::install::Package;
 use super::local;
 use super::logins;
 use super::menu::{Wizard, worst_exit};
@@ -21,11 +24,20 @@ use super::text;
 /// The list, an answer file.
 const FILE: &str = "csync_wizard_retry.txt";
 
-/// A line of the list: one of its clients was named with `--no-run`.
-const NO_RUN: &str = "# --no-run";
+/// Begins a comment with the name of a client and its [`RetryOptions`].
+const OPTIONS: &str = "# options of ";
 
-/// The clients of a list, and whether it has [`NO_RUN`]. An invalid line must not block the wizard, and is dropped.
-fn read_list(file: &Path) -> Result<(Vec<Host>, bool), WizardError> {
+/// How a client was to be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+struct RetryOptions {
+    install: bool,
+    packages: Vec<PathBuf>,
+    no_run: bool,
+}
+
+/// The clients of a list. An invalid line must not block the wizard, and is dropped.
+fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
     let bytes = match std::fs::read(file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         read => read.map_err(WizardError::io(format!("cannot read {}", file.display())))?,
@@ -33,8 +45,20 @@ fn read_list(file: &Path) -> Result<(Vec<Host>, bool), WizardError> {
     let text = dsau_base::text::read(&bytes).unwrap_or(bytes.as_slice().into());
     let answers = |line: &[u8]| Answers::parse(&RcFile::parse(FILE, line, UnknownLines::Refuse).ok()?).ok();
     let clients = text.lines().filter_map(answers).flat_map(|answers| answers.clients);
-    let clients = clients.filter_map(|client| logins::parse(&client)).collect();
-    Ok((clients, text.lines().any(|line| line == NO_RUN.as_bytes())))
+    let comments = text
+        .lines()
+        .filter_map(|line| line.to_str().ok()?.strip_prefix(OPTIONS)?.split_once(' '));
+    let options: BTreeMap<&str, &str> = comments.collect();
+    let with_options = |host: Host| {
+        let own = options
+            .get(&*host.name)
+            .and_then(|json| serde_json::from_str(json).ok());
+        (host, own.unwrap_or_default())
+    };
+    Ok(clients
+        .filter_map(|client| logins::parse(&client))
+        .map(with_options)
+        .collect())
 }
 
 impl Wizard<'_> {
@@ -53,7 +77,7 @@ impl Wizard<'_> {
     pub(super) fn load_retries(&self) -> Result<Vec<String>, WizardError> {
         let mut clients = Vec::new();
         for file in self.retry_files() {
-            for mut client in read_list(&file)?.0 {
+            for (mut client, _) in read_list(&file)? {
                 // A login on the command line replaces that of the failed attempt.
                 client.port = client.port.filter(|_| self.remote.port(&client.name).is_none());
                 client.user = client.user.filter(|_| self.remote.user(&client.name).is_none());
@@ -66,12 +90,25 @@ impl Wizard<'_> {
         Ok(clients)
     }
 
-    fn retries_without_run(&self) -> bool {
-        let mut lists = self.retry_files().into_iter().filter_map(|file| read_list(&file).ok());
-        lists.any(|(_, no_run)| no_run)
+    fn retry_options(&self) -> BTreeMap<String, RetryOptions> {
+        let lists = self.retry_files().into_iter().filter_map(|file| read_list(&file).ok());
+        lists.flatten().map(|(host, options)| (host.name, options)).collect()
     }
 
-    fn store_retries(&self, clients: Vec<String>) -> Result<(), WizardError> {
+    /// `failed`: those of the clients that get the options of this run.
+    fn store_retries(&self, clients: &[String], failed: &[String]) -> Result<(), WizardError> {
+        let current = RetryOptions {
+            install: self.options.install,
+            packages: self
+                .options
+                .packages
+                .iter()
+                .map(|package| package.path.clone())
+                .collect(),
+            no_run: self.options.no_run,
+        };
+        let mut options = self.retry_options();
+        options.extend(failed.iter().map(|name| (name.clone(), current.clone())));
         let mut files = self.retry_files();
         if !clients.is_empty()
             && let Some(file) = files.pop()
@@ -81,8 +118,15 @@ impl Wizard<'_> {
                 clients: clients.iter().map(|name| self.with_login(name)).collect(),
                 ..Answers::NONE
             };
-            let no_run = self.options.no_run || self.retries_without_run();
-            let text = answers.to_text() + &if no_run { format!("{NO_RUN}\n") } else { String::new() };
+            let mut text = answers.to_text();
+            for (name, options) in options.iter().filter(|(name, _)| clients.contains(name)) {
+                if let Some(json) = serde_json::to_string(options)
+                    .ok()
+                    .filter(|_| *options != RetryOptions::default())
+                {
+                    text.push_str(&format!("{OPTIONS}{name} {json}\n"));
+                }
+            }
             local::write(&file, text.as_bytes(), 0o600)?;
         }
         files.iter().try_for_each(|file| local::remove(file))
@@ -94,10 +138,10 @@ impl Wizard<'_> {
         if !file.exists() {
             return Ok(());
         }
-        let (clients, _) = read_list(&file)?;
+        let clients = read_list(&file)?;
         let names: Vec<String> = clients
             .iter()
-            .map(|client| self.take_login(&client.to_string()))
+            .map(|(client, _)| self.take_login(&client.to_string()))
             .collect();
         self.add_retries(&names)?;
         local::remove(&file)
@@ -113,8 +157,26 @@ impl Wizard<'_> {
             self.dialog.say("All requested clients are configured.")?;
             return Ok(before);
         }
-        self.options.no_run |= self.retries_without_run();
-        Ok(worst_exit(self.add(&clients)?, before))
+        let (mut stored, mut groups) = (self.retry_options(), BTreeMap::<_, Vec<String>>::new());
+        for name in clients {
+            groups
+                .entry(stored.remove(&name).unwrap_or_default())
+                .or_default()
+                .push(name);
+        }
+        let (given, mut exit) = (self.options.clone(), before);
+        for (stored, clients) in groups {
+            self.options = given.clone();
+            self.options.no_run |= stored.no_run;
+            if stored.install && !given.install {
+                let packages = stored.packages.iter().map(|path| Package::read(path));
+                let packages = packages.collect::<Result<_, _>>().map_err(std::io::Error::other);
+                self.options.packages = packages.map_err(WizardError::io("cannot repeat the installation"))?;
+                self.options.install = true;
+            }
+            exit = worst_exit(self.add(&clients)?, exit);
+        }
+        Ok(exit)
     }
 
     /// Updates the list after a run. `lost`: names that could not be used; only those that may yet resolve are listed.
@@ -141,7 +203,7 @@ impl Wizard<'_> {
                 clients.push(name.clone());
             }
         }
-        self.store_retries(clients)?;
+        self.store_retries(&clients, &failed)?;
         if !failed.is_empty() {
             self.dialog
                 .say(&format!("\n{}", text::remaining(done.len(), done.len() + failed.len())))?;
@@ -163,7 +225,7 @@ impl Wizard<'_> {
         clients.retain(|name| !names.contains(name));
         let dropped = clients.len() != before;
         if dropped {
-            self.store_retries(clients)?;
+            self.store_retries(&clients, &[])?;
         }
         Ok(dropped)
     }
@@ -176,6 +238,6 @@ impl Wizard<'_> {
                 clients.push(name.clone());
             }
         }
-        self.store_retries(clients)
+        self.store_retries(&clients, &[])
     }
 }

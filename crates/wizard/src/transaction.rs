@@ -226,7 +226,13 @@ fn restore_clients(wizard: &mut Wizard<'_>, run: &Interrupted) -> Result<(), Wiz
     let wanted = answers.policy_host.as_deref();
     let master = match &answers.package {
         Some(package) => wizard.package_host(package.address, wanted),
-        None => wizard.master(wanted),
+        // The package may have moved to another member since.
+        None => wizard
+            .master(wanted)
+            .or_else(|error| match cluster::PackageSettings::installed(wizard.paths) {
+                Some(package) => wizard.package_host(package.address, wanted),
+                None => Err(error),
+            }),
     };
     let master = match master {
         Ok(master) => master,

@@ -1,5 +1,6 @@
 //! The keys of clients on the master: by address, and with roaming also by name.
 
+use std::cell::OnceCell;
 use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ use bstr::ByteSlice;
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::local::{self, USER};
+use super::logins;
 use super::master::write_policy_file;
 use super::menu::Wizard;
 use super::names::ResolvedHost;
@@ -16,7 +18,7 @@ use super::transaction::KEY_PREFIX;
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::{TextFormat, same_host};
-use dsau_transfer::keys::{KeyStore, Location, NamedKey, PublicKey};
+use dsau_transfer::keys::{KeyStore, Location, NamedKey, PublicKey, TrustedKey};
 
 /// The name for `--enable` and `--disable`.
 pub(super) const ROAMING: &str = "roaming";
@@ -37,6 +39,8 @@ pub(super) struct Trust<'a> {
     is_roaming: bool,
     /// The valid keys by name.
     named: Vec<NamedKey>,
+    /// The keys by address, as they were when they were first needed.
+    trusted: OnceCell<Vec<TrustedKey>>,
 }
 
 impl<'a> Trust<'a> {
@@ -47,6 +51,7 @@ impl<'a> Trust<'a> {
             paths,
             is_roaming: is_roaming(paths),
             named: stored.iter().filter_map(|named| store.named(&named.name)).collect(),
+            trusted: OnceCell::new(),
             store,
         }
     }
@@ -74,6 +79,9 @@ impl<'a> Trust<'a> {
             }
         }
         let earlier = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
+        if logins::moved_to(self.paths, &host.name).is_none() {
+            Location::forget(self.paths, &host.name);
+        }
         local::trust(&self.store, &host.addresses, key)?;
         // Members of the master's cluster share its key.
         if self.is_roaming && self.store.load_local()?.public() != *key {
@@ -90,11 +98,35 @@ impl<'a> Trust<'a> {
 
     /// Removes the key of a host wherever it is stored, and no key of another host that is stored by name.
     pub fn remove(&mut self, host: &ResolvedHost) -> Result<(), WizardError> {
-        let mut addresses = self.take(&host.name).map(|named| named.addresses).unwrap_or_default();
+        let mut addresses = self.addresses_of(&host.name);
+        self.take(&host.name);
         let is_free = |address: &&IpAddr| self.named.iter().all(|other| !other.addresses.contains(address));
         addresses.extend(host.addresses.iter().filter(is_free));
         local::distrust(&self.store, &addresses)?;
         self.unname(&host.name)
+    }
+
+    /// All addresses for which the key with this name is stored.
+    fn addresses_of(&self, name: &str) -> Vec<IpAddr> {
+        let Some(named) = self.named.iter().find(|named| same_host(&named.name, name)) else {
+            return Vec::new();
+        };
+        let trusted = self
+            .trusted
+            .get_or_init(|| self.store.all_trusted().unwrap_or_default());
+        let own = trusted.iter().filter(|one| one.user == USER && one.key == named.key);
+        own.map(|one| one.address).collect()
+    }
+
+    /// The files on which the keys of these hosts depend.
+    pub fn needed_files(&self, names: &[String]) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        for named in self.named.iter().filter(|named| names.contains(&named.name)) {
+            files.extend(self.store.named_file(&named.name));
+            let file = |address: &IpAddr| self.store.trusted_file(USER, *address).ok();
+            files.extend(named.addresses.iter().filter_map(file));
+        }
+        files
     }
 
     pub fn has_name(&self, name: &str) -> bool {
@@ -102,7 +134,6 @@ impl<'a> Trust<'a> {
     }
 
     fn take(&mut self, name: &str) -> Option<NamedKey> {
-        Location::forget(self.paths, name);
         let position = self.named.iter().position(|named| same_host(&named.name, name))?;
         Some(self.named.swap_remove(position))
     }
@@ -121,6 +152,7 @@ impl<'a> Trust<'a> {
     /// Leaves the key of a host to its addresses.
     pub fn unname(&mut self, name: &str) -> Result<(), WizardError> {
         self.take(name);
+        Location::forget(self.paths, name);
         self.store.named_file(name).map_or(Ok(()), |file| local::remove(&file))
     }
 
@@ -129,7 +161,7 @@ impl<'a> Trust<'a> {
         let (mut all_names, mut all_addresses) = (names.to_vec(), addresses.to_vec());
         for named in &self.named {
             if names.iter().any(|name| same_host(name, &named.name)) {
-                all_addresses.extend(&named.addresses);
+                all_addresses.extend(self.addresses_of(&named.name));
             } else if named.addresses.iter().any(|address| addresses.contains(address)) {
                 all_names.push(named.name.clone());
             }
@@ -161,6 +193,16 @@ fn with_setting(old: &[u8], on: bool) -> Vec<u8> {
     format.write(&new).unwrap_or(new)
 }
 
+/// Changes the setting alone.
+pub(super) fn set_roaming(paths: &Paths, on: bool) -> Result<(), WizardError> {
+    if on == is_roaming(paths) {
+        return Ok(());
+    }
+    let file = paths.master().join("inputs/cfrun.hosts");
+    let old = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
+    write_policy_file(paths, "cfrun.hosts", &with_setting(&old, on))
+}
+
 impl Wizard<'_> {
     /// `--enable roaming` and `--disable roaming`. No client is contacted. Can be repeated.
     pub(super) fn switch_roaming(&mut self, on: bool) -> Result<(), WizardError> {
@@ -168,11 +210,7 @@ impl Wizard<'_> {
         if site.policy_host.is_none() {
             return if on { Ok(()) } else { Err(WizardError::NotMaster) };
         }
-        let file = self.paths.master().join("inputs/cfrun.hosts");
-        let old = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
-        if on != is_roaming(self.paths) {
-            write_policy_file(self.paths, "cfrun.hosts", &with_setting(&old, on))?;
-        }
+        set_roaming(self.paths, on)?;
         let (mut trust, mut problems) = (Trust::read(self.paths), Vec::new());
         if on {
             problems = self.name_keys(&mut trust, &site.clients)?;

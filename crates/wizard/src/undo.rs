@@ -18,7 +18,8 @@ use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::question;
 use super::staging;
-use super::transaction::KEY_PREFIX;
+use super::transaction::{KEY_PREFIX, addresses};
+use super::trust::{self, Trust};
 
 /// The name of the newest backup on the command line.
 const NEWEST: &str = "newest";
@@ -81,11 +82,16 @@ impl Wizard<'_> {
         }
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let journal = Journal::new(None, left.clone(), site.running.is_some());
-        let keys: Vec<_> = saved
+        let mut keys: Vec<_> = saved
             .iter()
             .filter_map(|saved| saved.name.strip_prefix(KEY_PREFIX)?.parse().ok())
             .collect();
         let mut fleet = self.named(&left);
+        self.follow_moves(&left);
+        for member in &mut fleet.members {
+            member.host.addresses = self.names.addresses(&member.host.name);
+        }
+        keys.extend(addresses(&fleet));
         let done = self.transact(&journal, &keys, true, |wizard| {
             wizard.put_back(&saved, &site, &mut fleet)
         });
@@ -138,15 +144,27 @@ impl Wizard<'_> {
             );
             fleet.each(|member| client::disable(&member.host.name, &member.rc), |_, ()| {});
         }
+        let (mut trust, was_roaming) = (Trust::read(self.paths), trust::is_roaming(self.paths));
+        let own = self.names.interfaces();
+        for member in &fleet.members {
+            // The master may be listed too.
+            if !member.host.addresses.iter().any(|address| own.contains(address)) {
+                trust.remove(&member.host)?;
+            }
+        }
+        let needed = trust.needed_files(&site.clients);
         for saved in saved {
             // Keys may have been renewed since the backup: current ones stay, and only unknown ones are removed.
             let key = saved.name.starts_with(KEY_PREFIX);
-            if key && saved.content.is_some() && saved.path.exists() {
+            if key && saved.content.is_some() && saved.path.exists() || needed.contains(&saved.path) {
                 continue;
             }
             saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
         }
         staging::follow_restore(self.paths)?;
+        if site.policy_host.is_some() && self.paths.master().join("inputs/cfrun.hosts").exists() {
+            trust::set_roaming(self.paths, was_roaming)?;
+        }
         if CurrentConfig::read(self.paths)?.policy_host.is_none() {
             self.remove_prepared()?;
             let (host, paths) = (self.host, self.paths);

@@ -98,6 +98,8 @@ impl Targets {
             };
             let is_full_name = name.contains('.') && !is_address(&name);
             let known = identities.entry(name.clone()).or_default();
+            // The names of an address that a host may have left say nothing about it.
+            let keeps_aliases = named.is_some() && is_address(&name) && known.aliases.is_some() && known.keys == keys;
             if let Some(named) = named.filter(|_| addresses.is_empty()) {
                 known.keys.clone_from(&keys);
                 addresses.extend(named.addresses.into_iter().filter(|_| known.addresses.is_empty()));
@@ -108,7 +110,7 @@ impl Targets {
             }
             let has_moved = addresses.iter().any(|address| !known.addresses.contains(address));
             // A full name is usually all that a host has, which saves a large site a reverse lookup per host and push.
-            if !is_full_name || has_moved || known.aliases.is_none() {
+            if !keeps_aliases && (!is_full_name || has_moved || known.aliases.is_none()) {
                 stale.insert(name);
             }
             (known.addresses, known.keys) = (addresses, keys);

@@ -24,10 +24,14 @@ pub struct Location {
 }
 
 fn path(paths: &Paths, host: &str) -> Option<PathBuf> {
-    Some(paths.state().join("addresses").join(file_name(host)?))
+    Some(Location::directory(paths).join(file_name(host)?))
 }
 
 impl Location {
+    pub fn directory(paths: &Paths) -> PathBuf {
+        paths.state().join("addresses")
+    }
+
     pub fn read(paths: &Paths, host: &str) -> Option<Location> {
         let text = fs::read_to_string(path(paths, host)?).ok()?;
         let mut words = text.split_whitespace();

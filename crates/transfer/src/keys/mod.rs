@@ -17,7 +17,7 @@ mod store;
 pub use location::Location;
 pub use named::NamedKey;
 pub use pair::PublicKey;
-pub use store::KeyStore;
+pub use store::{KeyStore, TrustedKey};
 
 pub use pair::PrivateKey;
 

@@ -4,6 +4,7 @@
 //! system: there `/var/opt/dsau/cfengine_master` is a link to them.
 
 mod completion;
+mod locations;
 mod members;
 mod service;
 mod trusted_keys;
