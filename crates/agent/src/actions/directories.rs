@@ -12,7 +12,7 @@ use crate::run::{NewObject, Planned};
 use crate::services::Intent;
 use crate::{Action, BadAttr, Job, Level, Outcome, Run, Work, owner};
 use dsau_policy::Section;
-use dsau_transfer::fsx::Dir;
+use dsau_transfer::fsx::{Dir, make_dir};
 
 pub static ACTION: Action = Action {
     name: "directories",
@@ -124,7 +124,7 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     if !run.effects.dry {
         run.effects.sweep(&place.dir);
         run.effects.with_undo((&place.dir, place.name(), &tidy), || {
-            place.dir.mkdir(place.name(), wanted)
+            make_dir(&place.dir, place.name(), wanted)
         })?;
     } else if run.effects.files.look_at(&place)?.is_some() {
         return Err(io::ErrorKind::AlreadyExists.into());

@@ -16,7 +16,7 @@ use crate::services::Intent;
 use crate::suspicious::Suspicion;
 use crate::{Action, BadAttr, BytesPath, Job, Level, Outcome, Run, Work, checksums, filters, objects};
 use dsau_policy::Section;
-use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, any_matches};
+use dsau_transfer::fsx::{Dir, Meta, Place, StagedFile, Wanted, any_matches, make_dir};
 
 pub static ACTION: Action = Action {
     name: "files",
@@ -320,7 +320,7 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
     run.effects.sweep(&place.dir);
     run.effects.with_undo((&place.dir, place.name(), path), || {
         if as_dir {
-            place.dir.mkdir(place.name(), mode)?;
+            make_dir(&place.dir, place.name(), mode)?;
             if uid.is_some() || gid.is_some() {
                 place.dir.object(place.name())?.chown(uid, gid)?;
             }

@@ -24,6 +24,7 @@ mod replace;
 pub mod retransmission;
 pub mod round_trip;
 pub mod samples;
+pub mod selinux;
 pub mod session;
 pub mod terminal;
 pub mod threads;

@@ -162,7 +162,7 @@ fn copy(from: &Dir, name: &BStr, to: &Dir, second: &BStr) -> io::Result<()> {
     let meta = from.meta(name)?;
     if meta.is_link() {
         let temp = temp_files::temp_name();
-        to.symlink(from.read_link(name)?.as_ref(), temp.as_ref())?;
+        super::create::stage_symlink(to, temp.as_ref(), second, from.read_link(name)?.as_ref())?;
         return to.rename(temp.as_ref(), to, second);
     }
     let mut fresh = StagedFile::new(to)?;

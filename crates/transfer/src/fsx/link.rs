@@ -4,12 +4,12 @@ use std::io;
 
 use bstr::{BStr, BString};
 
-use super::{Dir, Place, temp_files};
+use super::{Dir, Place, create, temp_files};
 
 /// Creates a symbolic link. An existing object of that name is replaced, unless it is a directory.
 pub fn place_symlink(dir: &Dir, name: &BStr, target: &BStr) -> io::Result<()> {
     let temp = temp_files::temp_name();
-    dir.symlink(target, temp.as_ref())?;
+    create::stage_symlink(dir, temp.as_ref(), name, target)?;
     rename_over(dir, temp.as_ref(), name)
 }
 

@@ -8,6 +8,7 @@
 //! | `digests` | a cache of file digests: [`Digests`] |
 //! | `local` | this machine as a source: [`Local`] |
 //! | `replace` | atomic replacement of a file: [`StagedFile`] |
+//! | `create` | directories, links and devices with their SELinux label |
 //! | `pipelined_write` | reading and writing a large file in parallel |
 //! | `temp_files` | temporary files, and parts of large files from interrupted transfers |
 //! | `backup` | `F.cfsaved` and the repository: [`Backup`] |
@@ -15,6 +16,7 @@
 //! | `remove` | removing trees |
 
 mod backup;
+mod create;
 mod digests;
 mod link;
 mod local;
@@ -28,6 +30,7 @@ mod temp_files;
 mod tree;
 
 pub use backup::{Backup, BackupsMade, Saved, canonical, save, save_unsynced};
+pub use create::{make_dir, make_node};
 pub use digests::{Digested, Digests, Stamp, UnsavedDigests};
 pub use dsau_base::sys::at::{Dir, Meta, Node, Object};
 pub use dsau_base::text::wildcard::{any_matches, matches};

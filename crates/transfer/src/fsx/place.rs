@@ -78,7 +78,7 @@ fn open_or_make(path: &Path, mode: u32, made: &mut Vec<PathBuf>) -> io::Result<D
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let (parent, name) = split(path)?;
             let dir = open_or_make(&parent, mode, made)?;
-            match dir.mkdir(name.as_ref(), mode) {
+            match super::make_dir(&dir, name.as_ref(), mode) {
                 Ok(()) => made.push(path.to_path_buf()),
                 // Another process made it.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}

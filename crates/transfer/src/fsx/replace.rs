@@ -13,6 +13,7 @@ use super::sparse::{write_sparse, write_sparse_at};
 use super::{Backup, ContentReader, RefetchWhole, backup, pipelined_write, temp_files};
 use dsau_base::digest::Blake3;
 use dsau_base::sys::at::{self, Dir, Meta};
+use dsau_base::sys::selinux::{self, Label};
 
 /// The metadata of the new file, and what its content must be.
 #[derive(Clone, Debug)]
@@ -29,7 +30,8 @@ pub struct Wanted {
     pub size: Option<u64>,
     /// blake3 the content must have.
     pub digest: Option<[u8; 32]>,
-    /// Copy ACL, security label and user attributes from the file that is replaced.
+    /// Copy ACL, security label and user attributes from the file that is replaced. Any other file gets the SELinux label that
+    /// is configured for its name.
     pub carry: bool,
     /// The name was free when it was last looked up, so there is nothing to copy attributes from. Only for
     /// [`StagedFile::stage`]: a commit with a backup must see the old file.
@@ -59,6 +61,8 @@ pub struct StagedFile<'a> {
     dir: &'a Dir,
     temp: BString,
     file: File,
+    /// The SELinux label that the kernel gave it.
+    inherited_label: Option<Label>,
     /// None where the source has verified the content.
     hasher: Option<Blake3>,
     written: u64,
@@ -86,6 +90,7 @@ impl<'a> StagedFile<'a> {
         StagedFile {
             dir,
             temp,
+            inherited_label: Label::of_file(&file),
             file,
             hasher: Some(Blake3::new()),
             written: 0,
@@ -253,8 +258,10 @@ impl<'a> StagedFile<'a> {
         if wanted.uid.is_some() || wanted.gid.is_some() {
             at::file_chown(&self.file, wanted.uid, wanted.gid)?;
         }
-        if wanted.carry && old.is_some_and(|old| old.is_file()) {
-            self.carry_over(name, wanted);
+        let has_old_label = wanted.carry && old.is_some_and(|old| old.is_file()) && self.carry_over(name, wanted);
+        // A label that the caller has set stays.
+        if !has_old_label && !name.is_empty() && Label::of_file(&self.file) == self.inherited_label {
+            selinux::label_file(&self.file, self.dir, name)?;
         }
         // After the owner, which clears set-id bits, and after an ACL, whose mask is the group part of the mode.
         at::file_chmod(&self.file, wanted.mode)?;
@@ -283,17 +290,18 @@ impl<'a> StagedFile<'a> {
 
     /// Copies extended attributes. What cannot be read or set is left out: the content matters more. Capabilities and
     /// integrity signatures belong to the old content. Nothing is copied from a file of another user: an access list could
-    /// let them read the new one.
-    fn carry_over(&self, name: &BStr, wanted: &Wanted) {
-        let Ok(old) = self.dir.read(name) else { return };
+    /// let them read the new one. Returns whether the SELinux label was copied.
+    fn carry_over(&self, name: &BStr, wanted: &Wanted) -> bool {
+        let Ok(old) = self.dir.read(name) else { return false };
         let Ok(owner) = at::file_meta(&old).map(|meta| meta.uid()) else {
-            return;
+            return false;
         };
         let ours = nix::unistd::geteuid().as_raw();
         if owner != 0 && owner != ours && wanted.uid != Some(owner) {
-            return;
+            return false;
         }
-        let Ok(list) = old.list_xattr() else { return };
+        let Ok(list) = old.list_xattr() else { return false };
+        let mut has_label = false;
         for attribute in list {
             let bytes = attribute.as_bytes();
             let content_bound = [&b"security.capability"[..], b"security.ima", b"security.evm"];
@@ -301,9 +309,10 @@ impl<'a> StagedFile<'a> {
                 continue;
             }
             if let Ok(Some(value)) = old.get_xattr(&attribute) {
-                let _ = self.file.set_xattr(&attribute, &value);
+                has_label |= self.file.set_xattr(&attribute, &value).is_ok() && attribute == selinux::ATTRIBUTE;
             }
         }
+        has_label
     }
 }
 
@@ -418,13 +427,13 @@ pub fn sync_staged<'f>(files: impl IntoIterator<Item = (&'f Dir, &'f BStr)>) -> 
     Ok(())
 }
 
-/// Writes a small file under a name that [`super::temp_name`] gave, to be renamed by the caller. Only where nothing is
-/// replaced ([`Wanted::fresh`]). The content is not digested.
-pub fn write_staged(dir: &Dir, temp: &BStr, content: &[u8], wanted: &Wanted) -> io::Result<()> {
+/// Writes a small file under a name that [`super::temp_name`] gave, to be renamed to `name` by the caller. Only where
+/// nothing is replaced ([`Wanted::fresh`]). The content is not digested.
+pub fn write_staged(dir: &Dir, temp: &BStr, name: &BStr, content: &[u8], wanted: &Wanted) -> io::Result<()> {
     let file = temp_files::create_named(dir, temp)?;
     let mut fresh = StagedFile::with_file(dir, (temp.to_owned(), file)).vouched();
     fresh.write_all(content)?;
-    fresh.stage(temp, wanted).map(|_| ())
+    fresh.stage(name, wanted).map(|_| ())
 }
 
 /// Replaces or makes a file with the given content.

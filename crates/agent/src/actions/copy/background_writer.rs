@@ -23,6 +23,8 @@ pub struct WriteJob {
     pub dir: Arc<Dir>,
     /// The temporary name.
     pub temp: BString,
+    /// The final name.
+    pub name: BString,
     pub content: Vec<u8>,
     pub wanted: Wanted,
 }
@@ -113,7 +115,8 @@ fn write(orders: &Receiver<Vec<WriteJob>>) -> Failed {
 }
 
 fn execute(order: WriteJob, failed: &mut Failed) {
-    if let Err(error) = write_staged(&order.dir, order.temp.as_bstr(), &order.content, &order.wanted) {
+    let (temp, name) = (order.temp.as_bstr(), order.name.as_bstr());
+    if let Err(error) = write_staged(&order.dir, temp, name, &order.content, &order.wanted) {
         failed.push((order.number, error));
     }
 }
@@ -133,6 +136,7 @@ mod tests {
                     number,
                     dir: Arc::clone(&dir),
                     temp: format!("{many}-{}", number.min(many - 2)).into(),
+                    name: "final".into(),
                     content: vec![b'x'; number % 200 * 100],
                     wanted: Wanted {
                         fresh: true,

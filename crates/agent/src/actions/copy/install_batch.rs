@@ -100,6 +100,7 @@ impl InstallBatch {
             number: self.files.len(),
             dir: Arc::clone(&place.dir),
             temp: temp.clone(),
+            name: place.name.clone(),
             content,
             wanted,
         })?;

@@ -8,7 +8,7 @@ use super::context::{CopyContext, Item};
 use crate::event::Digest;
 use crate::run::{NewObject, ShownDiff};
 use crate::{Level, Outcome, Run, diff};
-use dsau_transfer::fsx::{self, Meta, Place};
+use dsau_transfer::fsx::{self, Meta, Place, make_dir};
 
 /// Bytes of the largest file that a dry run keeps for the main phase, or for later rules.
 const CONTENT_LIMIT: u64 = 16 << 20;
@@ -124,7 +124,7 @@ pub(super) fn plan_file(
 pub(super) fn make_directory(run: &mut Run<'_>, copy: &CopyContext<'_>, place: &Place, mode: u32) -> io::Result<()> {
     let (dir, name, path) = (&place.dir, place.name(), &place.path);
     if !run.effects.dry {
-        return run.effects.with_undo((dir, name, path), || dir.mkdir(name, mode));
+        return run.effects.with_undo((dir, name, path), || make_dir(dir, name, mode));
     }
     let text = format!("Need this: {} wasn't at destination (copying)", path.display());
     run.effects

@@ -149,7 +149,7 @@ pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, node:
         .inform(format_args!("Copying from {}:{}", copy.host, source.display()));
     let mode = desired.mode_for(item.entry.mode, false);
     run.effects
-        .with_undo((dir, name, &place.path), || dir.mknod(name, node, mode))?;
+        .with_undo((dir, name, &place.path), || fsx::make_node(dir, name, node, mode))?;
     let meta = dir.meta(name)?;
     run.effects
         .check_object(dir, name, &place.path, &meta, &desired, Enforcement::Fix("Object"))?;

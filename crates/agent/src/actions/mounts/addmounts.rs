@@ -12,7 +12,7 @@ use super::time_limit;
 use crate::{Action, BadAttr, Job, Outcome, Query, Run, Work};
 use dsau_base::sys::mount_table::Mounts;
 use dsau_policy::{Rule, Section};
-use dsau_transfer::fsx::Place;
+use dsau_transfer::fsx::{Place, make_dir};
 
 pub static ADDMOUNTS: Action = Action {
     name: "addmounts",
@@ -124,7 +124,7 @@ fn make(path: &Path) -> io::Result<()> {
     let clean: std::path::PathBuf = path.components().collect();
     let made = time_limit::within(time_limit::LOOK, move || {
         let (place, _) = Place::with_parents(&clean, 0o755)?;
-        place.dir.mkdir(place.name().as_bstr(), 0o755)?;
+        make_dir(&place.dir, place.name().as_bstr(), 0o755)?;
         place.dir.sync()
     });
     made.unwrap_or_else(|| Err(time_limit::no_answer()))

@@ -8,9 +8,11 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::database::Account;
 use super::key::{Key, is_comment};
+use super::key_labels;
 use crate::Run;
+use dsau_base::sys::selinux::{self, Label};
 use dsau_base::sys::{Paths, at};
-use dsau_transfer::fsx::{self, Dir, Meta, Wanted};
+use dsau_transfer::fsx::{self, Dir, Meta, Object, Wanted};
 
 const MAX_SIZE: u64 = 4 << 20;
 
@@ -29,6 +31,13 @@ pub(super) struct Existing {
     dir: Dir,
     meta: Meta,
     pub content: Vec<u8>,
+}
+
+impl Existing {
+    fn has_only_keys(&self) -> bool {
+        let mut lines = self.content.lines();
+        lines.all(|line| is_comment(line) || Key::parse(line).is_ok())
+    }
 }
 
 pub(super) fn read(file: std::fs::File) -> io::Result<Vec<u8>> {
@@ -89,7 +98,7 @@ impl<'a> KeyFile<'a> {
     }
 
     fn create_directory(&self, parent: &Dir, name: &BStr) -> io::Result<Dir> {
-        parent.mkdir(name, 0o700)?;
+        fsx::make_dir(parent, name, 0o700)?;
         let dir = parent.dir(name)?;
         // The user could have put another directory in its place.
         if dir.names()?.is_empty() {
@@ -131,14 +140,9 @@ impl<'a> KeyFile<'a> {
     /// sshd reads the file as the user, and ignores one that others can write.
     fn usable_mode(&self, old: &Existing) -> u32 {
         let mode = old.meta.mode() & 0o644;
-        let is_public = || {
-            old.content
-                .lines()
-                .all(|line| is_comment(line) || Key::parse(line).is_ok())
-        };
         if old.meta.uid() == self.account.uid {
             mode | 0o400
-        } else if old.meta.gid() == self.account.gid && mode & 0o040 != 0 || !is_public() {
+        } else if old.meta.gid() == self.account.gid && mode & 0o040 != 0 || !old.has_only_keys() {
             // The user may have renamed another file of root.
             mode
         } else {
@@ -167,6 +171,26 @@ impl<'a> KeyFile<'a> {
             return Err(io::Error::other("the directory was replaced"));
         }
         dir.chmod_self(mode)
+    }
+
+    /// The SELinux labels that sshd needs on the file and on its directory in the home.
+    pub fn needed_labels(&self) -> io::Result<Vec<(Object, Label)>> {
+        let Some(old) = selinux::is_enabled().then(|| self.existing()).transpose()?.flatten() else {
+            return Ok(Vec::new());
+        };
+        let file = old.dir.object(self.name.as_bstr())?;
+        // The user may have renamed another file of root.
+        let is_key_file = old.meta.uid() == self.account.uid || old.has_only_keys();
+        if !is_key_file || !file.meta()?.is_same_file(&old.meta) {
+            return Ok(Vec::new());
+        }
+        let has_own_dir = self.is_in_home && !self.directories.is_empty();
+        let dir = has_own_dir.then(|| old.dir.as_object()).transpose()?;
+        let mut labels = Vec::new();
+        for object in dir.into_iter().chain([file]) {
+            labels.extend(key_labels::needed(&object)?.map(|label| (object, label)));
+        }
+        Ok(labels)
     }
 
     /// An existing file keeps its owner, so that one that belongs to root stays out of the user's reach.

@@ -165,7 +165,21 @@ impl User<'_, '_> {
         if has_bad_mode || directory_mode.is_some() {
             self.report(CHANGE, "permissions of the authorized keys");
         }
+        if grants {
+            self.converge_labels(file).map_err(&failed)?;
+        }
         Ok((merged.added, merged.removed))
+    }
+
+    fn converge_labels(&mut self, file: &KeyFile<'_>) -> std::io::Result<()> {
+        let labels = file.needed_labels()?;
+        if self.changes() {
+            labels.iter().try_for_each(|(object, label)| label.set_on(object))?;
+        }
+        if !labels.is_empty() {
+            self.report(CHANGE, "SELinux label of the authorized keys");
+        }
+        Ok(())
     }
 
     /// For `purgekeys=`: fails if a source that the rule cannot change may have other keys.

@@ -19,6 +19,7 @@ mod directory;
 mod error;
 mod key;
 mod key_file;
+mod key_labels;
 mod key_sources;
 mod login;
 mod rule;
@@ -364,6 +365,7 @@ impl User<'_, '_> {
                     files
                         .first()
                         .map(|file| login::check_path(file, database, account, settings)),
+                    files.first().map(|file| key_labels::check_path(file)),
                 ]);
             }
         }

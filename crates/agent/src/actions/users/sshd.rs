@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use super::sshd_config::{self, Config, Identity, Line};
 use super::sshd_reload::{self, Loaded};
 use crate::Run;
 use dsau_base::sys::process::{self, Argv, Command};
+use dsau_transfer::fsx::{Place, make_dir};
 
 const PROGRAMS: [&str; 3] = ["/usr/sbin/sshd", "/usr/bin/sshd", "/usr/local/sbin/sshd"];
 pub(super) const CONFIG: &str = "/etc/ssh/sshd_config";
@@ -149,7 +149,7 @@ impl Sshd {
             if self.is_dry {
                 return Ok(None);
             }
-            if fs::DirBuilder::new().mode(0o755).create(PRIVSEP_DIR).is_ok() {
+            if Place::of(Path::new(PRIVSEP_DIR)).is_ok_and(|place| make_dir(&place.dir, place.name(), 0o755).is_ok()) {
                 answer = answer_of(&command);
             }
         }

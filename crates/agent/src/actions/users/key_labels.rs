@@ -1,0 +1,41 @@
+//! SELinux labels of authorized keys. The policy knows homes only in the usual places, so sshd cannot read a key file with the
+//! configured label in a home such as /u01/app.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use dsau_base::sys::at::Object;
+use dsau_base::sys::selinux::{self, Label};
+
+const SSHD: &str = "sshd_t";
+const KEYS: &str = "ssh_home_t";
+
+/// A label that lets sshd use a key file or its directory, if the present one does not. The configured label comes first.
+pub(super) fn needed(object: &Object) -> io::Result<Option<Label>> {
+    let is_dir = object.meta()?.is_dir();
+    let permits = |label: &Label| selinux::may_read(SSHD, label, is_dir);
+    let Some(now) = Label::of_object(object).filter(|now| permits(now) == Some(false)) else {
+        return Ok(None);
+    };
+    let mut labels = Label::configured_for(object)?.into_iter().chain([now.with_type(KEYS)]);
+    Ok(labels.find(|label| permits(label) == Some(true)))
+}
+
+/// The first label on the way to a key file that stops sshd, with a hint.
+pub(super) fn check_path(file: &Path) -> Result<(), String> {
+    let Some(Ok(file)) = selinux::is_enabled().then(|| fs::canonicalize(file)) else {
+        return Ok(());
+    };
+    for path in file.ancestors() {
+        let is_denied = |label: &Label| selinux::may_read(SSHD, label, path != file) == Some(false);
+        if let Some(label) = Label::of_path(path).filter(is_denied) {
+            return Err(format!(
+                "SELinux keeps sshd from reading {} ({}); label it with semanage-fcontext(8) and restorecon(8)",
+                path.display(),
+                label.type_name()
+            ));
+        }
+    }
+    Ok(())
+}
