@@ -132,7 +132,13 @@ impl User<'_, '_> {
         if self.run.query.flag(self.job, "system", false) {
             edit.options.push("--system".into());
         }
-        edit.options.extend(["--create-home".into(), "--password".into()]);
+        let makes_home = wanted.home.is_some() && super::home::is_unexpected(&home).map_err(UserError::file(&home))?;
+        let option = if makes_home {
+            "--no-create-home"
+        } else {
+            "--create-home"
+        };
+        edit.options.extend([option.into(), "--password".into()]);
         if state == Some(State::Locked) {
             let options = ["!*", "--expiredate", LOCKED_EXPIRY];
             edit.options.extend(options.map(BString::from));
@@ -149,7 +155,11 @@ impl User<'_, '_> {
             return Ok(None);
         }
         crate::owner::forget();
-        self.verified(wanted).map(Some)
+        let account = self.verified(wanted)?;
+        if makes_home {
+            super::home::create(self.run.query.paths, &account).map_err(UserError::file(&home))?;
+        }
+        Ok(Some(account))
     }
 
     pub(super) fn modify(

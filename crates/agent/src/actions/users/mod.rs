@@ -17,6 +17,7 @@ mod conflict;
 mod database;
 mod directory;
 mod error;
+mod home;
 mod key;
 mod key_file;
 mod key_labels;

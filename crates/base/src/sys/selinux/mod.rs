@@ -56,10 +56,18 @@ impl Label {
         Label::of_path(&object.proc_name())
     }
 
-    /// The label that the policy configures for the path of an object.
+    /// The label that the policy configures for a path, which need not exist. `None` also where SELinux is off.
+    pub fn configured_at(path: &Path, kind: Kind) -> io::Result<Option<Label>> {
+        if !is_enabled() {
+            return Ok(None);
+        }
+        file_contexts::lookup(path, kind.format())
+    }
+
+    /// As [`Label::configured_at`], for a file or directory that exists.
     pub fn configured_for(object: &Object) -> io::Result<Option<Label>> {
         let kind = if object.meta()?.is_dir() { Kind::Dir } else { Kind::File };
-        file_contexts::lookup(&fs::read_link(object.proc_name())?, kind.format())
+        Label::configured_at(&fs::read_link(object.proc_name())?, kind)
     }
 
     pub fn type_name(&self) -> &BStr {
@@ -132,7 +140,7 @@ fn configured(dir: &Dir, name: &BStr, kind: Kind) -> io::Result<Option<Label>> {
     if !is_enabled() {
         return Ok(None);
     }
-    file_contexts::lookup(&real_path(dir, name)?, kind.format())
+    Label::configured_at(&real_path(dir, name)?, kind)
 }
 
 /// Gives a file with a temporary name the label that is configured for `name` in `dir`.

@@ -1,0 +1,104 @@
+//! Makes a home directory in the place of useradd(8), which SELinux allows to do so only where the policy expects homes.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use bstr::{BStr, ByteSlice};
+
+use super::database::Account;
+use dsau_base::sys::Paths;
+use dsau_base::sys::selinux::{Kind, Label};
+use dsau_transfer::fsx::{self, Dir, Place, StagedFile, Wanted};
+
+/// Whether `home` is missing, and unknown to the SELinux policy as a home.
+pub(super) fn is_unexpected(home: &Path) -> io::Result<bool> {
+    let label = Label::configured_at(home, Kind::Dir)?;
+    Ok(label.is_some_and(|label| label.type_name() != "user_home_dir_t") && fs::symlink_metadata(home).is_err())
+}
+
+/// The last value of a setting, in the form of login.defs(5) or of /etc/default/useradd.
+fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
+    let text = fs::read(paths.at(file)).ok()?;
+    text.to_str_lossy().lines().rev().find_map(|line| {
+        let (key, value) = line.trim().split_once([' ', '\t', '='])?;
+        (key == name).then(|| value.trim().trim_matches('"').to_string())
+    })
+}
+
+/// With the mode and the skeleton that useradd would use.
+pub(super) fn create(paths: &Paths, account: &Account) -> io::Result<()> {
+    let octal = |name| u32::from_str_radix(&setting(paths, "/etc/login.defs", name)?, 8).ok();
+    let mode = octal("HOME_MODE").unwrap_or_else(|| 0o777 & !octal("UMASK").unwrap_or(0o022));
+    let skeleton = setting(paths, "/etc/default/useradd", "SKEL").unwrap_or_else(|| "/etc/skel".into());
+    let skeleton = match Dir::open(&paths.at(&skeleton)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        skeleton => Some(skeleton?),
+    };
+    let (place, _) = Place::with_parents(&account.home_below(paths), 0o755)?;
+    copy_tree(
+        skeleton.as_ref(),
+        &place.dir,
+        place.name(),
+        mode,
+        (account.uid, account.gid),
+    )
+}
+
+/// The new directory is closed to the user until it is complete.
+fn copy_tree(from: Option<&Dir>, parent: &Dir, name: &BStr, mode: u32, owner: (u32, u32)) -> io::Result<()> {
+    fsx::make_dir(parent, name, 0o700)?;
+    let to = parent.dir(name)?;
+    if to.self_meta()?.uid() != nix::unistd::geteuid().as_raw() || !to.names()?.is_empty() {
+        return Err(io::Error::other("the directory was replaced"));
+    }
+    let (uid, gid) = (Some(owner.0), Some(owner.1));
+    if let Some(from) = from {
+        for name in from.names()? {
+            let name = name.as_bstr();
+            let meta = from.meta(name)?;
+            let mode = meta.mode() & 0o777;
+            if meta.is_dir() {
+                copy_tree(Some(&from.dir(name)?), &to, name, mode, owner)?;
+            } else if meta.is_link() {
+                fsx::place_symlink(&to, name, from.read_link(name)?.as_bstr())?;
+                to.object(name)?.chown(uid, gid)?;
+            } else if meta.is_file() {
+                let mut file = StagedFile::new(&to)?;
+                file.fill(&mut from.read(name)?)?;
+                let wanted = Wanted {
+                    mode,
+                    uid,
+                    gid,
+                    ..Wanted::default()
+                };
+                file.commit(name, &wanted, None)?;
+            }
+        }
+    }
+    to.as_object()?.chown(uid, gid)?;
+    to.chmod_self(mode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::{MetadataExt, symlink};
+
+    #[test]
+    fn skeleton_is_copied_without_following_links() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |path: &str| top.path().join(path);
+        fs::create_dir_all(at("skel/.config")).unwrap();
+        fs::write(at("skel/.config/rc"), "text").unwrap();
+        symlink("/etc/passwd", at("skel/link")).unwrap();
+        let (skeleton, parent) = (Dir::open(&at("skel")).unwrap(), Dir::open(top.path()).unwrap());
+        let meta = parent.self_meta().unwrap();
+        let copy = || copy_tree(Some(&skeleton), &parent, "app".into(), 0o750, (meta.uid(), meta.gid()));
+        copy().unwrap();
+        assert_eq!(fs::metadata(at("app")).unwrap().mode() & 0o777, 0o750);
+        assert_eq!(fs::read(at("app/.config/rc")).unwrap(), b"text");
+        assert_eq!(fs::read_link(at("app/link")).unwrap(), Path::new("/etc/passwd"));
+        assert_eq!(copy().unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+    }
+}
