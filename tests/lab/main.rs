@@ -29,6 +29,7 @@ mod policy;
 mod private_files;
 mod rollout;
 mod rollout_days;
+mod run_service;
 mod selftest;
 mod services;
 mod sixteen;
