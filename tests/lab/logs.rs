@@ -14,11 +14,11 @@ fn logs_are_collected_from_setup_to_removal() {
             "systemctl -q mask corosync pacemaker; systemctl kill -s KILL corosync pacemaker",
         );
     }
-    let key = lab.ok(
+    let root_key = lab.ok(
         "log",
         "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub",
     );
-    lab.write("web", "/root/.ssh/authorized_keys", key);
+    lab.write("web", "/root/.ssh/authorized_keys", &root_key);
     let host_key = lab.read("web", "/etc/ssh/ssh_host_ed25519_key.pub");
     lab.write("log", "/root/.ssh/known_hosts", format!("web {host_key}"));
     lab.ok("web", "echo Storage=volatile >>/etc/systemd/journald.conf; systemctl restart systemd-journald; rm -r /var/log/journal");
@@ -41,18 +41,54 @@ fn logs_are_collected_from_setup_to_removal() {
     key_only_reads_the_journal(&lab);
     lines_survive_a_power_cut(&lab);
     rsyslog_receives_and_forwards(&lab);
+    host_refuses_ed25519(&lab);
 
     lab.ok("log", "clog_wizard --remove web && clog -w web -g before");
     lab.ok(
         "web",
         "[ ! -e ~clog/.ssh/authorized_keys ] && ! systemctl -q is-active clog_tail",
     );
+    lab.ok("web", "cp /root/sshd_config /etc/ssh; systemctl restart ssh");
     client_authorizes_the_server(&lab);
     lab.ok(
         "log",
         "clog_wizard --remove web; clog_wizard --disable && ! systemctl -q is-active clogd",
     );
     lab.ok("log", "! systemctl -q is-enabled clogd && clog -w web -g before");
+    server_refuses_ed25519(&lab, &root_key);
+}
+
+/// As in FIPS mode. The key file that sshd no longer offers stays, and so does the server's first key.
+fn host_refuses_ed25519(lab: &Lab) {
+    let first_key = lab.read("log", "/clog/.clog/key.pub");
+    let host_key = lab.ok(
+        "web",
+        "cd /etc/ssh; cp sshd_config /root; rm -f ssh_host_ecdsa_key*; ssh-keygen -q -t ecdsa -N '' -f ssh_host_ecdsa_key
+         printf 'HostKeyAlgorithms -ssh-ed25519*\\nMatch User clog\\nPubkeyAcceptedAlgorithms -ssh-ed25519*\\n' >>sshd_config
+         systemctl restart ssh; cat ssh_host_ecdsa_key.pub",
+    );
+    lab.ok(
+        "log",
+        &format!("echo 'web {}' >>/root/.ssh/known_hosts", host_key.trim()),
+    );
+    lab.ok("log", "clog_wizard --add web && systemctl restart clogd");
+    lab.ok("web", "logger -t fips host");
+    lab.wait("log", "clog -t fips -g host");
+    assert_eq!(lab.read("log", "/clog/.clog/key.pub"), first_key);
+}
+
+fn server_refuses_ed25519(lab: &Lab, root_key: &str) {
+    lab.write("web", "/root/.ssh/authorized_keys", root_key);
+    let keygen = "#!/bin/sh\ncase $* in *ed25519*) exit 255 ;; esac\nexec /usr/bin/ssh-keygen \"$@\"\n";
+    lab.write("log", "/usr/local/bin/ssh-keygen", keygen);
+    lab.ok(
+        "log",
+        "chmod +x /usr/local/bin/ssh-keygen; rm -r /clog; clog_wizard -w web",
+    );
+    lab.ok(
+        "log",
+        "grep ^ecdsa /clog/.clog/key.pub && grep '^web ecdsa' /clog/.clog/hosts",
+    );
 }
 
 fn key_only_reads_the_journal(lab: &Lab) {

@@ -238,7 +238,10 @@ impl<'a> Connection<'a> {
         command.current_dir(store.config(""));
         let has_config = store.config("ssh_config").exists();
         command.args(["-F", if has_config { "ssh_config" } else { "/dev/null" }]);
-        command.args(["-T", "-a", "-x", "-i", "key", "-l", LOGIN, "-p", &host.port.to_string()]);
+        command.args(["-T", "-a", "-x", "-l", LOGIN, "-p", &host.port.to_string()]);
+        for name in store.key_names() {
+            command.args(["-i", &name]);
+        }
         for option in [
             &format!("HostKeyAlias={}", host.name),
             "UserKnownHostsFile=hosts",

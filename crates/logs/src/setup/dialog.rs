@@ -125,7 +125,7 @@ impl Wizard<'_> {
             }
         };
         let _lock = self.begin()?;
-        let output = self.on_this_host(&["allow", &key.to_string()])?;
+        let output = self.authorize_here(&server, &key)?;
         let host = own.to_string();
         let host_key = host::key_in(&output).map_err(|source| SetupError::Host { host, source })?;
         self.say(&format!(

@@ -54,6 +54,9 @@ pub enum HostError {
     /// The last message of `clog_host`.
     #[error("{0}")]
     Script(String),
+    /// The message of `clog_host` about a key whose type sshd refuses.
+    #[error("{0}")]
+    KeyType(String),
     #[error("invalid ssh key in the response")]
     InvalidKey,
 }

@@ -16,6 +16,8 @@ const PROGRAM: &str = "/opt/dsau/libexec/clog_host";
 const REMOTE_COMMAND: &str = "exec /opt/dsau/libexec/clog_host \"$@\"";
 /// The shell's status for a missing program.
 const NOT_FOUND: i32 = 127;
+/// The status of `clog_host allow` for a key whose type sshd refuses.
+const KEY_TYPE_REFUSED: i32 = 3;
 
 /// The name of this system, without its domain.
 pub(super) fn own_name() -> String {
@@ -77,6 +79,7 @@ fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String, HostError
     match output.status {
         0 => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         NOT_FOUND => Err(HostError::NotInstalled),
+        KEY_TYPE_REFUSED => Err(HostError::KeyType(dsau_base::log::clean(&output.last_line()))),
         _ => Err(HostError::Script(dsau_base::log::clean(&output.last_line()))),
     }
 }

@@ -6,6 +6,7 @@
 mod dialog;
 mod error;
 mod host;
+mod keys;
 mod package;
 mod text_logs;
 mod transaction;
@@ -13,7 +14,6 @@ mod transaction;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dsau_base::diag::Exit;
@@ -144,12 +144,11 @@ impl Wizard<'_> {
                 expected: "expected NAME or NAME:PORT",
             });
         }
-        let (mut list, key) = (store.hosts()?, public_key(store)?);
-        let args: Vec<&str> = ["allow", &key].into_iter().chain(member_dir).collect();
+        let mut list = store.hosts()?;
         let keys: Vec<Result<PublicKey, HostError>> = match &addition.host_key {
             Some(key) => hosts.iter().map(|_| Ok(key.clone())).collect(),
             None => {
-                let outputs = self.on_hosts(hosts, &args);
+                let outputs = self.authorize(store, hosts, member_dir)?;
                 for (host, output) in hosts.iter().zip(&outputs) {
                     for warning in output.iter().flat_map(|output| host::warnings_in(output)) {
                         self.say(&format!("Warning: {}: {warning}", host.name))?;
@@ -197,7 +196,7 @@ impl Wizard<'_> {
         // The directories come first: clogd starts on a host as soon as it is listed.
         let saved = store.prepare_for(&list).and_then(|_| store.save_hosts(&list));
         if saved.is_err() && addition.host_key.is_none() {
-            self.on_hosts(&new_hosts, &["revoke", &key]);
+            let _ = self.revoke_keys(store, &new_hosts);
         }
         saved?;
         Ok(added)
@@ -258,7 +257,7 @@ impl Wizard<'_> {
             port: Some(entry.port).filter(|port| *port != 22),
         };
         let hosts: Vec<Host> = entries.iter().map(host).collect();
-        let outputs = self.on_hosts(&hosts, &["revoke", &public_key(store)?]);
+        let outputs = self.revoke_keys(store, &hosts)?;
         for (host, output) in hosts.iter().zip(outputs) {
             if let Err(error) = output {
                 let message = format!(
@@ -361,30 +360,10 @@ fn create_store(store: &Store) -> Result<(), SetupError> {
             .and_then(|()| fs::set_permissions(dir, fs::Permissions::from_mode(0o755)))
             .map_err(Error::io("create", dir))?;
     }
-    if !store.config("key.pub").exists() || !store.config("key").exists() {
-        let _ = fs::remove_file(store.config("key"));
-        let mut keygen = Command::new("ssh-keygen");
-        host::run(
-            keygen
-                .args(["-q", "-t", "ed25519", "-N", "", "-C", "clog", "-f"])
-                .arg(store.config("key")),
-        )?;
-        for path in [store.config("key"), store.config("key.pub")] {
-            fs::File::open(&path)
-                .and_then(|file| file.sync_all())
-                .map_err(Error::io("sync", &path))?;
-        }
-    }
+    keys::create_first(store)?;
     if !store.config("hosts").exists() {
         store.save_hosts(&[])?;
     }
     store.prepare()?;
     Ok(())
-}
-
-fn public_key(store: &Store) -> Result<String, SetupError> {
-    let path = store.config("key.pub");
-    let text = fs::read_to_string(&path).map_err(Error::io("read", &path))?;
-    let key = PublicKey::parse(&text).ok_or_else(|| Error::io("read", &path)(std::io::ErrorKind::InvalidData))?;
-    Ok(key.to_string())
 }

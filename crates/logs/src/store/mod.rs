@@ -2,7 +2,7 @@
 //!
 //! | path | owner | content |
 //! |---|---|---|
-//! | `.clog/hosts`, `.clog/key` | root | the host list, and the collector's ssh key |
+//! | `.clog/hosts`, `.clog/key*` | root | the host list, and the collector's ssh keys |
 //! | `HOST/DAY.log`, `HOST/DAY.log.gz` | clogd | the entries of one UTC day, see [`crate::record`] |
 //! | `HOST/state` | clogd | how far the journal and the day files are committed |
 //! | `HOST/DEVICE/DAY.log` | clogd | syslog messages that a relay received from a device |
@@ -33,6 +33,8 @@ pub use writer::Writer;
 pub const USER: &str = "clogd";
 /// The group that may read the logs, where it exists.
 const READERS: &str = "adm";
+/// The types of ssh keys, best first. FIPS mode forbids the first.
+pub const KEY_TYPES: [&str; 3] = ["ed25519", "ecdsa", "rsa"];
 
 #[derive(Clone, Debug)]
 pub struct Store {
@@ -92,6 +94,13 @@ impl Store {
         self.dir.join(".clog").join(name)
     }
 
+    /// The collector's private keys in `.clog`: `key`, and `key-TYPE` for hosts that refuse its type.
+    pub fn key_names(&self) -> Vec<String> {
+        let others = KEY_TYPES.iter().map(|kind| format!("key-{kind}"));
+        let others = others.filter(|name| self.config(&format!("{name}.pub")).exists() && self.config(name).exists());
+        std::iter::once("key".to_string()).chain(others).collect()
+    }
+
     pub fn host_dir(&self, host: &str) -> PathBuf {
         self.dir.join(host)
     }
@@ -145,7 +154,9 @@ impl Store {
         let created = File::options().append(true).create(true).open(&lock);
         created.map_err(Error::io("create", &lock))?;
         set(&lock, uid, gid, 0o640)?;
-        set(&self.config("key"), 0, user.gid.as_raw(), 0o640)?;
+        for name in self.key_names() {
+            set(&self.config(&name), 0, user.gid.as_raw(), 0o640)?;
+        }
         for host in hosts {
             let dir = self.host_dir(&host.name);
             if !dir.exists() {
