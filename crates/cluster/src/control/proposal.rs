@@ -192,11 +192,8 @@ impl Proposal {
             Some((applied, key)) => (Some(read_applied(applied)?), key),
             None => (None, None),
         };
-        let mut after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
+        let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
         let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
-        if !absent.is_empty() {
-            after.0.generation = after.0.generation.max(generation_by_time());
-        }
         let prefix = |name: &str, ip: std::net::IpAddr| {
             let at = nodes.members.iter().position(|member| member.name == name)?;
             let mut addresses = infos[at].interfaces.iter().flat_map(|interface| &interface.addresses);
@@ -332,13 +329,6 @@ impl Proposal {
         let log = config.map(PackageConfig::log_file).unwrap_or_default();
         Err(ProposalError::Online { package, log, error })
     }
-}
-
-/// For a change that not all members see. One of them may hold changes that the others have missed, and then the later change
-/// must have the higher generation. Seconds since 2026, because Pacemaker's epoch has 31 bits.
-fn generation_by_time() -> u64 {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    now.as_secs().saturating_sub(1_767_225_600).min(1 << 30)
 }
 
 fn read_applied(applied: Applied) -> Result<(Applied, Configuration), ProposalError> {
