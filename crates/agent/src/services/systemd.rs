@@ -379,7 +379,9 @@ impl Manager for Systemd {
             // The socket would start the service again.
             (Step::Disable, _) => self.systemctl("disable", family.socket.iter().chain([&family.main])),
         };
-        result.and_then(|()| self.tend_other_parts())
+        // Also after a failure: a second try no longer knows which parts were retired.
+        let tended = self.tend_other_parts();
+        result.and(tended)
     }
 
     fn stopped_parts(&self) -> BTreeSet<String> {

@@ -224,8 +224,9 @@ impl Promise<'_, '_> {
             spec.validate.clear();
         }
         // Another service may have reverted some of the files meanwhile.
-        let earlier = self.watch.postponed.take().filter(|(files, ..)| *files == changed);
+        let earlier = self.watch.postponed.take();
         spec.stopped_before = earlier.as_ref().map(|(.., stopped)| stopped.clone());
+        let earlier = earlier.filter(|(files, ..)| *files == changed);
         let has_loaded = match earlier {
             Some((_, failure, _)) if turn == Turn::GiveUp => {
                 return self.reject(failure, &changed, (change, owed)).map(Settled::Done);

@@ -56,10 +56,13 @@ pub(super) fn loaded(run: &Run<'_>, config: &Config) -> Loaded {
         return Loaded::Same;
     }
     let is_unread = |line: &Line| line.changed > started && is_key_source(line);
-    let differs = known.starts_with(&daemon) || config.lines.iter().any(is_unread);
+    // A removed file leaves no line, and shows only in the digest.
+    let differs = !known.is_empty() && !known.ends_with(&digest) || known.starts_with(&daemon);
+    let now = run.query.now.timestamp();
+    let is_overdue = |line: &Line| is_unread(line) && line.changed < now;
     if known == current {
         Loaded::Same
-    } else if differs && config.changed < run.query.now.timestamp() {
+    } else if differs && config.changed < now || config.lines.iter().any(is_overdue) {
         Loaded::Other
     } else {
         Loaded::Unknown
