@@ -31,9 +31,9 @@ fn trust(lab: &Lab, clients: &[&str]) {
     }
 }
 
-/// Starts the wizard and waits for its menu.
+/// Starts the wizard and waits for its menu. Without `noflsh`, Control-C discards output that has not been read yet.
 fn wizard(lab: &Lab) -> PtySession {
-    let mut command = lab.command("master", "csync_wizard");
+    let mut command = lab.command("master", "stty noflsh; exec csync_wizard");
     command.stdin(Stdio::inherit());
     let mut terminal = spawn_command(command, Some(PATIENCE)).unwrap();
     see(
