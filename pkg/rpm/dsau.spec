@@ -60,6 +60,7 @@ install -m 644 %{dsau_source}/LICENSE-MIT %{dsau_source}/LICENSE-APACHE %{buildr
 %post
 # An installation enables by the preset; later the administrator's word counts, so nothing is enabled or started again.
 # What runs gets its new program; what was stopped stays stopped.
+/opt/dsau/libexec/selinux_labels install || :
 if [ -x /usr/bin/systemd-tmpfiles ]; then
     systemd-tmpfiles --create dsau.conf >/dev/null 2>&1 || :
 fi
@@ -107,6 +108,7 @@ if [ "$1" -eq 0 ]; then
     fi
     # Nothing would permit the units of the cluster to start.
     /opt/dsau/sbin/cmserviced unguard || :
+    /opt/dsau/libexec/selinux_labels remove || :
     if [ -d /run/systemd/system ]; then
         systemctl --no-reload disable --now clogd.service clog_tail.service cmcluster.service cfexecd.timer cfexecd.service cfservd.service >/dev/null 2>&1 || :
     else

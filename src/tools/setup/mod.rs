@@ -83,6 +83,7 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
             changed += 1;
         }
     }
+    selinux_labels(&paths, "install");
     if !installed {
         manage_services(&paths, &["preset"]);
     }
@@ -196,6 +197,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
         let _ = Command::new(script).arg("stop").stdout(Stdio::null()).status();
     }
     manage_services(paths, &["disable"]);
+    selinux_labels(paths, "remove");
     let mut directories: Vec<PathBuf> = Vec::new();
     for entry in entries {
         let path = paths.at(&entry.path);
@@ -223,6 +225,13 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
     }
     let _ = Out::stdout().line("Removed. Keys and policies are still in /var/opt/dsau.");
     Ok(Exit::Done)
+}
+
+/// The script reports its own failure, which leaves the installation usable.
+fn selinux_labels(paths: &Paths, verb: &str) {
+    if paths.at("/") == Path::new("/") {
+        let _ = Command::new("/opt/dsau/libexec/selinux_labels").arg(verb).status();
+    }
 }
 
 /// Calls systemctl for all services where systemd runs this machine.

@@ -1,9 +1,7 @@
 //! A service under systemd, through systemctl(1).
 
 use std::collections::BTreeSet;
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -14,6 +12,7 @@ use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
 use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Place, make_dir};
 
 /// The wait between two looks at the jobs of a group.
 const JOB_INTERVAL: Duration = Duration::from_millis(100);
@@ -466,10 +465,8 @@ impl Manager for Systemd {
     fn prepare_validation(&self) {
         for name in self.family.main.text("RuntimeDirectory").split_whitespace() {
             // If this fails and matters, the validator says so.
-            let _ = DirBuilder::new()
-                .recursive(true)
-                .mode(0o755)
-                .create(Path::new("/run").join(name));
+            let place = Place::with_parents(&Path::new("/run").join(name), 0o755);
+            let _ = place.and_then(|(place, _)| make_dir(&place.dir, place.name(), 0o755));
         }
     }
 

@@ -13,7 +13,7 @@ use super::compare::{differs, judge_rights};
 use super::record::{After, FileState, ObjectChange, ObjectState, OldContent, Perms, RunRecord, bytes};
 use super::{Undo, UndoStore, content, path_of};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{Dir, Meta, Place, digest_of, place_symlink};
+use dsau_transfer::fsx::{Dir, Meta, Place, digest_of, make_dir, place_symlink};
 
 /// Whether an object can be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -170,7 +170,7 @@ impl Restore {
                     if now.is_some() {
                         dir.unlink(name)?;
                     }
-                    dir.mkdir(name, rights.mode)?;
+                    make_dir(dir, name, rights.mode)?;
                 }
                 restore_owner(dir, name, *rights)?;
             }
