@@ -86,7 +86,7 @@ fn server_refuses_ed25519(lab: &Lab, root_key: &str) {
     lab.write("log", "/usr/local/bin/ssh-keygen", keygen);
     lab.ok(
         "log",
-        "chmod +x /usr/local/bin/ssh-keygen; rm -r /clog; clog_wizard -w web",
+        "chmod +x /usr/local/bin/ssh-keygen; rm -r /clog; clog_wizard -w root@web",
     );
     lab.ok(
         "log",
