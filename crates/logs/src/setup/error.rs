@@ -65,7 +65,9 @@ impl HostError {
     pub fn hint(&self, host: &str) -> Option<String> {
         match self {
             HostError::Remote(RemoteError::Unreachable(failure)) => match failure.cause {
-                Cause::HostKeyUnknown | Cause::Auth => Some(format!("set up root's ssh login with 'csshsetup {host}'")),
+                Cause::HostKeyUnknown | Cause::Auth => Some(format!(
+                    "set up the ssh login with 'csshsetup {host}', or 'csshsetup USER@{host}' for a user with sudo"
+                )),
                 _ => failure.hint().map(|hint| hint.replace("HOST", host)),
             },
             _ => None,
