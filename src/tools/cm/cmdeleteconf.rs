@@ -67,7 +67,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 }
 
 fn delete_cluster(site: &Site, force: bool) -> Result<Exit, Fail> {
-    let nodes = super::connect_current(site, &site.node_names(), true)?;
+    let nodes = super::connect_current(site, &site.node_names(), &site.node_names())?;
     if nodes.running().is_some() {
         let what = format!("the cluster {}", site.cluster.name);
         let halt = "cmhaltcl".to_string();

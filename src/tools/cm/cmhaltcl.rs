@@ -50,7 +50,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict(&site.running_member()?)?.print(&TOOL);
     }
-    let nodes = super::connect_current(&site, &site.node_names(), false)?;
+    let nodes = super::connect_current(&site, &site.node_names(), &[])?;
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
     let is_whole = running.as_ref().is_some_and(|(_, state)| state.quorate);

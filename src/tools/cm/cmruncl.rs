@@ -62,9 +62,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     if !others.is_empty() {
         // A node that is left out may have newer files.
-        super::connect_current(&site, &site.node_names(), false)?;
+        super::connect_current(&site, &site.node_names(), &[])?;
     }
-    let nodes = super::connect_current(&site, &chosen, true).map_err(|fail| {
+    let nodes = super::connect_current(&site, &chosen, &chosen).map_err(|fail| {
         if named.is_empty() {
             fail.hint("to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'")
         } else {

@@ -365,8 +365,9 @@ pub(super) fn confirm(question: &str) -> Result<(), Fail> {
     }
 }
 
-/// Connects with nodes, and gives the newest configuration to those that missed a change. `all`: each of them is needed.
-pub(super) fn connect_current(site: &Site, names: &[&str], all: bool) -> Result<ClusterNodes, Fail> {
+/// Connects with nodes, and gives the newest configuration to those that missed a change. Those that are `needed` must answer
+/// and store it.
+pub(super) fn connect_current(site: &Site, names: &[&str], needed: &[&str]) -> Result<ClusterNodes, Fail> {
     let (mut nodes, mut failed) = site.connect(names);
     let probed = distribute::probe(&nodes);
     let mut infos = Vec::new();
@@ -381,10 +382,10 @@ pub(super) fn connect_current(site: &Site, names: &[&str], all: bool) -> Result<
         }
     }
     nodes.members = reached;
-    if let (true, Some(error)) = (all, failed.into_iter().next()) {
+    if let Some(error) = failed.into_iter().find(|error| needed.contains(&error.node())) {
         return Err(ControlError::from(error).into());
     }
-    distribute::catch_up(&nodes, &infos)?;
+    distribute::catch_up(&nodes, &infos, needed)?;
     Ok(nodes)
 }
 

@@ -386,7 +386,8 @@ fn join(nodes: &ClusterNodes, added: &[&str], say: Progress<'_>) -> Result<(), C
         .filter(|member| added.contains(&member.name.as_str()))
     {
         say(&format!("Starting node {}.", member.name));
-        member.ask(&Request::Start)?;
+        let detached = Default::default();
+        member.ask(&Request::Start { detached })?;
     }
     wait_for(nodes, added, JOIN)
 }

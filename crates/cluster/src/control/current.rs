@@ -85,7 +85,7 @@ fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Resu
     }
     let nodes = locked(paths, &[&[here.as_str()], &sources[..]].concat())?;
     let infos: Vec<_> = distribute::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
-    distribute::catch_up(&nodes, &infos)?;
+    distribute::catch_up(&nodes, &infos, &[&here])?;
     if nodes.members.len() < 2 || running > own_generation(paths) {
         return Err(ControlError::Outdated);
     }

@@ -1,16 +1,12 @@
 //! Halting nodes while their packages keep running, for maintenance of the cluster software or of the heartbeat networks.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{ClusterNodes, ControlError, Progress, distribute, halt, running_on};
-use crate::engine::{Engine, EngineError, EngineState, Mode, attributes};
+use crate::engine::{Detached, Engine, EngineError, EngineState, Mode, attributes};
 use crate::model::PackageConfig;
 use crate::node::Member;
 use crate::node::protocol::{NodeInfo, Request};
-
-/// Packages, each with the halted nodes that it runs on.
-pub(super) type Detached = BTreeMap<String, Vec<String>>;
 
 /// How long the cluster may take to finish what it is doing.
 const SETTLE: Duration = Duration::from_secs(60);
@@ -61,6 +57,9 @@ pub fn detach_node(
                 why: format!("package {} on another node depends on it", other.name),
             });
         }
+    }
+    if state.quorate {
+        engine.mark_formed()?;
     }
     engine.node_attribute(attributes::REJOINED, node, None)?;
     let mut modes = engine.flags()?.modes;
@@ -127,11 +126,12 @@ pub(super) fn finish_join(engine: &Engine<'_>, state: &EngineState, node: &str) 
     Ok(())
 }
 
-/// The nodes on which each package runs outside of any cluster, as they say now.
+/// The nodes on which each package runs, as they say now. While there is no quorate cluster, all of these are detached, also on a node
+/// that has started and waits for the others.
 pub(super) fn find_detached(nodes: &ClusterNodes) -> Detached {
     let mut found = Detached::new();
     for (member, info) in nodes.members.iter().zip(distribute::probe(nodes)) {
-        for package in info.iter().flat_map(detached_packages) {
+        for package in info.iter().flat_map(|info| &info.packages) {
             found.entry(package.clone()).or_default().push(member.name.clone());
         }
     }

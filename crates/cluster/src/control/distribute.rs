@@ -107,8 +107,8 @@ pub fn newest<'a>(infos: impl IntoIterator<Item = &'a NodeInfo>) -> Option<(Appl
 }
 
 /// Gives the newest configuration among the connected nodes to those that have an older one or none: a node that was down
-/// while the cluster was changed.
-pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo]) -> Result<(), ControlError> {
+/// while the cluster was changed. Unless it is among the `needed` ones, a node that cannot store it causes only a warning.
+pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Result<(), ControlError> {
     let Some((newest, source)) = newest(infos) else {
         return Ok(());
     };
@@ -133,9 +133,17 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo]) -> Result<(), ControlE
         if applied(info).as_ref() == Some(&newest) {
             continue;
         }
-        member.ask(&Request::Lock)?;
-        member.ask(&Request::Stage { files: files.clone() })?;
-        member.ask(&Request::Commit { provisional: false })?;
+        let steps = [
+            Request::Lock,
+            Request::Stage { files: files.clone() },
+            Request::Commit { provisional: false },
+        ];
+        match steps.iter().try_for_each(|step| member.ask(step).map(drop)) {
+            Err(error) if !needed.contains(&member.name.as_str()) => {
+                log::warn!("{error}; it keeps an older configuration")
+            }
+            done => done?,
+        }
     }
     Ok(())
 }

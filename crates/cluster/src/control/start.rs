@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Absent, Presence, decide, presence, probe};
-use super::detach::{self, Detached};
+use super::detach;
 use super::{ClusterNodes, ControlError, Progress};
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
+use crate::engine::{Detached, Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
 use crate::node::Member;
 use crate::node::protocol::{Reply, Request};
@@ -121,7 +121,7 @@ impl Patience {
 
 /// Starts the daemons again on nodes where Pacemaker or Corosync has terminated. Pacemaker does not restart after a fatal error, such as
 /// being fenced without a reset, and no package starts on any node while a member of Corosync has no Pacemaker.
-fn restart_ended(nodes: &ClusterNodes, late: &[&str]) {
+fn restart_ended(nodes: &ClusterNodes, late: &[&str], start: &Request) {
     for member in nodes
         .members
         .iter()
@@ -132,10 +132,16 @@ fn restart_ended(nodes: &ClusterNodes, late: &[&str]) {
             Ok(state) => state.nodes.is_empty(),
             Err(error) => matches!(error, EngineError::NotRunning),
         };
-        if ended && let Err(error) = member.ask(&Request::Start) {
+        if ended && let Err(error) = member.ask(start) {
             log::warn!("cannot restart {}: {error}", member.name);
         }
     }
+}
+
+/// Any of the nodes that start together may provide the first CIB, so each must know all detached packages.
+fn start_request(detached: &Detached) -> Request {
+    let detached = detached.clone();
+    Request::Start { detached }
 }
 
 fn names(state: &EngineState, online: bool) -> Vec<String> {
@@ -152,6 +158,7 @@ fn form(
     patience: &Patience,
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
+    let start = start_request(&detached);
     let mut told = String::new();
     let mut started = Instant::now();
     loop {
@@ -176,10 +183,13 @@ fn form(
                 }
             }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
-            Some((member, state)) if state.quorate => match note_halted_voters(&Engine::new(*member), state) {
-                Ok(()) => return Ok(()),
-                Err(error) => error.to_string(),
-            },
+            Some((member, state)) if state.quorate => {
+                let engine = Engine::new(*member);
+                match engine.mark_formed().and_then(|()| note_halted_voters(&engine, state)) {
+                    Ok(()) => return Ok(()),
+                    Err(error) => error.to_string(),
+                }
+            }
             Some((member, state)) => {
                 match (begin(nodes, member, state, absent, patience), names(state, false)) {
                     // A daemon that is busy with a new membership answers the next time.
@@ -195,7 +205,7 @@ fn form(
             return Err(ControlError::NotFormed { seconds, why, present });
         }
         if !late.is_empty() && started.elapsed() >= RESTART {
-            restart_ended(nodes, &late);
+            restart_ended(nodes, &late, &start);
             started = Instant::now();
         }
         if why != told {
@@ -216,7 +226,7 @@ pub fn run_cluster(
     let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
     say(&format!("Starting the cluster on {}.", wanted.join(", ")));
     nodes.members.iter().try_for_each(drop_old_quorum)?;
-    nodes.tell_all(&Request::Start)?;
+    nodes.tell_all(&start_request(&detach::find_detached(nodes)))?;
     form(
         nodes,
         &wanted,
@@ -264,7 +274,7 @@ pub fn run_node(
     if !runs {
         drop_old_quorum(member)?;
     }
-    member.ask(&Request::Start)?;
+    member.ask(&start_request(&detached))?;
     let patience = if runs {
         Patience::from_now(JOIN)
     } else {

@@ -34,6 +34,7 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let connected = follow_quorum_server(paths);
     let here = this_node();
     if state.attribute(&here, attributes::FEATURES).is_none() {
+        engine.mark_formed()?;
         detach::note_join(&engine, &here)?;
         engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
     }

@@ -12,7 +12,7 @@ mod runner;
 mod simulation;
 mod votes;
 
-pub use modes::{MODE, Mode, PackageFlags};
+pub use modes::{Detached, MODE, Mode, PackageFlags};
 pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, package_of, parse};
 pub use runner::{EngineError, EngineTool, LocalRunner, Runner, ToolOutput, run_program, tool_time_limit};
 pub use simulation::{NodeEvent, Simulation, Step, StepKind};
@@ -83,6 +83,23 @@ impl<'a> Engine<'a> {
     /// Applies a patch set; it is refused when the configuration has changed since the patch was made.
     pub fn patch(&self, patch: &str) -> Result<(), EngineError> {
         self.tool(EngineTool::Cibadmin, &["--patch", "--xml-pipe"], patch)
+            .map(drop)
+    }
+
+    /// Makes the CIB of a quorate cluster prevail over that of any node that joins. Pacemaker takes the one with the highest
+    /// `admin_epoch`, which is 0 in [`crate::plan::cib`]; by `epoch` alone, a node with newer files would erase what commands have
+    /// set, detachment included. Of two CIBs that have both had a quorum, the later one prevails.
+    pub fn mark_formed(&self) -> Result<(), EngineError> {
+        // 2020-01-01: Pacemaker reads a signed 32-bit number.
+        const ORIGIN: u64 = 1_577_836_800;
+        let root = self.tool(EngineTool::Cibadmin, &["--query", "--no-children"], "")?;
+        if !root.contains("admin_epoch=\"0\"") {
+            return Ok(());
+        }
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let epoch = now.saturating_sub(ORIGIN).clamp(1, i32::MAX as u64);
+        let root = format!("<cib admin_epoch=\"{epoch}\"/>");
+        self.tool(EngineTool::Cibadmin, &["--modify", "--xml-pipe"], &root)
             .map(drop)
     }
 

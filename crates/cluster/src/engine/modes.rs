@@ -9,6 +9,9 @@ use crate::plan::xml::Element;
 /// The meta attribute that says why a package is unmanaged.
 pub const MODE: &str = "sg-mode";
 
+/// Packages, each with the nodes that run it outside of the cluster.
+pub type Detached = BTreeMap<String, Vec<String>>;
+
 /// Why the cluster neither monitors nor moves a package.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mode {

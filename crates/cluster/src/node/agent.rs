@@ -19,7 +19,7 @@ use super::protocol::{ConfigKind, InterfaceInfo, MAX_LINE, MemberEvent, NodeInfo
 use super::{boot_units, daemons, fencing, lock_device, roles};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
-use crate::engine::{DISCONNECTED, LocalRunner, Runner, ToolOutput};
+use crate::engine::{DISCONNECTED, Detached, LocalRunner, Runner, ToolOutput};
 use crate::history::{History, Recorder};
 use crate::{package, plan};
 use dsau_base::sys::Paths;
@@ -143,7 +143,7 @@ impl NodeAgent {
                 Ok(())
             }
             Request::RollBack => self.roll_back(),
-            Request::Start => self.start(),
+            Request::Start { detached } => self.start(detached.clone()),
             Request::StopPacemaker => daemons::stop_pacemaker(),
             Request::StopCorosync => daemons::stop_corosync(),
             Request::Forget => self.forget(),
@@ -222,7 +222,7 @@ impl NodeAgent {
     }
 
     /// Starts the daemons. Pacemaker begins with the applied configuration, so that it is the same on all nodes.
-    fn start(&self) -> Result<(), String> {
+    fn start(&self, mut detached: Detached) -> Result<(), String> {
         let path = ConfigKind::Applied.path(&self.paths);
         let applied = Applied::read(&path).map_err(|error| error.to_string())?;
         let applied = applied.ok_or("it is not configured in a cluster")?;
@@ -230,8 +230,14 @@ impl NodeAgent {
             let first = problems.first().map(|problem| problem.message.clone());
             format!("{}: {}", path.display(), first.unwrap_or_default())
         })?;
-        let detached = (&*this_node(), &*package::present(&self.paths));
-        let cib = plan::cib_with_detached(&configuration.cluster, &configuration.packages, &applied, detached);
+        let here = this_node();
+        for package in package::present(&self.paths) {
+            let nodes = detached.entry(package).or_default();
+            if !nodes.contains(&here) {
+                nodes.push(here.clone());
+            }
+        }
+        let cib = plan::cib_with_detached(&configuration.cluster, &configuration.packages, &applied, &detached);
         daemons::start(&self.paths, &cib)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{EngineTool, ToolOutput, tool_time_limit};
+use crate::engine::{Detached, EngineTool, ToolOutput, tool_time_limit};
 use crate::history::{Command, Event};
 use crate::package::disks::{Source, Storage, Use};
 use crate::package::{NodeRequest, ServiceState};
@@ -97,7 +97,11 @@ pub enum Request {
     /// Put the files before the commit in force again, and forget what was staged.
     RollBack,
     /// Start Corosync and Pacemaker.
-    Start,
+    Start {
+        /// Packages that run outside of a quorate cluster, each with its nodes.
+        #[serde(default)]
+        detached: Detached,
+    },
     /// What are the services of the packages here.
     Services,
     /// Send the history of this node.
@@ -153,7 +157,7 @@ impl Request {
             Request::Probe => 10 + 3 * load(),
             Request::Tool { args, .. } => return tool_time_limit(args) + Duration::from_secs(10),
             // A daemon may wait for others, for its disks, or for the resources of somebody else.
-            Request::Start | Request::StopPacemaker | Request::StopCorosync | Request::Forget => 900,
+            Request::Start { .. } | Request::StopPacemaker | Request::StopCorosync | Request::Forget => 900,
             Request::Dispatch { .. } => 900,
             // The first commit stops the sample cluster of the distribution, and either may reload systemd several times.
             Request::Commit { .. } | Request::RollBack => 300,

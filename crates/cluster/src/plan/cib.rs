@@ -9,7 +9,7 @@ use super::network::SubnetMonitors;
 use super::package;
 use super::xml::Element;
 use crate::applied::Applied;
-use crate::engine::{MODE, Mode, attributes};
+use crate::engine::{Detached, MODE, Mode, attributes};
 use crate::files::unfenced_nodes;
 use crate::model::{ClusterConfig, FailoverPolicy, Node, PACKAGE_LIMIT, PackageConfig};
 
@@ -23,17 +23,17 @@ const UNLIMITED: u32 = 1_000_000_000;
 pub(super) const PACKAGES: &str = "packages";
 
 /// The configuration with which a cluster starts. Its epoch is the generation of what was applied, so that of several
-/// members the one with the newest configuration prevails.
+/// members that start together the one with the newest configuration prevails.
 pub fn cib(cluster: &ClusterConfig, packages: &[PackageConfig], applied: &Applied) -> String {
-    cib_with_detached(cluster, packages, applied, ("", &[]))
+    cib_with_detached(cluster, packages, applied, &Detached::new())
 }
 
-/// As [`cib`], for a node that runs these packages already. Pacemaker would stop them while the node waits for a quorum.
+/// As [`cib`], while nodes run these packages already. Pacemaker would stop them while it waits for a quorum.
 pub fn cib_with_detached(
     cluster: &ClusterConfig,
     packages: &[PackageConfig],
     applied: &Applied,
-    (node, detached): (&str, &[String]),
+    detached: &Detached,
 ) -> String {
     let root = Element::new("cib")
         .set("validate-with", "pacemaker-3.5")
@@ -47,8 +47,8 @@ pub fn cib_with_detached(
         .iter_mut()
         .filter(|section| section.name == "resources");
     for resource in resources.flat_map(|section| &mut section.children) {
-        if detached.iter().any(|name| name == resource.id()) {
-            let mode = Mode::Detached(vec![node.to_string()]).to_string();
+        if let Some(nodes) = detached.get(resource.id()) {
+            let mode = Mode::Detached(nodes.clone()).to_string();
             let pairs = [(MODE, mode.as_str()), ("maintenance", "true")];
             let id = format!("{}-meta_attributes", resource.id());
             resource.children.extend(Element::pairs("meta_attributes", &id, pairs));

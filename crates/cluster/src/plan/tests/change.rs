@@ -44,8 +44,8 @@ fn later() -> Applied {
 fn patch_keeps_a_mode_in_a_set_of_its_own() {
     testkit::needs!("crm_verify");
     let (cluster, packages) = (cluster(3, FENCED, ""), [package("web", ""), package("db", "")]);
-    let detached = ("n1", &["web".to_string()][..]);
-    let text = cib_with_detached(&cluster, &packages, &Applied::default(), detached);
+    let detached = [("web".to_string(), vec!["n1".to_string()])].into();
+    let text = cib_with_detached(&cluster, &packages, &Applied::default(), &detached);
     let patch = difference(&text, &cluster, &packages[..1], &later()).unwrap();
     let result = patched(&text, &patch).to_string();
     verify(&result);
