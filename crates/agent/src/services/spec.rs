@@ -39,7 +39,7 @@ pub struct Spec {
     /// The change of this run removes watched files.
     #[serde(skip)]
     pub has_removals: bool,
-    /// For a second try of a change: the parts that were down before the first. The change is to blame for others.
+    /// If a run changes several services: the parts that were down before its first step. The changes are to blame for others.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
     /// The limit of the validator and of each call of the service manager.

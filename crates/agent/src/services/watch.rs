@@ -38,9 +38,8 @@ pub struct Watch {
     pub record: Record,
     /// The promises of the service, once they have been carried out.
     pub promises: Vec<PromiseId>,
-    /// The changed files with which the service has failed in this run, while they are not reverted yet, and
-    /// [`Spec::stopped_before`](super::Spec::stopped_before).
-    pub postponed: Option<(BTreeSet<PathBuf>, Failure, BTreeSet<String>)>,
+    /// The changed files with which the service has failed in this run, while they are not reverted yet.
+    pub postponed: Option<(BTreeSet<PathBuf>, Failure)>,
     /// Whether the rejection keeps its changes from being tried in this run.
     is_holding: bool,
     held: Held,

@@ -10,7 +10,7 @@ use std::io;
 use bstr::ByteSlice;
 
 use crate::report::RuleSwitches;
-use crate::services::{Failure, Spec, Watch, Watches, key_of_name};
+use crate::services::{Failure, Spec, Watch, Watches, key_of_name, manager_of};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
@@ -97,7 +97,8 @@ struct Service {
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let mut queue = due_services(run, promises);
     let candidates = rules::candidates(&run.query);
-    let mut settled = 0;
+    note_stopped_parts(run, &mut queue);
+    let (mut settled, mut given_up) = (0, Vec::new());
     while let Some(mut service) = queue.pop_front() {
         let watches = &run.effects.state.services.by_key;
         let has_changes = |other: &Service| {
@@ -108,7 +109,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         // A service that has not even started is more likely at fault than one whose check fails. Then the policy's order counts.
         let rank = |other: &Service| {
             let postponed = watches.get(other.spec.key()).and_then(|watch| watch.postponed.as_ref());
-            (matches!(postponed, Some((_, Failure::Health(_), _))), other.jobs[0].id)
+            (matches!(postponed, Some((_, Failure::Health(_)))), other.jobs[0].id)
         };
         let turn = if !is_stuck(&service) {
             if queue.iter().any(has_changes) {
@@ -128,10 +129,36 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         let counts = has_changes(&service);
         if keep(run, promises, &service, (candidates.get(service.spec.key()), turn)) {
             settled += usize::from(counts);
+            given_up.extend((turn == Turn::GiveUp).then_some((settled, service)));
         } else {
             service.failed_at = Some(settled);
             queue.push_back(service);
         }
+    }
+    for (_, Service { spec, jobs, .. }) in given_up.iter().rev().filter(|(at, _)| *at < settled) {
+        if let Some((key, mut watch)) = run.effects.state.services.by_key.remove_entry(spec.key()) {
+            run.effects.report.rule = run.rule_switches(&jobs[0]);
+            settle::revive(run, spec, candidates.get(&key).unwrap_or(spec), &mut watch);
+            run.effects.report.rule = RuleSwitches::default();
+            run.effects.state.services.by_key.insert(key, watch);
+        }
+    }
+}
+
+/// The restart of one service can restart the parts of another, which then load their new files out of turn.
+fn note_stopped_parts(run: &Run<'_>, queue: &mut VecDeque<Service>) {
+    let watches = &run.effects.state.services.by_key;
+    let is_changed = |service: &&mut Service| {
+        let watch = watches.get(service.spec.key());
+        !service.warns && watch.is_some_and(|watch| watch.journal.is_touched())
+    };
+    let changed: Vec<&mut Service> = queue.iter_mut().filter(is_changed).collect();
+    if changed.len() < 2 || run.effects.dry {
+        return;
+    }
+    for service in changed {
+        let mut manager = manager_of(&service.spec, run.query.paths);
+        service.spec.stopped_before = manager.status().ok().map(|_| manager.stopped_parts());
     }
 }
 

@@ -58,6 +58,24 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
     })
 }
 
+/// For a service whose change was rejected before other services settled theirs: it may have failed because of them.
+pub fn revive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch) {
+    let mut promise = Promise {
+        run,
+        spec,
+        restart: spec.restart,
+        watched,
+        watch,
+    };
+    if promise.watch.record.rejection.is_some()
+        && promise.is_doubtful()
+        && let Err(error) = promise.recover_again(promise.watch.record.owed)
+    {
+        let text = format_args!("Service {}: cannot update its state: {error}", spec.name);
+        run.effects.report.error(text);
+    }
+}
+
 /// `action=warn`
 pub fn warn(run: &mut Run<'_>, spec: &Spec) -> Option<Outcome> {
     let status = match services::manager_of(spec, run.query.paths).status() {
@@ -206,12 +224,7 @@ impl Promise<'_, '_> {
             if !changed.is_empty() {
                 self.note_intents();
             }
-            let was_failing = self.is_doubtful();
-            self.recover(owed)?;
-            // The old files had failed too, and work again: the cause lay elsewhere, so the change gets another try.
-            if was_failing && !self.is_doubtful() {
-                self.watch.retry_once()?;
-            }
+            self.recover_again(owed)?;
             return Ok(Settled::Done(outcome));
         }
         let change = self.change_of(&changed).max(owed);
@@ -224,18 +237,15 @@ impl Promise<'_, '_> {
             spec.validate.clear();
         }
         // Another service may have reverted some of the files meanwhile.
-        let earlier = self.watch.postponed.take();
-        spec.stopped_before = earlier.as_ref().map(|(.., stopped)| stopped.clone());
-        let earlier = earlier.filter(|(files, ..)| *files == changed);
+        let earlier = self.watch.postponed.take().filter(|(files, _)| *files == changed);
         let has_loaded = match earlier {
-            Some((_, failure, _)) if turn == Turn::GiveUp => {
+            Some((_, failure)) if turn == Turn::GiveUp => {
                 return self.reject(failure, &changed, (change, owed)).map(Settled::Done);
             }
-            Some((_, failure, _)) => matches!(failure, Failure::Health(_)) && !self.has_parts(),
+            Some((_, failure)) => matches!(failure, Failure::Health(_)) && !self.has_parts(),
             None => false,
         };
         let may_wait = turn == Turn::Early && !changed.is_empty();
-        let stopped = may_wait.then(|| spec.stopped_before.clone().unwrap_or_else(|| self.stopped_parts()));
         let to_load = change.filter(|_| !has_loaded);
         let failure = match self.activate(&spec, to_load, !changed.is_empty() && !has_loaded) {
             Err(failure) if failure.blames_files() => failure,
@@ -268,10 +278,10 @@ impl Promise<'_, '_> {
                 }));
             }
         };
-        if let Some(stopped) = stopped.filter(|_| !matches!(failure, Failure::Validate(_))) {
+        if may_wait && !matches!(failure, Failure::Validate(_)) {
             // It may have loaded files that another service reverts.
             self.watch.update(|record| record.owed = record.owed.max(change))?;
-            self.watch.postponed = Some((changed, failure, stopped));
+            self.watch.postponed = Some((changed, failure));
             return Ok(Settled::Postponed);
         }
         self.reject(failure, &changed, (change, owed)).map(Settled::Done)
@@ -306,9 +316,14 @@ impl Promise<'_, '_> {
         Ok(outcome)
     }
 
-    fn stopped_parts(&self) -> BTreeSet<String> {
-        let mut manager = services::manager_of(self.spec, self.run.query.paths);
-        manager.status().map(|_| manager.stopped_parts()).unwrap_or_default()
+    /// Goes back to the old files. If they had failed too and work now, the cause lay elsewhere, and the change gets another try.
+    fn recover_again(&mut self, owed: Option<Change>) -> io::Result<()> {
+        let was_failing = self.is_doubtful();
+        self.recover(owed)?;
+        if was_failing && !self.is_doubtful() {
+            self.watch.retry_once()?;
+        }
+        Ok(())
     }
 
     /// Only a step tells the parts that judge a change from those that were down before.
