@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use dsau_base::hosts::Host;
 use dsau_base::sys::{self, Paths};
@@ -27,15 +27,32 @@ fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {
         .rfind(|host| host.user.is_some() && same_name(&host.name, name))
 }
 
+/// Lines that are not logins are skipped.
+fn read_file(file: &Path) -> io::Result<Vec<Host>> {
+    let bytes = match fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        bytes => bytes?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.lines().filter_map(|line| Host::parse(line).ok()).collect())
+}
+
+fn warn(action: &str, file: &Path, error: &io::Error) {
+    dsau_base::diag::stderr_line(&format!(
+        "clog_wizard: warning: cannot {action} {}: {error}",
+        file.display()
+    ));
+}
+
 impl Logins {
     pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
         let file = paths.at(FILE);
-        let text = fs::read_to_string(&file).unwrap_or_default();
+        let stored = read_file(&file).inspect_err(|error| warn("read", &file, error));
         Logins {
             remote,
             file,
             named: RefCell::default(),
-            stored: RefCell::new(text.lines().filter_map(|line| Host::parse(line).ok()).collect()),
+            stored: RefCell::new(stored.unwrap_or_default()),
             of_csync: remembered_logins(paths),
         }
     }
@@ -55,16 +72,16 @@ impl Logins {
     /// Stores the users that were named for these hosts.
     fn remember<'a>(&self, reached: impl Iterator<Item = &'a str>) -> io::Result<()> {
         let (named, mut stored) = (self.named.borrow(), self.stored.borrow_mut());
-        let before = stored.clone();
-        for login in reached
-            .filter_map(|name| find(&named, name))
-            .filter(|login| !before.contains(login))
-        {
+        let mut new: Vec<&Host> = reached.filter_map(|name| find(&named, name)).collect();
+        new.retain(|login| !stored.contains(login));
+        if new.is_empty() {
+            return Ok(());
+        }
+        // Another run may have added logins, and a file that cannot be read must not be replaced.
+        *stored = read_file(&self.file)?;
+        for login in new {
             stored.retain(|old| !same_name(&old.name, &login.name));
             stored.push(login.clone());
-        }
-        if *stored == before {
-            return Ok(());
         }
         let text: String = stored.iter().map(|login| login.to_string() + "\n").collect();
         sys::replace(&self.file, text.as_bytes(), 0o600)
@@ -88,8 +105,7 @@ impl ScriptRunner for Logins {
         let results = self.remote.run_all(calls);
         let reached = calls.iter().zip(&results).filter(|(_, result)| result.is_ok());
         if let Err(error) = self.remember(reached.map(|(call, _)| call.host.as_str())) {
-            let file = self.file.display();
-            dsau_base::diag::stderr_line(&format!("clog_wizard: warning: cannot write {file}: {error}"));
+            warn("update", &self.file, &error);
         }
         results
     }
