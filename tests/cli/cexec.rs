@@ -478,7 +478,7 @@ fn diff_compares_with_the_most_common_output() {
 fn with_sudo(hosts: &Hosts) -> std::ffi::OsString {
     let bin = hosts.home("bin");
     let sudo = bin.join("sudo");
-    let text = "#!/bin/bash\ncase \"$1 $2 $3 $4\" in '-S -p  --') shift 4 ;; '-n --'*) shift 2 ;; *) exit 99 ;; esac\n\
+    let text = "#!/bin/bash\ncase \"$1 $2 $3 $4\" in '-A -p '*' --') exec < <($SUDO_ASKPASS $3); shift 4 ;; '-n --'*) shift 2 ;; *) exit 99 ;; esac\n\
         case $HOST in free*) ;; *) for try in 1 2 3; do IFS= read -r p || exit 1\n\
         echo try >>$HOME/tries; [ \"$p\" = 'ri ght\\' ] && break; done\n[ \"$p\" = 'ri ght\\' ] || exit 1;; esac\n\
         exec 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&-\nexport AS=root\nexec \"$@\"\n";

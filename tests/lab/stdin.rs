@@ -222,6 +222,7 @@ fn copies_pass_through_sudo() {
         );
         // The second host has no tar, and sudo asks for no password there.
         lab.ok("client2", "mv /usr/bin/tar /root && cp -p /etc/sudoers /root && echo 'op ALL=(ALL) NOPASSWD: ALL' >>/etc/sudoers");
+        lab.ok("client2", "echo 'Defaults log_input, !compress_io' >>/etc/sudoers");
         let shown = good("--sudo -n -r -w 'client[1-2]' /root/site /root");
         assert!(shown.contains("client1: would create site/key"), "{shown}");
         lab.ok("client1", "! test -e /root/site");
@@ -241,6 +242,11 @@ fn copies_pass_through_sudo() {
         assert_eq!(lab.ok("client1", "stat -c %U /tmp/given"), "daemon\n");
         let secret = "grep -rlsa 's3[c]ret' /dev/shm /tmp /var /run /root /home; :";
         assert_eq!(lab.ok("master", secret) + &lab.ok("client1", secret), "");
+        assert_eq!(lab.ok("client2", &format!("ls /var/log/sudo-io/seq >/dev/null && {secret}")), "");
+        lab.ok("client1", "stat -c %a ~op >/root/mode && chmod 700 ~op");
+        let ran = ccp(lab, "--sudo-user daemon -w client1 /root/site/key given", "s3cret \\pass");
+        assert!(ran.code == 1 && ran.out.contains("use an absolute path"), "{}", ran.all());
+        lab.ok("client1", "chmod $(cat /root/mode) ~op");
         lab.ok("client2", "mv /root/tar /usr/bin && mv /root/sudoers /etc");
         lab.ok("master", "cexec --mux-exit");
     });

@@ -3,6 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 
+use nix::sys::signal::{Signal, raise};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
 use dsau_base::diag::{Exit, Fail};
@@ -10,9 +11,16 @@ use dsau_base::diag::{Exit, Fail};
 /// The longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
 
-/// Asks for the password of sudo on other hosts. `None` without an answer.
+/// Asks for the password of sudo on other hosts. `None` without an answer. Control-C has its usual effect.
 pub fn for_sudo() -> Option<Vec<u8>> {
-    ask("password for sudo: ").ok()?
+    let answer = ask("password for sudo: ");
+    if answer
+        .as_ref()
+        .is_err_and(|error| error.kind() == io::ErrorKind::Interrupted)
+    {
+        let _ = raise(Signal::SIGINT);
+    }
+    answer.ok()?
 }
 
 /// Turns echo off; restores the terminal when dropped.

@@ -30,6 +30,8 @@ pub struct CommandWrapper {
     pub sudo: Option<Vec<u8>>,
     /// The user that root becomes to run the command; only with sudo.
     pub user: Option<OsString>,
+    /// Fail if `user` cannot enter the home directory of the login, instead of starting in another one.
+    pub needs_home: bool,
 }
 
 /// What becomes of the command when its connection ends.
@@ -45,6 +47,12 @@ pub enum OnDisconnect {
     /// Its standard input ends: it reads what follows the wrapper there. Needs [`super::Input::Spool`].
     EndInput,
 }
+
+const NEEDS_HOME: &str = r#"[ -x . ] || {
+echo "dsau: $(id -un) cannot enter the home directory of the login, where a relative path starts; use an absolute path" >&2
+exit 1
+}
+"#;
 
 const END: &str = r#"
 s=$?
@@ -67,6 +75,7 @@ impl CommandWrapper {
             // sudo gives the user an environment of its own, so that all of the rest is done below it.
             Some(user) => {
                 let below = [
+                    Vec::from(if self.needs_home { NEEDS_HOME } else { "" }),
                     ssh::without_comments(include_str!("wrapper/as_user.sh")).into_bytes(),
                     command,
                 ]

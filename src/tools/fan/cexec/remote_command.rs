@@ -68,6 +68,7 @@ pub fn wrap(
         None
     };
     let wrap = CommandWrapper {
+        needs_home: false,
         script,
         env,
         dir: dir.or_else(|| retried?.chdir.as_ref().map(OsString::from)),

@@ -15,6 +15,8 @@ pub struct Sudo {
     pub password: Vec<u8>,
     /// The user that root becomes.
     pub user: Option<OsString>,
+    /// See [`CommandWrapper::needs_home`].
+    pub needs_home: bool,
 }
 
 impl Sudo {
@@ -25,6 +27,7 @@ impl Sudo {
             env: vec![("SHELL".into(), "/bin/sh".into())],
             sudo: Some(self.password.clone()),
             user: self.user.clone(),
+            needs_home: self.needs_home,
             ..CommandWrapper::default()
         };
         let (payload, sizes) = wrapper.payload_bytes(command);

@@ -4,9 +4,11 @@
 # $1, $2: their sizes     $3: "sudo" or empty     $4: host     $5: rank     $6: what happens on disconnect
 # $7, $8: the halves of the end marker            descriptor 8: command and script     9: the script alone
 #
-# sudo closes all inherited descriptors, so the shell below it opens the files through /proc of this shell. Standard
-# input of sudo has the password only: a wrong one is tried once and not three times.
-for x in head mktemp rm tail wc $3; do
+# sudo closes all inherited descriptors, so the shell below it opens the files through /proc of this shell.
+#
+# sudo logs its standard input if log_input is set, and leaves a password unread that it does not need. So cat, as its askpass
+# helper, gets the name of a pipe for a prompt. The pipe has the password once: a wrong one is not tried three times.
+for x in cat head mktemp rm tail wc $3; do
     command -v "$x" >/dev/null || { echo "dsau: $x: command not found; install it on this host" >&2; exit 1; }
 done
 mask=$(umask)
@@ -37,7 +39,9 @@ if [ "$3" ] && [ -z "$P" ]; then
 elif [ "$3" ] && is_sudo_rs; then
     printf '%s\n' "$P" | sudo_rs /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ stderr 3<&- 8<&- 9<&- &
 elif [ "$3" ]; then
-    printf '%s\n' "$P" | $S sudo -S -p '' -- /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ 3<&- 8<&- 9<&- &
+    # shellcheck disable=SC2016
+    x='exec 3<&0 </dev/null; SUDO_ASKPASS=$(command -v cat) sudo -A -p /proc/$$/fd/3 -- "$@"; exit $?'
+    printf '%s\n' "$P" | $S /bin/sh -c "$x" sh /bin/sh /proc/$$/fd/8 "$4" "$5" "$6" $$ 3<&- 8<&- 9<&- &
 else
     $S /bin/sh /dev/fd/8 "$4" "$5" "$6" '' <&$in 3<&- &
 fi
