@@ -317,6 +317,26 @@ fn omitted_target_and_hosts_are_said() {
 }
 
 #[test]
+fn missing_source_does_not_end_the_copy_to_other_directories() {
+    let (hosts, top) = (Hosts::new(), tempfile::tempdir().unwrap());
+    let [missing, there] = ["a", "b"].map(|dir| top.path().join(dir).join("f"));
+    std::fs::create_dir(there.parent().unwrap()).unwrap();
+    std::fs::write(&there, "f").unwrap();
+    let output = run(
+        &hosts,
+        &[
+            "--same-path",
+            "-w",
+            "n1",
+            missing.to_str().unwrap(),
+            there.to_str().unwrap(),
+        ],
+    );
+    assert_eq!(output.status.code(), Some(1), "{}", err(&output));
+    assert_eq!(hosts.called(), ["n1"]);
+}
+
+#[test]
 fn relays_cannot_use_sudo() {
     let hosts = Hosts::new();
     for sudo in ["--sudo", "--sudo-user=daemon"] {

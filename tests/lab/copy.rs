@@ -119,6 +119,46 @@ fn full_disk_and_dead_host_are_reported() {
         "f\nold\n",
         "nothing is kept on a full disk"
     );
+    // No rename crosses a bind mount, and there is no room for a second copy.
+    lab.ok("master", "head -c 2000000 /dev/urandom >/root/t/sub/x");
+    lab.ok(
+        "client1",
+        "cd /srv/data; mkdir sub shared; mount --bind shared sub; echo old >sub/x",
+    );
+    assert_eq!(lab.sh("master", "ccp -w client1 -r /root/t/sub /srv/data/").code, 1);
+    assert_eq!(
+        lab.ok("client1", "ls -A /srv/data/sub; head -c 9 /srv/data/sub/x"),
+        "x\nold\n"
+    );
+}
+
+#[test]
+fn replaced_files_keep_their_groups_or_stay() {
+    let Some(lab) = trusted(2) else { return };
+    let group = "echo 'domain users:x:5000:' >>/etc/group";
+    lab.ok(
+        "master",
+        &format!("{group}; install -D -m 640 /etc/passwd t/f; chgrp 5000 t; chmod 750 t"),
+    );
+    lab.ok(
+        "client1",
+        &format!("{group}; install -d -m 2775 -g 5000 /srv/s /srv/t; install -g root /dev/null /srv/s/f"),
+    );
+    lab.ok("master", "ccp -w client1 t/f /srv/s && ccp -w client1 -rp t /srv");
+    assert_eq!(
+        lab.ok("client1", "stat -c %g /srv/s/f /srv/t; stat -c %A /srv/t | cut -c 8-"),
+        "0\n5000\n---\n"
+    );
+    lab.ok(
+        "client1",
+        "install -d -o daemon /srv/d; install -o daemon -g 5000 /dev/null /srv/d/f",
+    );
+    assert_eq!(
+        lab.sh("master", "setsid -w ccp --sudo-user daemon -w client1 t/f /srv/d")
+            .code,
+        1
+    );
+    assert_eq!(lab.ok("client1", "stat -c %g:%s /srv/d/f"), "5000:0\n");
 }
 
 #[test]

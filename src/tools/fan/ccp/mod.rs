@@ -106,14 +106,15 @@ struct SudoAccess {
     refused: HashSet<String>,
 }
 
-/// Asks for the password if the options need it.
-fn sudo(options: &Options) -> Result<Option<Sudo>, Fail> {
+/// Asks for the password if the options need it. `paths`: those on the hosts.
+fn sudo<'p>(options: &Options, mut paths: impl Iterator<Item = &'p [u8]>) -> Result<Option<Sudo>, Fail> {
     if !options.sudo && options.sudo_user.is_none() {
         return Ok(None);
     }
     Ok(Some(Sudo {
         password: password_prompt::ask_for_sudo()?,
         user: options.sudo_user.clone(),
+        needs_home: paths.any(|path| !path.starts_with(b"/")),
     }))
 }
 
@@ -250,7 +251,7 @@ fn copy_all(
     let all = transfers(options, paths)?;
     say_where(options, targets, paths, &all);
     let mut access = SudoAccess {
-        sudo: sudo(options)?,
+        sudo: sudo(options, all.iter().map(|transfer| transfer.target.as_slice()))?,
         refused: HashSet::new(),
     };
     for transfer in all {
@@ -316,7 +317,7 @@ fn copy(
     let recipients = recipients.filter(|(_, label, _)| !access.refused.contains(label));
     let recipients: Vec<Recipient> = recipients.collect();
     if recipients.is_empty() {
-        return Err(Fail::silent(Exit::Failed));
+        return Ok(Exit::Failed);
     }
     let mut sink = recipients_sink(options, &recipients);
     let known: Vec<Arc<Upload>> = recipients.iter().map(|(.., delivery)| Arc::clone(delivery)).collect();

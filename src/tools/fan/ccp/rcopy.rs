@@ -47,7 +47,7 @@ pub(super) fn run(
     let keep = options.preserve;
     let fetch = Download::new(named, Path::new(place), labels.clone(), options.recursive, keep)
         .map_err(|e| Fail::new(Exit::Failed, place.as_bytes().as_bstr()).because(e))?;
-    let (command, input) = fetch.start(sudo(options)?.as_ref());
+    let (command, input) = fetch.start(sudo(options, sources.iter().map(|source| source.as_bytes()))?.as_ref());
     let command = command.into();
     let job = |host| targets.job(host, &command, input.clone());
     let jobs: Vec<Job> = targets.hosts.iter().map(job).collect();

@@ -276,7 +276,12 @@ impl HostUpload {
 
     /// A record of what a host has: mode, size, uid, gid, user, group, time and name.
     fn look(&mut self, line: &[u8]) {
-        let fields: Vec<&[u8]> = line.splitn(8, |&b| b == b' ').collect();
+        // The names of users and groups may contain blanks, and end with a colon.
+        let mut fields: Vec<&[u8]> = line.splitn(5, |&b| b == b' ').collect();
+        for (count, separator) in [(3, b':'), (2, b' ')] {
+            let rest = fields.pop().unwrap_or_default();
+            fields.extend(rest.splitn(count, |&b| b == separator));
+        }
         let [mode, size, uid, gid, user, group, time, name] = fields.as_slice() else {
             return;
         };

@@ -139,8 +139,14 @@ part() {
 }
 
 # enter DIR: changes to a directory before anything in it is touched, and refuses when a link leads elsewhere.
-# move FILE NAME: a rename, from the device $dev.
+# mount_id: sets M to the mount of this directory. No rename leaves a mount, even for the same device.
+# move FILE NAME: a rename, from the device $dev and the mount $MOUNT.
 ENTER='
+    mount_id() {
+        M=
+        { while read -r k M && [ "$k" != mnt_id: ]; do :; done </proc/self/fdinfo/7; } 2>/dev/null 7<.
+    }
+    is_on_mount() { mount_id; [ "$M" = "$MOUNT" ]; }
     enter() {
         [ ! -L "$1" ] || { echo "$1: is a symbolic link, not a directory" >&2; return 1; }
         cd -P -- "$1/" || return 1
@@ -151,7 +157,7 @@ ENTER='
         [ ! -e /sys/fs/selinux/enforce ] || [ ! -e "$2" ] || chcon -h --reference="$2" -- "$1" 2>/dev/null
     }
     move() {
-        if [ "$(stat -c %d .)" = "$dev" ]; then
+        if is_on_mount && [ "$(stat -c %d .)" = "$dev" ]; then
             mv -fT -- "$1" "$2"
         else
             # Another file system is mounted here: copy to it first, then rename.
@@ -177,7 +183,7 @@ PLACE=$ENTER'
         (
             enter "$t" || exit 1
             e=0
-            if [ ! -e /sys/fs/selinux/enforce ] && command -v find >/dev/null && [ "$(stat -c %d .)" = "$dev" ]; then
+            if [ ! -e /sys/fs/selinux/enforce ] && command -v find >/dev/null && is_on_mount && [ "$(stat -c %d .)" = "$dev" ]; then
                 exec find "$T/d$s" -mindepth 1 -maxdepth 1 ! -type d -exec mv -f -t . -- {} +
             fi
             for f in "$T/d$s"/* "$T/d$s"/.*; do
@@ -197,7 +203,8 @@ before() {
     while read -r verb n a b; do
         [ "$verb" = own ] || continue
         word "$n"
-        chown -h -- "$a" "$stage/d/$W" && chmod -- "$b" "$stage/d/$W" || bad=1
+        chown -h -- "$a" "$stage/d/$W" 2>/dev/null && chmod -- "$b" "$stage/d/$W" ||
+            fail "$W: cannot keep the owner and group of the old file, so nothing was replaced; -p does not keep them"
     done <"$stage/x"
 }
 after() {
@@ -208,7 +215,8 @@ after() {
         time) (enter "${t%/*}" && touch -h -d "$a" -- "./${t##*/}") || bad=1 ;;
         dir)
             (
-                enter "$t" && { [ "$uid" != 0 ] || chown -- "$b" . 2>/dev/null || chown -- "$c" .; } &&
+                word "$b"
+                enter "$t" && { [ "$uid" != 0 ] || chown -- "$W" . 2>/dev/null || chown -- "$c" .; } &&
                     chmod -- "$a" . && touch -d "$d" .
             ) || bad=1
             ;;
@@ -289,6 +297,8 @@ put() {
         done <"$stage/r"
     fi
     cd "$stage/d" || exit 1
+    mount_id
+    export MOUNT="$M"
     alone=
     [ ! "$source" ] || [ ! -f "./$source" ] || [ -L "./$source" ] || alone=1
     [ ! -s ../m ] || check "$1" || fail "the copy does not match what was sent"
@@ -328,7 +338,7 @@ put_few() {
         (
             enter "${t%/*}" || exit 1
             label "$stage/d/$n" "$to"
-            if [ "$one" ]; then
+            if [ "$one" ] && is_on_mount; then
                 mv -fT -- "$stage/d/$n" "$to"
             else
                 move "$stage/d/$n" "$to"
@@ -353,8 +363,10 @@ walk_all() { for top do [ ! -e "$top" ] && [ ! -L "$top" ] || walk print0 "$top"
 
 eval "$ENTER"
 # Looking up the names of owners takes longer than everything else, so it is done only where owners are kept.
-look='%f %s %u %g - - %.9Y %n'
-[ "$keep" != keep ] || look='%f %s %u %g %U %G %.9Y %n'
+look='%f %s %u %g -:-:%.9Y %n'
+[ "$keep" != keep ] || look='%f %s %u %g %U:%G:%.9Y %n'
+# New files may get the group of this directory: no old file then has the right one without a chown.
+[ ! -g . ] || gid=4294967295
 say ready "$uid:$gid" "${name:+as}$lacks"
 while read -r verb a b c; do
     case $verb in

@@ -176,6 +176,7 @@ impl HostUpload {
             let (user, group) = upload.pack().owner(uid, gid);
             let name = |name: String, id: u32| if name.is_empty() { id.to_string() } else { name };
             let named = format!("{}:{}", name(user, uid), name(group, gid));
+            let named = String::from_utf8_lossy(&encode(named.as_bytes())).into_owned();
             text.extend_from_slice(format!(" {:o} {named} {uid}:{gid} @{seconds}\n", entry.mode).as_bytes());
         }
         text
