@@ -44,6 +44,7 @@ fn logs_are_collected_from_setup_to_removal() {
     key_only_reads_the_journal(&lab);
     lines_survive_a_power_cut(&lab);
     rsyslog_receives_and_forwards(&lab);
+    second_name_and_wrong_key(&lab, &root_key);
     host_refuses_ed25519(&lab);
 
     lab.ok("log", "clog_wizard --remove web && clog -w web -g before");
@@ -59,6 +60,24 @@ fn logs_are_collected_from_setup_to_removal() {
     );
     lab.ok("log", "! systemctl -q is-enabled clogd && clog -w web -g before");
     server_refuses_ed25519(&lab, &root_key);
+}
+
+fn second_name_and_wrong_key(lab: &Lab, wrong_key: &str) {
+    let (address, key) = (lab.address("web"), lab.read("web", "/etc/ssh/ssh_host_ed25519_key.pub"));
+    lab.ok(
+        "log",
+        &format!("echo '{address} {}' >>/root/.ssh/known_hosts", key.trim()),
+    );
+    lab.ok(
+        "log",
+        &format!("clog_wizard --add admin@{address} && clog_wizard --remove {address}"),
+    );
+    lab.ok("web", "[ -s ~clog/.ssh/authorized_keys ]");
+    let ran = lab.sh(
+        "log",
+        &format!("clog_wizard --add web --host-key '{}'", wrong_key.trim()),
+    );
+    assert_eq!(ran.code, 1, "{}", ran.all());
 }
 
 /// As in FIPS mode. The key file that sshd no longer offers stays, and so does the server's first key.

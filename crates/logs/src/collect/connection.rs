@@ -136,6 +136,7 @@ impl<'a> Connection<'a> {
         self.check_room()?;
         let mut writer = Writer::open(&self.shared.store.host_dir(&self.host.name))?;
         writer.state.cursor.take_if(|cursor| !sequence::is_valid(cursor));
+        writer.state.endpoint = Some(self.host.endpoint());
         if std::mem::take(&mut writer.state.connected) && !self.is_renewal {
             writer.commit()?;
         }

@@ -28,7 +28,7 @@ use jiff::Timestamp;
 use crate::Error;
 use crate::query::check;
 use crate::settings::{RC_FILE, Settings};
-use crate::store::{HostEntry, Store, is_valid_name};
+use crate::store::{HostEntry, State, Store, is_valid_name};
 
 pub use error::{HostError, SetupError};
 pub use package::Storage;
@@ -205,10 +205,19 @@ impl Wizard<'_> {
     /// Proves the whole path: clogd logs in with its own key and the pinned host key.
     fn await_connections(&mut self, store: &Store, mut waiting: Vec<String>) -> Result<(), SetupError> {
         let status = |name: &str| check::host_status(store, name, store.is_collecting(), Timestamp::now());
+        let list = store.hosts()?;
+        // A connection that was made before the entry changed proves nothing.
+        let is_current = |name: &str| {
+            let used = State::load(&store.host_dir(name))
+                .ok()
+                .flatten()
+                .and_then(|state| state.endpoint);
+            used.is_none_or(|used| list.iter().any(|entry| entry.name == name && entry.endpoint() == used))
+        };
         let (deadline, mut connected) = (Instant::now() + CONNECT_TIMEOUT, Vec::new());
         while !waiting.is_empty() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(100));
-            connected.extend(waiting.extract_if(.., |name| status(name).connected));
+            connected.extend(waiting.extract_if(.., |name| is_current(name) && status(name).connected));
         }
         for host in waiting {
             let problem = status(&host)
@@ -247,7 +256,18 @@ impl Wizard<'_> {
             removed.push(list.remove(index));
         }
         store.save_hosts(&list)?;
-        self.revoke(&store, &removed)
+        let mut revoked = Vec::new();
+        for entry in removed {
+            match list.iter().find(|other| other.key == entry.key) {
+                Some(other) => self.say(&format!(
+                    "Removed {0}. {1} has the same host key, so the server's key stays authorized; if {0} is another system, run \
+                     'clog_wizard --disable' on it.",
+                    entry.name, other.name
+                ))?,
+                None => revoked.push(entry),
+            }
+        }
+        self.revoke(&store, &revoked)
     }
 
     fn revoke(&mut self, store: &Store, entries: &[HostEntry]) -> Result<(), SetupError> {

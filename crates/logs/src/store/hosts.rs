@@ -21,6 +21,13 @@ pub struct HostEntry {
     pub relay: bool,
 }
 
+impl HostEntry {
+    /// Everything that a login depends on.
+    pub fn endpoint(&self) -> String {
+        format!("{} {} {}", self.address, self.port, self.key)
+    }
+}
+
 /// Whether a name is safe as a directory name, as a word of a line and as an argument of ssh.
 pub fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);

@@ -53,6 +53,8 @@ pub struct State {
     /// Seconds by which the host's clock was ahead at the last login.
     pub clock_offset: i64,
     pub connected: bool,
+    /// [`HostEntry::endpoint`](super::HostEntry::endpoint) of the last connection. Version 0.3.0 records none.
+    pub endpoint: Option<String>,
     /// Why the host is not being collected.
     pub error: Option<String>,
     /// Entries that left the journal before they were collected.
