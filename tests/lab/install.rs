@@ -87,6 +87,13 @@ fn sudo_user_is_enough_to_install_check_and_remove() {
         "{screen}"
     );
     assert!(with_password(&lab, "lab", "csync_wizard --check").contains("status=0"));
+    // Neither Control-C nor a mistyped password removes a client.
+    for typed in ["$'\\003'", "typo"] {
+        let screen = with_password(&lab, typed, "trap : INT; csync_wizard --remove client2");
+        assert!(!screen.contains("status=0") && fetches(&lab, "client2"), "{screen}");
+    }
+    // The login of a failed attempt is for --retry alone.
+    assert_ne!(lab.sh("master", "csync_wizard amdin@client1").code, 0);
     lab.ok("master", "csync_wizard --remove client1");
     lab.ok(
         "client1",
@@ -265,6 +272,23 @@ fn no_run_leaves_the_first_change_to_a_push() {
     lab.ok(
         "client1",
         "! /sbin/init.d/cfexecd status && ! /sbin/init.d/cfexecd configured",
+    );
+}
+
+#[test]
+fn retry_leaves_out_a_client_that_an_undo_has_removed() {
+    let Some(lab) = site(3) else { return };
+    lab.ok(
+        "master",
+        "csync_wizard --enable files client1 client2 && csync_wizard --remove client1",
+    );
+    lab.ok(
+        "master",
+        "csync_wizard --undo; csync_wizard --undo; csync_wizard --retry",
+    );
+    assert!(
+        !lab.read("master", &format!("{INPUTS}/cfrun.hosts"))
+            .contains("\nclient1")
     );
 }
 

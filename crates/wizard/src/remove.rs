@@ -9,7 +9,7 @@ use dsau_master::Master;
 use dsau_master::fleet::Archive;
 
 use super::answers::{Action, Answers};
-use super::client;
+use super::client::{self, ClientError};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
@@ -19,6 +19,7 @@ use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::question;
+use super::remote::RemoteError;
 use super::text;
 use super::transaction::addresses;
 use super::trust::Trust;
@@ -102,13 +103,19 @@ impl Wizard<'_> {
         self.follow_moves(&site.clients);
         fleet.all(|member| client::probe(&member.host.name));
         let mut alone = Vec::new();
-        let told: Vec<(String, String)> = fleet
+        let is_sudo = |fault: &ClientError| matches!(fault, ClientError::Remote(RemoteError::Sudo(_)));
+        let told: Vec<(String, String, bool)> = fleet
             .failed()
-            .map(|(member, fault)| (member.host.name.clone(), fault.to_string()))
+            .map(|(member, fault)| (member.host.name.clone(), fault.to_string(), is_sudo(fault)))
             .collect();
-        for (name, fault) in told {
+        for (name, fault, is_sudo) in told {
             self.dialog.say(&format!("{name} cannot be configured: {fault}."))?;
-            if unreachable == IfUnreachable::Remove
+            // The password may be mistyped.
+            if unreachable == IfUnreachable::Remove && is_sudo {
+                self.dialog.say(&format!(
+                    "The client {name} has not been removed. Choice 3 of the menu can remove it from the master only."
+                ))?;
+            } else if unreachable == IfUnreachable::Remove
                 || (unreachable == IfUnreachable::Ask && self.ask_yes(&question::REMOVE_HERE)?)
             {
                 alone.push(name)

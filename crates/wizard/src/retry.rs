@@ -74,20 +74,30 @@ impl Wizard<'_> {
         files
     }
 
-    pub(super) fn load_retries(&self) -> Result<Vec<String>, WizardError> {
-        let mut clients = Vec::new();
+    /// The listed clients with the logins of their failed attempts, which may be mistyped: only `--retry` uses them.
+    fn stored_retries(&self) -> Result<Vec<Host>, WizardError> {
+        let mut clients: Vec<Host> = Vec::new();
         for file in self.retry_files() {
-            for (mut client, _) in read_list(&file)? {
-                // A login on the command line replaces that of the failed attempt.
-                client.port = client.port.filter(|_| self.remote.port(&client.name).is_none());
-                client.user = client.user.filter(|_| self.remote.user(&client.name).is_none());
-                let name = self.take_login(&client.to_string());
-                if !clients.contains(&name) {
-                    clients.push(name);
+            for (client, _) in read_list(&file)? {
+                if clients.iter().all(|other| other.name != client.name) {
+                    clients.push(client);
                 }
             }
         }
         Ok(clients)
+    }
+
+    pub(super) fn load_retries(&self) -> Result<Vec<String>, WizardError> {
+        Ok(self.stored_retries()?.into_iter().map(|client| client.name).collect())
+    }
+
+    /// A login on the command line, or one that has worked, replaces that of the failed attempt.
+    fn latest_login(&self, stored: &Host) -> Host {
+        Host {
+            name: stored.name.clone(),
+            user: self.remote.user(&stored.name).or(stored.user.clone()),
+            port: self.remote.port(&stored.name).or(stored.port),
+        }
     }
 
     fn retry_options(&self) -> BTreeMap<String, RetryOptions> {
@@ -109,13 +119,18 @@ impl Wizard<'_> {
         };
         let mut options = self.retry_options();
         options.extend(failed.iter().map(|name| (name.clone(), current.clone())));
+        let stored = self.stored_retries()?;
+        let login = |name: &String| match stored.iter().find(|client| client.name == *name) {
+            Some(client) => self.latest_login(client).to_string(),
+            None => self.with_login(name),
+        };
         let mut files = self.retry_files();
         if !clients.is_empty()
             && let Some(file) = files.pop()
         {
             let answers = Answers {
                 action: Action::Add,
-                clients: clients.iter().map(|name| self.with_login(name)).collect(),
+                clients: clients.iter().map(login).collect(),
                 ..Answers::NONE
             };
             let mut text = answers.to_text();
@@ -152,7 +167,8 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         let before = self.recover()?;
         self.require_owner()?;
-        let clients = self.load_retries()?;
+        let take = |client: &Host| self.take_login(&self.latest_login(client).to_string());
+        let clients: Vec<String> = self.stored_retries()?.iter().map(take).collect();
         if clients.is_empty() {
             self.dialog.say("All requested clients are configured.")?;
             return Ok(before);

@@ -102,6 +102,7 @@ impl Wizard<'_> {
             }
             return Err(error);
         }
+        self.drop_retries(&left)?;
         self.add_retries(&back)?;
         self.retire_reports(&left)?;
         for line in report(&fleet, &back) {
