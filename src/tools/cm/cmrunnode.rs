@@ -59,10 +59,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let local = nodes.members.iter().find(|member| member.is_local());
     super::record(&TOOL, args, &chosen, running.or(local));
     let say = super::progress_printer(&TOOL, options.verbose);
-    for name in &chosen {
+    for (at, name) in chosen.iter().enumerate() {
         let member = nodes.members.iter().find(|member| member.name == *name);
         let member = member.ok_or_else(|| Fail::new(Exit::Failed, format!("cannot reach node {name}")))?;
-        run_node(&nodes, member, begun, site.start_timeout(), &say)?;
+        run_node(&nodes, member, &chosen[at + 1..], begun, site.start_timeout(), &say)?;
         super::print(&format!("cmrunnode: Node {name} has joined the cluster."));
     }
     Ok(Exit::Done)

@@ -23,6 +23,7 @@ pub use absent::{Absent, Presence, can_be_fenced, presence};
 pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
 pub(crate) use current::ensure_current;
+pub(crate) use detach::ensure_not_detached;
 pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
 pub(crate) use disks::taken_elsewhere;
 pub use disks::{DiskConflict, StartCheck, check_new_storage, check_start};
@@ -159,6 +160,14 @@ pub enum ControlError {
         /// The node.
         node: String,
     },
+    /// The package was deleted while the node was taken for off.
+    #[error("node {node} runs package {package}, which the cluster does not have")]
+    UnknownPackage {
+        /// The package.
+        package: String,
+        /// The halted node.
+        node: String,
+    },
     /// The package cannot be left running without the cluster.
     #[error("cannot detach package {package}: {why}")]
     NotDetachable {
@@ -249,6 +258,7 @@ impl ControlError {
             ControlError::Detached { node, .. } => Some(format!(
                 "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"
             )),
+            ControlError::UnknownPackage { node, .. } => Some(format!("reboot {node}, which ends the package")),
             ControlError::InMaintenance { package, .. } => {
                 Some(format!("to leave maintenance mode: 'cmmodpkg -m off {package}'"))
             }

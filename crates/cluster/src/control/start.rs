@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::absent::{Absent, Presence, decide, presence, probe};
+use super::absent::{Absent, Presence, decide, presence};
 use super::detach;
 use super::{ClusterNodes, ControlError, Progress};
 use crate::configuration::Configuration;
@@ -68,21 +68,6 @@ fn begin(
     let votes = engine.votes()?;
     if !votes.quorate && *absent != Absent::Awaited {
         engine.expect_votes(votes.total)?;
-    }
-    Ok(())
-}
-
-/// A new cluster has forgotten which of its voting nodes are halted, and would wait for their probes before any start.
-fn note_halted_voters(engine: &Engine<'_>, state: &EngineState) -> Result<(), EngineError> {
-    let paths = Paths::from_env();
-    let Some(configuration) = Configuration::load(&paths) else {
-        return Ok(());
-    };
-    let pending = state.nodes.iter().filter(|node| node.pending);
-    for node in pending.filter_map(|node| configuration.cluster.node(&node.name)) {
-        if probe(node, &paths).is_some_and(|info| !info.pacemaker) {
-            engine.set_left(&node.name, true)?;
-        }
     }
     Ok(())
 }
@@ -185,8 +170,10 @@ fn form(
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((member, state)) if state.quorate => {
                 let engine = Engine::new(*member);
-                match engine.mark_formed().and_then(|()| note_halted_voters(&engine, state)) {
+                let marked = engine.mark_formed().map_err(ControlError::from);
+                match marked.and_then(|()| detach::note_halted_voters(&engine, state)) {
                     Ok(()) => return Ok(()),
+                    Err(error @ ControlError::UnknownPackage { .. }) => return Err(error),
                     Err(error) => error.to_string(),
                 }
             }
@@ -256,25 +243,37 @@ pub(super) fn wait_for(nodes: &ClusterNodes, wanted: &[&str], timeout: Duration)
     )
 }
 
-/// Starts a node, which joins the cluster, or waits for the others when none runs: for `timeout` since `begun`.
+/// Starts a node, which joins the cluster, or waits for the others when none runs: for `timeout` since `begun`. In that case the nodes
+/// that are to start `next` do so now, because it may need them.
 pub fn run_node(
     nodes: &ClusterNodes,
     member: &Member,
+    next: &[&str],
     begun: Instant,
     timeout: Duration,
     say: Progress<'_>,
 ) -> Result<(), ControlError> {
-    let runs = nodes.running().is_some_and(|(_, state)| state.quorate);
+    let running = nodes.running().filter(|(_, state)| state.quorate);
+    if let Some((_, state)) = &running
+        && let Reply::Node(info) = member.ask(&Request::Probe)?
+    {
+        detach::refuse_unknown(state, &info)?;
+    }
+    let runs = running.is_some();
     let detached = if runs {
         Detached::new()
     } else {
         detach::find_detached(nodes)
     };
     say(&format!("Starting node {}.", member.name));
+    let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));
+    let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
     if !runs {
-        drop_old_quorum(member)?;
+        starting.iter().copied().try_for_each(drop_old_quorum)?;
     }
-    member.ask(&start_request(&detached))?;
+    for member in starting {
+        member.ask(&start_request(&detached))?;
+    }
     let patience = if runs {
         Patience::from_now(JOIN)
     } else {

@@ -131,7 +131,9 @@ impl Agent {
         }
         self.validate()?;
         let log = self.log()?;
-        if let Err(error) = crate::control::ensure_current(&self.paths, &self.parameters.package) {
+        let (paths, package) = (&self.paths, &self.parameters.package);
+        let current = crate::control::ensure_current(paths, package);
+        if let Err(error) = current.and_then(|()| crate::control::ensure_not_detached(paths, package)) {
             log.line(&format!("Package start failed: {error}"));
             return refuse(Status::Generic, error.to_string());
         }
