@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Site;
 use dsau_base::diag::Fail;
 use dsau_cluster::control::{self, ClusterNodes, ControlError, distribute};
-use dsau_cluster::engine::{Engine, EngineState, EngineTool, Runner};
+use dsau_cluster::engine::{Engine, EngineNode, EngineState, EngineTool, Runner};
 use dsau_cluster::node::Member;
 use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::status::{self, ClusterStatus, Configured, Details, NodeReport, Trouble};
@@ -62,6 +62,16 @@ impl View {
         troubles.extend(status::unmanaged(state, &flags, &packages));
         let mut status = status::running(&configured(site), state, &flags.disabled);
         status.apply_modes(&flags.modes);
+        let is_unasked = |node: &&EngineNode| !node.unclean && (node.standby || !node.pending);
+        let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
+        if !unasked.is_empty() && !engine.is_formed()? {
+            status.doubt_halted();
+            troubles.extend(unasked.iter().map(|node| {
+                let error = ControlError::Unaccounted(node.name.clone());
+                let (what, hint) = (error.to_string(), error.hint().unwrap_or_default());
+                Trouble { what, hint }
+            }));
+        }
         let votes = detailed.then(|| engine.votes().ok()).flatten();
         let details = Details {
             quorum: votes.as_ref().map(status::Quorum::from),
@@ -87,8 +97,7 @@ impl View {
         }
         let troubles = silent_nodes(site, &answered);
         if !troubles.is_empty() {
-            let halted = status.packages.iter_mut().filter(|package| package.state == "halted");
-            halted.for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
+            status.doubt_halted();
         }
         View {
             status,

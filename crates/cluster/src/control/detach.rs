@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use super::absent::probe;
-use super::{ClusterNodes, ControlError, Progress, distribute, halt, running_on};
-use crate::configuration::Configuration;
-use crate::engine::{Detached, Engine, EngineError, EngineNode, EngineState, LocalRunner, Mode, attributes};
+use super::{ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
+use crate::engine::{Detached, Engine, EngineError, EngineState, Mode, attributes};
 use crate::model::PackageConfig;
 use crate::node::Member;
 use crate::node::protocol::{NodeInfo, Request};
@@ -38,7 +36,7 @@ fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineStat
     Ok(())
 }
 
-fn mark_detached(engine: &Engine<'_>, package: &str, node: &str) -> Result<(), EngineError> {
+pub(super) fn mark_detached(engine: &Engine<'_>, package: &str, node: &str) -> Result<(), EngineError> {
     let mut nodes = match engine.flags()?.modes.remove(package) {
         Some(Mode::Detached(nodes)) => nodes,
         _ => Vec::new(),
@@ -72,7 +70,7 @@ pub fn detach_node(
         }
     }
     if state.quorate {
-        engine.mark_formed()?;
+        formation::account(&engine, &state, &Paths::from_env())?;
     }
     engine.node_attribute(attributes::REJOINED, node, None)?;
     for package in &here {
@@ -157,22 +155,6 @@ pub(super) fn restore(engine: &Engine<'_>, state: &EngineState, detached: &Detac
     Ok(())
 }
 
-/// The halted nodes that give their votes to the cluster and of which it has no record, with what they say now. Such a node was never
-/// asked if it joined Corosync after the start, as when a network returns.
-fn unrecorded_voters(engine: &Engine<'_>, state: &EngineState, paths: &Paths) -> Vec<NodeInfo> {
-    let is_unrecorded = |node: &&EngineNode| !node.online && state.attribute(&node.name, attributes::LEFT).is_none();
-    let mut nodes: Vec<&EngineNode> = state.nodes.iter().filter(is_unrecorded).collect();
-    let Some(configuration) = Configuration::load(paths).filter(|_| !nodes.is_empty()) else {
-        return Vec::new();
-    };
-    // Without fencing, Pacemaker shows a voter as offline, not as pending.
-    let voters = engine.reachable_nodes();
-    nodes.retain(|node| node.pending || voters.contains(&node.id));
-    let nodes = nodes.iter().filter_map(|node| configuration.cluster.node(&node.name));
-    let answers = nodes.filter_map(|node| probe(node, paths));
-    answers.filter(|info| !info.pacemaker).map(|info| *info).collect()
-}
-
 /// Fails if a node runs a package that the cluster does not have. Another package may have been given its disks.
 pub(super) fn refuse_unknown(state: &EngineState, info: &NodeInfo) -> Result<(), ControlError> {
     let mut packages = detached_packages(info).iter();
@@ -183,33 +165,6 @@ pub(super) fn refuse_unknown(state: &EngineState, info: &NodeInfo) -> Result<(),
         }),
         None => Ok(()),
     }
-}
-
-/// A new cluster has forgotten which of its voting nodes are halted, and would wait for their probes before any start. It is told of
-/// their packages first.
-pub(super) fn note_halted_voters(engine: &Engine<'_>, state: &EngineState) -> Result<(), ControlError> {
-    for info in unrecorded_voters(engine, state, &Paths::from_env()) {
-        refuse_unknown(state, &info)?;
-        for package in &info.packages {
-            mark_detached(engine, package, &info.hostname)?;
-        }
-        engine.set_left(&info.hostname, true)?;
-    }
-    Ok(())
-}
-
-/// For the start of a package: fails if a halted node runs it and the cluster has not been told.
-pub(crate) fn ensure_not_detached(paths: &Paths, package: &str) -> Result<(), ControlError> {
-    let engine = Engine::new(&LocalRunner);
-    let Ok(state) = engine.state() else { return Ok(()) };
-    for info in unrecorded_voters(&engine, &state, paths) {
-        refuse_unknown(&state, &info)?;
-        if state.resource(package).is_some() && info.packages.iter().any(|other| other == package) {
-            let (packages, node) = (package.to_string(), info.hostname);
-            return Err(ControlError::Detached { packages, node });
-        }
-    }
-    Ok(())
 }
 
 /// The packages that run on a node although it is halted.

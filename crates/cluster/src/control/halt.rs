@@ -122,15 +122,16 @@ fn lost_redundancy(state: &EngineState, halted: &str, server: bool) -> Option<Lo
 
 /// Halts the cluster on all connected nodes. Without `force` no package may run.
 pub fn halt_cluster(nodes: &ClusterNodes, force: bool, say: Progress<'_>) -> Result<(), ControlError> {
-    match nodes.running() {
-        Some((member, _)) => drop(halt_packages(
+    // Nodes that wait for a quorum do not know of detached packages.
+    super::refuse_detached(nodes, |_| true)?;
+    if let Some((member, _)) = nodes.running() {
+        halt_packages(
             &Engine::new(member),
             None,
             format!("cluster {}", nodes.name),
             force,
             say,
-        )?),
-        None => super::refuse_detached(nodes, |_| true)?,
+        )?;
     }
     say("Halting the cluster on all nodes.");
     nodes.tell_all(&Request::StopPacemaker)?;

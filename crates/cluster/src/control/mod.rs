@@ -9,6 +9,7 @@ mod detach;
 pub mod discovery;
 mod disks;
 pub mod distribute;
+mod formation;
 mod halt;
 mod maintenance;
 mod nodes;
@@ -23,10 +24,11 @@ pub use absent::{Absent, Presence, can_be_fenced, presence};
 pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
 pub(crate) use current::ensure_current;
-pub(crate) use detach::ensure_not_detached;
 pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
 pub(crate) use disks::taken_elsewhere;
 pub use disks::{DiskConflict, StartCheck, check_new_storage, check_start};
+pub(crate) use formation::ensure_accounted;
+pub use formation::unrecorded;
 pub use halt::{LostRedundancy, halt_cluster, halt_node, halt_packages};
 pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;
@@ -160,6 +162,9 @@ pub enum ControlError {
         /// The node.
         node: String,
     },
+    /// It has left Corosync, or does not answer, and has never been in this cluster.
+    #[error("node {0} has not joined since the cluster started, and may be running packages")]
+    Unaccounted(String),
     /// The package was deleted while the node was taken for off.
     #[error("node {node} runs package {package}, which the cluster does not have")]
     UnknownPackage {
@@ -269,6 +274,9 @@ impl ControlError {
             ControlError::Unfinished(_) => Some("apply the same file again to complete the change".to_string()),
             ControlError::NoQuorum => Some("start the other nodes, or halt this part first: 'cmhaltcl'".to_string()),
             ControlError::Unreachable(node) => Some(format!("check 'ssh {node}', or run the command there")),
+            ControlError::Unaccounted(node) => Some(format!(
+                "start it with 'cmrunnode {node}'; or, if you are certain that it is powered off: 'stonith_admin --confirm {node}'"
+            )),
             ControlError::NotFenced(node) => Some(format!(
                 "if you are certain that it is powered off: 'stonith_admin --confirm {node}'"
             )),

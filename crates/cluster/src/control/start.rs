@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Absent, Presence, decide, presence};
-use super::detach;
-use super::{ClusterNodes, ControlError, Progress};
+use super::{ClusterNodes, ControlError, Progress, detach, formation};
 use crate::configuration::Configuration;
 use crate::engine::{Detached, Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
@@ -169,10 +168,12 @@ fn form(
             }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((member, state)) if state.quorate => {
-                let engine = Engine::new(*member);
-                let marked = engine.mark_formed().map_err(ControlError::from);
-                match marked.and_then(|()| detach::note_halted_voters(&engine, state)) {
-                    Ok(()) => return Ok(()),
+                match formation::account(&Engine::new(*member), state, &Paths::from_env()) {
+                    // Pacemaker starts nothing before it has fenced an unclean node.
+                    Ok(unknown) => match unknown.iter().find(|node| !node.unclean) {
+                        Some(node) => ControlError::Unaccounted(node.name.clone()).to_string(),
+                        None => return Ok(()),
+                    },
                     Err(error @ ControlError::UnknownPackage { .. }) => return Err(error),
                     Err(error) => error.to_string(),
                 }

@@ -86,14 +86,24 @@ impl<'a> Engine<'a> {
             .map(drop)
     }
 
-    /// Makes the CIB of a quorate cluster prevail over that of any node that joins. Pacemaker takes the one with the highest
+    fn has_admin_epoch(&self) -> Result<bool, EngineError> {
+        let root = self.tool(EngineTool::Cibadmin, &["--query", "--no-children"], "")?;
+        Ok(!root.contains("admin_epoch=\"0\""))
+    }
+
+    /// Whether [`Self::mark_formed`] was called, or version 0.3.0 has made the CIB.
+    pub fn is_formed(&self) -> Result<bool, EngineError> {
+        let options = || self.tool(EngineTool::Cibadmin, &["--query", "--scope", "crm_config"], "");
+        Ok(self.has_admin_epoch()? || !options()?.contains(attributes::GENERATION))
+    }
+
+    /// Makes the CIB of a cluster that has accounted for all nodes prevail over that of any node that joins. Pacemaker takes the one with the highest
     /// `admin_epoch`, which is 0 in [`crate::plan::cib`]; by `epoch` alone, a node with newer files would erase what commands have
-    /// set, detachment included. Of two CIBs that have both had a quorum, the later one prevails.
+    /// set, detachment included. Of two CIBs that were both marked, the later one prevails.
     pub fn mark_formed(&self) -> Result<(), EngineError> {
         // 2020-01-01: Pacemaker reads a signed 32-bit number.
         const ORIGIN: u64 = 1_577_836_800;
-        let root = self.tool(EngineTool::Cibadmin, &["--query", "--no-children"], "")?;
-        if !root.contains("admin_epoch=\"0\"") {
+        if self.has_admin_epoch()? {
             return Ok(());
         }
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();

@@ -47,6 +47,12 @@ impl ClusterStatus {
         }
     }
 
+    /// Shows the packages that seem halted as unknown: a node that was not asked may run them.
+    pub fn doubt_halted(&mut self) {
+        let halted = self.packages.iter_mut().filter(|package| package.state == "halted");
+        halted.for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
+    }
+
     /// Shows that a package runs on a halted node.
     pub fn mark_detached(&mut self, name: &str, node: &str) {
         for package in self.packages.iter_mut().filter(|package| package.name == name) {
@@ -195,7 +201,10 @@ fn package(name: &str, state: &EngineState) -> (&'static str, &'static str, Vec<
     let lost = |node: &String| state.node(node).is_some_and(|node| node.unclean && !node.online);
     // Such a node may be running a cluster of its own.
     let is_unaccounted = |node: &EngineNode| node.unclean && !node.online && !(state.quorate && node.expected_up);
-    let (status, state) = if nodes.is_empty() && state.nodes.iter().any(is_unaccounted) {
+    // Pacemaker remembers an unmanaged package as started on a node that has left.
+    let has_left = |node: &String| state.node(node).is_some_and(|node| !node.online && !node.unclean);
+    let is_unobserved = !nodes.is_empty() && nodes.iter().all(has_left);
+    let (status, state) = if is_unobserved || (nodes.is_empty() && state.nodes.iter().any(is_unaccounted)) {
         ("unknown", "unknown")
     } else if !nodes.is_empty() && nodes.iter().all(lost) {
         // Perhaps it still runs there: it starts elsewhere when the node has been fenced.

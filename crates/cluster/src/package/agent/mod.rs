@@ -133,7 +133,7 @@ impl Agent {
         let log = self.log()?;
         let (paths, package) = (&self.paths, &self.parameters.package);
         let current = crate::control::ensure_current(paths, package);
-        if let Err(error) = current.and_then(|()| crate::control::ensure_not_detached(paths, package)) {
+        if let Err(error) = current.and_then(|()| crate::control::ensure_accounted(paths, package)) {
             log.line(&format!("Package start failed: {error}"));
             return refuse(Status::Generic, error.to_string());
         }

@@ -1,0 +1,107 @@
+//! When a new cluster may start packages: only after it has accounted for every node.
+//!
+//! Pacemaker fences a node that it has never seen. But it takes a node for cleanly halted once that has been a member of Corosync, even
+//! for a moment, although the node may run detached packages or a cluster of its own.
+
+use std::time::{Duration, Instant};
+
+use super::absent::{Presence, presence, probe};
+use super::{ControlError, detach};
+use crate::configuration::Configuration;
+use crate::engine::{Engine, EngineNode, EngineState, LocalRunner, Mode, attributes};
+use dsau_base::sys::Paths;
+
+/// How long the start of a package waits for a node that may be joining.
+const JOINING: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_secs(2);
+
+/// The nodes that are not in the cluster, and of which it has recorded neither a halt nor a fencing.
+pub fn unrecorded(state: &EngineState) -> impl Iterator<Item = &EngineNode> {
+    state.nodes.iter().filter(|node| {
+        let is_off = !node.pending && (state.was_fenced(&node.name) || state.was_confirmed_off(&node.name));
+        !node.online && !is_off && state.attribute(&node.name, attributes::LEFT).is_none()
+    })
+}
+
+/// Asks the unrecorded nodes of a quorate cluster what they run, and records those that are halted, with their detached packages.
+/// Returns the nodes that may run packages without the knowledge of the cluster. If there is none, the cluster is formed.
+pub(super) fn account<'a>(
+    engine: &Engine<'_>,
+    state: &'a EngineState,
+    paths: &Paths,
+) -> Result<Vec<&'a EngineNode>, ControlError> {
+    let is_formed = engine.is_formed()?;
+    let mut unknown = Vec::new();
+    for node in unrecorded(state) {
+        // Without fencing, Pacemaker shows a voter as offline, not as pending.
+        let is_voter = node.pending || engine.reachable_nodes().contains(&node.id);
+        let is_known = if is_voter || !(is_formed || node.unclean) {
+            ask(engine, state, &node.name, is_voter, paths)?
+        } else {
+            false
+        };
+        unknown.extend((!is_known && !is_formed).then_some(node));
+    }
+    if unknown.is_empty() {
+        engine.mark_formed()?;
+    }
+    Ok(unknown)
+}
+
+/// Whether the cluster now knows all that a node runs.
+fn ask(
+    engine: &Engine<'_>,
+    state: &EngineState,
+    name: &str,
+    is_voter: bool,
+    paths: &Paths,
+) -> Result<bool, ControlError> {
+    let configuration = Configuration::load(paths);
+    let Some(node) = configuration.as_ref().and_then(|known| known.cluster.node(name)) else {
+        return Ok(false);
+    };
+    match probe(node, paths) {
+        Some(info) if info.pacemaker => Ok(is_voter && info.packages.is_empty()),
+        Some(info) => {
+            detach::refuse_unknown(state, &info)?;
+            for package in &info.packages {
+                detach::mark_detached(engine, package, name)?;
+            }
+            // Until then, Pacemaker waits for its probes there.
+            engine.set_left(name, true)?;
+            Ok(true)
+        }
+        None => Ok(!is_voter && presence(&[node], paths)[name] == Presence::Down),
+    }
+}
+
+/// For the start of a package: fails if it may be running on a node outside of the cluster.
+pub(crate) fn ensure_accounted(paths: &Paths, package: &str) -> Result<(), ControlError> {
+    let (engine, end) = (Engine::new(&LocalRunner), Instant::now() + JOINING);
+    loop {
+        // Without Pacemaker, the agent is being run by hand.
+        let Ok(state) = engine.state() else { return Ok(()) };
+        if state.nodes.iter().all(|node| node.online) {
+            return Ok(());
+        }
+        let unknown = if engine.is_formed()? {
+            Vec::new()
+        } else {
+            account(&engine, &state, paths)?
+        };
+        match unknown.first() {
+            Some(_) if Instant::now() < end => std::thread::sleep(POLL),
+            Some(node) => return Err(ControlError::Unaccounted(node.name.clone())),
+            None => {
+                // Pacemaker may have planned this start before the node was asked.
+                return match engine.flags()?.modes.remove(package) {
+                    Some(Mode::Detached(nodes)) if state.resource(package).is_some() => Err(ControlError::Detached {
+                        packages: package.to_string(),
+                        node: nodes.join(" "),
+                    }),
+                    _ => Ok(()),
+                };
+            }
+        }
+    }
+}
