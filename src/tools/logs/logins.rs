@@ -69,12 +69,10 @@ impl Logins {
         hosts
     }
 
-    /// Stores the users that were named for these hosts, and those taken from csync_wizard, which may forget them first.
+    /// Stores the users that were named for these hosts.
     fn remember<'a>(&self, reached: impl Iterator<Item = &'a str>) -> io::Result<()> {
         let (named, mut stored) = (self.named.borrow(), self.stored.borrow_mut());
-        let used =
-            |name: &str| find(&named, name).or(find(&self.of_csync, name).filter(|_| find(&stored, name).is_none()));
-        let mut new: Vec<&Host> = reached.filter_map(used).collect();
+        let mut new: Vec<&Host> = reached.filter_map(|name| find(&named, name)).collect();
         new.retain(|login| !stored.contains(login));
         if new.is_empty() {
             return Ok(());
