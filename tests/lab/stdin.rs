@@ -253,6 +253,25 @@ fn copies_pass_through_sudo() {
 }
 
 #[test]
+fn secrets_reach_only_the_command() {
+    HOSTS.with(|lab| {
+        let run = |options: &str| {
+            let mut child = lab.type_to("master", &format!("exec cexec --no-mux -l op -w client1 {options}"));
+            see(&mut child, "password for sudo: ");
+            type_in(&mut child, "s3cret \\pass\n");
+            ended(child)
+        };
+        let ran = run("--sudo-user daemon --env SHELL=/bin/sh --env K=t0ken 'echo $K; cat /proc/*/cmdline | grep -ac t0[k]en; ls /dev/shm'");
+        assert!(ran.out.contains("client1: t0ken\r\nclient1: 0\r\n") && !ran.out.contains("dsau."), "{}", ran.all());
+        // This shell reads what was meant for the wrapper.
+        lab.ok("client1", "mv ~op/.bashrc /root/bashrc && echo 'exec sh' >~op/.bashrc");
+        let ran = run("--sudo id");
+        lab.ok("client1", "mv /root/bashrc ~op/.bashrc");
+        assert!(ran.code != 0 && !ran.out.contains("s3cret"), "{}", ran.all());
+    });
+}
+
+#[test]
 fn refused_sudo_copies_nothing() {
     HOSTS.with(|lab| {
         lab.ok("master", "touch /etc/refused /root/refused");

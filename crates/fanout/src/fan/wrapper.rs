@@ -54,6 +54,14 @@ exit 1
 }
 "#;
 
+/// Follows the password, which is a comment to a shell: one that a start-up file runs in the place of our command reads both.
+const WRONG_READER: &str = "echo 'dsau: the login shell does not run commands; check its start-up files' >&2; exit 1\n";
+
+/// Stores `$x` in a file `$f` of the user `$u`. The arguments of sudo are logged, and any user can see them.
+const HAND_OVER: &str = r#"f=$(mktemp /dev/shm/dsau.XXXXXXXX 2>/dev/null || mktemp) && printf %s "$x" >"$f" && chown -- "${u#\#}" "$f" ||
+    { rm -f "$f"; [ -z "$w" ] || kill -s KILL $w; exit 1; }
+"#;
+
 const END: &str = r#"
 s=$?
 [ -z "$w" ] || kill -s KILL $w
@@ -69,9 +77,9 @@ impl CommandWrapper {
     /// The shell text that runs the command or the script.
     fn beginning(&self, words: &[OsString]) -> Vec<u8> {
         let mut text = include_bytes!("wrapper/prologue.sh").to_vec();
-        let command = self.command(words);
+        let (setting, command) = (self.setting(), self.command(words));
         match &self.user {
-            None => text.extend(command),
+            None => text.extend([setting, command].concat()),
             // sudo gives the user an environment of its own, so that all of the rest is done below it.
             Some(user) => {
                 let below = [
@@ -80,11 +88,11 @@ impl CommandWrapper {
                     command,
                 ]
                 .concat();
-                text.extend(b"sudo -n -H -u ");
-                text.extend(quote(user.as_bytes()));
-                text.extend(b" -- /bin/sh -c ");
+                text.extend([b"u=", &quote(user.as_bytes())[..], b" x=", &quote(&setting), b"\n"].concat());
+                text.extend(HAND_OVER.as_bytes());
+                text.extend(b"trap 'rm -f \"$f\"' EXIT\nsudo -n -H -u \"$u\" -- /bin/sh -c ");
                 text.extend(quote(&below));
-                text.extend(b" dsau \"$DSAU_HOST\" \"$DSAU_RANK\"");
+                text.extend(b" dsau \"$DSAU_HOST\" \"$DSAU_RANK\" \"$f\"");
                 if self.script.is_some() {
                     text.extend(b" script <&9");
                 }
@@ -94,8 +102,8 @@ impl CommandWrapper {
         text
     }
 
-    /// Directory, variables, and the command or the script.
-    fn command(&self, words: &[OsString]) -> Vec<u8> {
+    /// Sets the directory and the variables.
+    fn setting(&self) -> Vec<u8> {
         let mut text = Vec::new();
         let mut add = |parts: &[&[u8]]| text.extend(parts.concat());
         if let Some(dir) = &self.dir {
@@ -106,6 +114,13 @@ impl CommandWrapper {
         for (name, value) in &self.env {
             add(&[b"export ", name.as_bytes(), b"=", &quote(value.as_bytes()), b"\n"]);
         }
+        text
+    }
+
+    /// Runs the command or the script.
+    fn command(&self, words: &[OsString]) -> Vec<u8> {
+        let mut text = Vec::new();
+        let mut add = |parts: &[&[u8]]| text.extend(parts.concat());
         match &self.script {
             None => add(&[
                 b"SHLVL=1 \"${SHELL:-/bin/sh}\" -c ",
@@ -135,7 +150,10 @@ impl CommandWrapper {
     fn payload_bytes(&self, words: &[OsString]) -> (Vec<u8>, PayloadSizes) {
         let beginning = self.beginning(words);
         let script = self.script.as_deref().unwrap_or_default();
-        let password = self.sudo.as_ref().map(|password| [password.as_slice(), b"\n"].concat());
+        let password = self
+            .sudo
+            .as_ref()
+            .map(|password| [b"#", password.as_slice(), b"\n", WRONG_READER.as_bytes()].concat());
         let sizes = PayloadSizes {
             beginning: beginning.len(),
             script: script.len(),

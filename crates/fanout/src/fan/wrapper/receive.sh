@@ -15,7 +15,9 @@ mask=$(umask)
 umask 077
 P='' w='' S=''
 exec 3<&0 </dev/null
-[ -z "$3" ] || IFS= read -r P <&3 || exit 1
+# The line of the password begins with '#', and the next one is meant for other readers.
+[ -z "$3" ] || { IFS= read -r P && read -r x; } <&3 || exit 1
+P=${P#?}
 keep() { mktemp /dev/shm/dsau.XXXXXXXX 2>/dev/null || mktemp; }
 if ! { f=$(keep) && exec 8<>"$f" && rm -f "$f" && f=$(keep) && exec 9<>"$f" && rm -f "$f"; }; then
     echo 'dsau: cannot store the script in /dev/shm or /tmp' >&2
