@@ -149,6 +149,7 @@ fn replaced_files_keep_their_groups_or_stay() {
         lab.ok("client1", "stat -c %g /srv/s/f /srv/t; stat -c %A /srv/t | cut -c 8-"),
         "0\n5000\n---\n"
     );
+    assert_eq!(lab.ok("client1", "stat -c %a /srv/t"), "750\n");
     lab.ok(
         "client1",
         "install -d -o daemon /srv/d; install -o daemon -g 5000 /dev/null /srv/d/f",
@@ -159,6 +160,18 @@ fn replaced_files_keep_their_groups_or_stay() {
         1
     );
     assert_eq!(lab.ok("client1", "stat -c %g:%s /srv/d/f"), "5000:0\n");
+    lab.ok(
+        "client1",
+        "sed -i '/^root:/s|:/root:|:/none:|' /etc/passwd; ln -s /root/.ssh/authorized_keys /etc/ssh/keys
+        sed -i '1i AuthorizedKeysFile /etc/ssh/keys' /etc/ssh/sshd_config; kill -HUP $(cat /run/sshd.pid)",
+    );
+    lab.wait("master", "ssh client1 true");
+    let ran = lab.sh("master", "ccp --no-mux -w client1 t/f .");
+    assert!(
+        ran.code == 1 && ran.all().contains("no home directory"),
+        "{}",
+        ran.all()
+    );
 }
 
 #[test]

@@ -73,6 +73,8 @@ target=$W
 keep=$4
 name=
 case $target in -*) target=./$target ;; esac
+# sshd starts a login without a home directory in /.
+[ "$PWD" != / ] || [ "$HOME" = / ] || [ -z "${target##/*}" ] || fail "$target: the login has no home directory; use an absolute path"
 if [ -d "$target" ]; then
     P=$target
 elif [ "$2" = into ]; then
@@ -214,10 +216,11 @@ after() {
         case $verb in
         time) (enter "${t%/*}" && touch -h -d "$a" -- "./${t##*/}") || bad=1 ;;
         dir)
+            # With fewer than five digits, chmod keeps the set-group-ID bit.
             (
                 word "$b"
                 enter "$t" && { [ "$uid" != 0 ] || chown -- "$W" . 2>/dev/null || chown -- "$c" .; } &&
-                    chmod -- "$a" . && touch -d "$d" .
+                    chmod -- "00$a" . && touch -d "$d" .
             ) || bad=1
             ;;
         gone) [ $bad = 1 ] || (enter "${t%/*}" && rm -rf -- "./${t##*/}") || bad=1 ;;
