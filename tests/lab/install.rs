@@ -94,6 +94,7 @@ fn sudo_user_is_enough_to_install_check_and_remove() {
     }
     // The login of a failed attempt is for --retry alone.
     assert_ne!(lab.sh("master", "csync_wizard amdin@client1").code, 0);
+    assert_ne!(lab.sh("master", "csync_wizard --remove amdin@client1").code, 0);
     lab.ok("master", "csync_wizard --remove client1");
     lab.ok(
         "client1",
@@ -290,6 +291,18 @@ fn retry_leaves_out_a_client_that_an_undo_has_removed() {
         !lab.read("master", &format!("{INPUTS}/cfrun.hosts"))
             .contains("\nclient1")
     );
+}
+
+#[test]
+fn retry_has_one_entry_for_a_name_that_resolves_later() {
+    let Some(lab) = site(3) else { return };
+    lab.ok("master", "csync_wizard --enable files client1; ! csync_wizard late");
+    lab.ok(
+        "master",
+        &format!("echo '10.78.9.9 late.{DOMAIN} late' >>/etc/hosts; ! csync_wizard late"),
+    );
+    let said = lab.ok("master", "csync_wizard --remove late && csync_wizard --retry");
+    assert!(said.contains("All requested clients are configured"), "{said}");
 }
 
 #[test]

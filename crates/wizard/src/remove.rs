@@ -103,15 +103,27 @@ impl Wizard<'_> {
         self.follow_moves(&site.clients);
         fleet.all(|member| client::probe(&member.host.name));
         let mut alone = Vec::new();
-        let is_sudo = |fault: &ClientError| matches!(fault, ClientError::Remote(RemoteError::Sudo(_)));
+        // It answers, and user or password may be mistyped.
+        let answers = |name: &str, fault: &ClientError| match fault {
+            ClientError::Unreachable(_) => fault.needs_login() && self.remote.login(name).user.is_some(),
+            _ => matches!(
+                fault,
+                ClientError::Step { .. } | ClientError::Remote(RemoteError::Sudo(_))
+            ),
+        };
         let told: Vec<(String, String, bool)> = fleet
             .failed()
-            .map(|(member, fault)| (member.host.name.clone(), fault.to_string(), is_sudo(fault)))
+            .map(|(member, fault)| {
+                (
+                    member.host.name.clone(),
+                    fault.to_string(),
+                    answers(&member.host.name, fault),
+                )
+            })
             .collect();
-        for (name, fault, is_sudo) in told {
+        for (name, fault, answers) in told {
             self.dialog.say(&format!("{name} cannot be configured: {fault}."))?;
-            // The password may be mistyped.
-            if unreachable == IfUnreachable::Remove && is_sudo {
+            if unreachable == IfUnreachable::Remove && answers {
                 self.dialog.say(&format!(
                     "The client {name} has not been removed. Choice 3 of the menu can remove it from the master only."
                 ))?;

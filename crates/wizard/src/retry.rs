@@ -7,7 +7,7 @@ use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
 use dsau_base::diag::Exit;
-use dsau_base::hosts::Host;
+use dsau_base::hosts::{Host, short_name};
 use dsau_base::rcconf::{RcFile, UnknownLines};
 
 use super::answers::{Action, Answers};
@@ -61,6 +61,11 @@ fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
         .collect())
 }
 
+/// A client whose name did not resolve may be listed without its domain.
+fn is_among(listed: &str, names: &[String]) -> bool {
+    names.iter().any(|full| full == listed || short_name(full) == listed)
+}
+
 impl Wizard<'_> {
     /// The list of a single master, and that on the package's file system if the package runs here. Only the last is written.
     fn retry_files(&self) -> Vec<PathBuf> {
@@ -91,15 +96,6 @@ impl Wizard<'_> {
         Ok(self.stored_retries()?.into_iter().map(|client| client.name).collect())
     }
 
-    /// A login on the command line, or one that has worked, replaces that of the failed attempt.
-    fn latest_login(&self, stored: &Host) -> Host {
-        Host {
-            name: stored.name.clone(),
-            user: self.remote.user(&stored.name).or(stored.user.clone()),
-            port: self.remote.port(&stored.name).or(stored.port),
-        }
-    }
-
     fn retry_options(&self) -> BTreeMap<String, RetryOptions> {
         let lists = self.retry_files().into_iter().filter_map(|file| read_list(&file).ok());
         lists.flatten().map(|(host, options)| (host.name, options)).collect()
@@ -120,9 +116,15 @@ impl Wizard<'_> {
         let mut options = self.retry_options();
         options.extend(failed.iter().map(|name| (name.clone(), current.clone())));
         let stored = self.stored_retries()?;
-        let login = |name: &String| match stored.iter().find(|client| client.name == *name) {
-            Some(client) => self.latest_login(client).to_string(),
-            None => self.with_login(name),
+        // Root is named too: it may replace the user in cfrun.hosts.
+        let login = |name: &String| {
+            let old = stored.iter().find(|client| client.name == *name);
+            let new = Host {
+                name: name.clone(),
+                user: self.remote.user(name).or(old.and_then(|old| old.user.clone())),
+                port: self.remote.port(name).or(old.and_then(|old| old.port)),
+            };
+            old.filter(|_| !failed.contains(name)).unwrap_or(&new).to_string()
         };
         let mut files = self.retry_files();
         if !clients.is_empty()
@@ -167,7 +169,7 @@ impl Wizard<'_> {
         let _lock = local::lock(self.paths)?;
         let before = self.recover()?;
         self.require_owner()?;
-        let take = |client: &Host| self.take_login(&self.latest_login(client).to_string());
+        let take = |client: &Host| self.take_login(&client.to_string());
         let clients: Vec<String> = self.stored_retries()?.iter().map(take).collect();
         if clients.is_empty() {
             self.dialog.say("All requested clients are configured.")?;
@@ -210,10 +212,10 @@ impl Wizard<'_> {
             .chain(lost.iter().cloned())
             .collect();
         let mut clients = self.load_retries()?;
-        // A name that did not resolve before may be listed without its domain.
-        let is = |full: &String, name: &String| full == name || full.split('.').next() == Some(name.as_str());
-        clients
-            .retain(|name| !done.iter().any(|full| is(full, name)) && *name != master.name && !refused.contains(name));
+        let is_renamed = |name: &String| !failed.contains(name) && is_among(name, &failed);
+        clients.retain(|name| {
+            !is_among(name, &done) && !is_renamed(name) && *name != master.name && !refused.contains(name)
+        });
         for name in &failed {
             if !clients.contains(name) {
                 clients.push(name.clone());
@@ -238,7 +240,7 @@ impl Wizard<'_> {
     pub(super) fn drop_retries(&mut self, names: &[String]) -> Result<bool, WizardError> {
         let mut clients = self.load_retries()?;
         let before = clients.len();
-        clients.retain(|name| !names.contains(name));
+        clients.retain(|name| !is_among(name, names));
         let dropped = clients.len() != before;
         if dropped {
             self.store_retries(&clients, &[])?;

@@ -80,6 +80,11 @@ impl Wizard<'_> {
             self.dialog.say("Nothing was changed.")?;
             return Ok(before);
         }
+        self.follow_moves(&left);
+        // The question for sudo's password must come while Control-C still works.
+        let mut with_sudo = left.clone();
+        with_sudo.retain(|name| self.remote.login(name).user.is_some());
+        self.named(&with_sudo).all(|member| client::probe(&member.host.name));
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let journal = Journal::new(None, left.clone(), site.running.is_some());
         let mut keys: Vec<_> = saved
@@ -87,7 +92,6 @@ impl Wizard<'_> {
             .filter_map(|saved| saved.name.strip_prefix(KEY_PREFIX)?.parse().ok())
             .collect();
         let mut fleet = self.named(&left);
-        self.follow_moves(&left);
         for member in &mut fleet.members {
             member.host.addresses = self.names.addresses(&member.host.name);
         }
