@@ -68,6 +68,32 @@ pub(super) fn key_in(output: &str) -> Result<PublicKey, HostError> {
         .ok_or(HostError::InvalidKey)
 }
 
+impl Wizard<'_> {
+    /// The host keys that these hosts have now. A host that was installed anew may have been added again under another name.
+    pub(super) fn host_keys(&self, entries: &[HostEntry]) -> Vec<Result<Vec<PublicKey>, HostError>> {
+        let ask = |entry: &HostEntry| {
+            if entry.port != 22 {
+                self.remote.set_port(&entry.name, entry.port);
+            }
+            ScriptCall {
+                host: entry.name.clone(),
+                script: "cat /etc/ssh/ssh_host_*_key.pub; :",
+                args: Vec::new(),
+                stdin: [].into(),
+            }
+        };
+        let own: Vec<bool> = entries.iter().map(|entry| is_own(&entry.name)).collect();
+        let others = entries.iter().zip(&own).filter(|(_, is_own)| !**is_own);
+        let calls: Vec<ScriptCall> = others.map(|(entry, _)| ask(entry)).collect();
+        let mut outputs = self.remote.run_all(&calls).into_iter().map(result);
+        let keys = |is_own: bool| match (!is_own).then(|| outputs.next()).flatten() {
+            Some(output) => Ok(output?.lines().filter_map(PublicKey::parse).collect()),
+            None => Ok(Vec::new()),
+        };
+        own.into_iter().map(keys).collect()
+    }
+}
+
 /// The problems that `clog_host` has printed.
 pub(super) fn warnings_in(output: &str) -> impl Iterator<Item = String> {
     let warnings = output.lines().filter_map(|line| line.strip_prefix("warning: "));

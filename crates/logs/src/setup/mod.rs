@@ -22,7 +22,7 @@ use dsau_base::rcconf;
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_fanout::ssh::known_hosts::PublicKey;
-use dsau_wizard::{Dialog, ScriptRunner};
+use dsau_wizard::{Dialog, RemoteError, ScriptRunner};
 use jiff::Timestamp;
 
 use crate::Error;
@@ -255,10 +255,23 @@ impl Wizard<'_> {
             }
             removed.push(list.remove(index));
         }
+        // Before any change: this may ask for a password.
+        let mut present = self.host_keys(&removed).into_iter();
+        let mut going = Vec::new();
+        for entry in removed {
+            match present.next() {
+                Some(Err(source @ HostError::Remote(RemoteError::Sudo(_)))) => {
+                    let host = entry.name.clone();
+                    self.failures.push(SetupError::Host { host, source });
+                    list.push(entry);
+                }
+                keys => going.push((entry, keys.and_then(Result::ok).unwrap_or_default())),
+            }
+        }
         store.save_hosts(&list)?;
         let mut revoked = Vec::new();
-        for entry in removed {
-            match list.iter().find(|other| other.key == entry.key) {
+        for (entry, keys) in going {
+            match list.iter().find(|other| other.key == entry.key || keys.contains(&other.key)) {
                 Some(other) => self.say(&format!(
                     "Removed {0}. {1} has the same host key, so the server's key stays authorized; if {0} is another system, run \
                      'clog_wizard --disable' on it.",
