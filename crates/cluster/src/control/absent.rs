@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::formation::unrecorded;
 use crate::configuration::Configuration;
-use crate::engine::{EngineState, Votes};
+use crate::engine::{EngineNode, EngineState, Votes};
 use crate::model::Node;
 use crate::node::protocol::{NodeInfo, Reply, Request};
 use crate::node::{HaltedNodes, Power, connect, power_state, root_ssh, this_node};
@@ -83,10 +84,12 @@ pub(super) fn decide(
     if is_awaited && (votes.total < votes.quorum || !(waited || halted.as_ref().is_some_and(all_halted))) {
         return None;
     }
+    // Without fencing, Pacemaker calls no node unclean.
+    let is_in_doubt = |node: &EngineNode| node.unclean || unrecorded(state).any(|other| other.id == node.id);
     let silent = state
         .nodes
         .iter()
-        .filter(|node| !node.online && node.unclean && !voting.contains(&node.id));
+        .filter(|node| !node.online && is_in_doubt(node) && !voting.contains(&node.id));
     let silent: Vec<&Node> = silent
         .filter_map(|node| configuration.cluster.node(&node.name))
         .collect();
@@ -117,9 +120,10 @@ mod tests {
 
     /// n3 is missing. `told`: the halted nodes that n1 remembers. `fencing`: the lines of each node. `off`: what the device says.
     fn decision(told: &str, fencing: &str, off: bool, absent: &Absent, waited: bool, total: u32) -> Option<String> {
+        let unclean = !fencing.is_empty();
         let xml = format!(
             "<pacemaker-result><nodes><node name=\"n1\" id=\"1\" online=\"true\"/><node name=\"n2\" id=\"2\" online=\"true\"/>\
-             <node name=\"n3\" id=\"3\" online=\"false\" unclean=\"true\"/></nodes><node_attributes>\
+             <node name=\"n3\" id=\"3\" online=\"false\" unclean=\"{unclean}\"/></nodes><node_attributes>\
              <node name=\"n1\"><attribute name=\"sg-halted\" value=\"{told}\"/></node>\
              <node name=\"n2\"><attribute name=\"sg-halted\" value=\"5\"/></node></node_attributes></pacemaker-result>"
         );

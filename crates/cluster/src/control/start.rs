@@ -55,7 +55,7 @@ fn begin(
     };
     // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
     let alive = engine.reachable_nodes();
-    for node in state.nodes.iter().filter(|node| !node.online && node.unclean) {
+    for node in state.nodes.iter().filter(|node| !node.online) {
         if down.contains(&node.name) && !alive.contains(&node.id) {
             engine.confirm_off(&node.name)?;
         }
