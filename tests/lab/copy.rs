@@ -166,9 +166,12 @@ fn replaced_files_keep_their_groups_or_stay() {
         sed -i '1i AuthorizedKeysFile /etc/ssh/keys' /etc/ssh/sshd_config; kill -HUP $(cat /run/sshd.pid)",
     );
     lab.wait("master", "ssh client1 true");
-    let ran = lab.sh("master", "ccp --no-mux -w client1 t/f .");
+    let ran = lab.sh(
+        "master",
+        "ccp --no-mux -w client1 t/f . || ccp --no-mux -w client1 --rcopy etc/passwd .",
+    );
     assert!(
-        ran.code == 1 && ran.all().contains("no home directory"),
+        ran.code == 1 && ran.all().contains("use an absolute path"),
         "{}",
         ran.all()
     );

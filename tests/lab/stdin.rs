@@ -237,6 +237,9 @@ fn copies_pass_through_sudo() {
         assert_eq!(lab.ok("client1", look), lab.ok("master", look));
         good("--sudo --rcopy -r -w 'client[1-2]' /root/site /root/back");
         lab.ok("master", "cd /root && diff -r site back/site.client1 && diff -r site back/site.client2");
+        lab.ok("client2", "echo 'Defaults runcwd=~' >>/etc/sudoers");
+        good("--sudo -w client2 /root/site/key placed");
+        lab.ok("client2", "rm ~op/placed");
         // This account has no login shell.
         good("--sudo-user daemon -w client1 /root/site/key /tmp/given");
         assert_eq!(lab.ok("client1", "stat -c %U /tmp/given"), "daemon\n");

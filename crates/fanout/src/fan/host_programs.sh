@@ -11,6 +11,15 @@ need() {
     done
 }
 
+# start_of PATH: enters the home directory of the login if the path is relative. Start-up files, sudo, and sshd for a missing home
+# all choose other directories.
+start_of() {
+    case $1 in /*) return 0 ;; esac
+    cd -- "${DSAU_HOME:-${HOME:-/nonexistent}}" 2>/dev/null && return
+    echo "$1: cannot enter the home directory of the login; use an absolute path" >&2
+    return 1
+}
+
 # Other implementations, such as that of BusyBox, lack options. They are installed as links, so only a link is asked.
 has_gnu_tar() {
     search=$PATH:

@@ -30,7 +30,7 @@ pub struct CommandWrapper {
     pub sudo: Option<Vec<u8>>,
     /// The user that root becomes to run the command; only with sudo.
     pub user: Option<OsString>,
-    /// Fail if `user` cannot enter the home directory of the login, instead of starting in another one.
+    /// Set `DSAU_HOME` to the home directory of the login; only with sudo.
     pub needs_home: bool,
 }
 
@@ -48,10 +48,9 @@ pub enum OnDisconnect {
     EndInput,
 }
 
-const NEEDS_HOME: &str = r#"[ -x . ] || {
-echo "dsau: $(id -un) cannot enter the home directory of the login, where a relative path starts; use an absolute path" >&2
-exit 1
-}
+/// Below sudo, neither `$HOME` nor the directory need be those of the login. `$4` is its shell.
+const LOGIN_HOME: &str = r#"DSAU_HOME=$(tr '\0' '\n' </proc/$4/environ | sed -n 's/^HOME=//p')
+export DSAU_HOME="${DSAU_HOME:-/nonexistent}"
 "#;
 
 /// Follows the password, which is a comment to a shell: one that a start-up file runs in the place of our command reads both.
@@ -59,12 +58,12 @@ const WRONG_READER: &str = "echo 'dsau: the login shell does not run commands; c
 
 /// Stores `$x` in a file `$f` of the user `$u`. The arguments of sudo are logged, and any user can see them.
 const HAND_OVER: &str = r#"f=$(mktemp /dev/shm/dsau.XXXXXXXX 2>/dev/null || mktemp) && printf %s "$x" >"$f" && chown -- "${u#\#}" "$f" ||
-    { rm -f "$f"; [ -z "$w" ] || kill -s KILL $w; exit 1; }
+    { rm -f "$f"; [ -z "$DSAU_WATCHER" ] || kill -s KILL $DSAU_WATCHER; exit 1; }
 "#;
 
 const END: &str = r#"
 s=$?
-[ -z "$w" ] || kill -s KILL $w
+[ -z "$DSAU_WATCHER" ] || kill -s KILL $DSAU_WATCHER
 exit $s
 "#;
 
@@ -77,13 +76,15 @@ impl CommandWrapper {
     /// The shell text that runs the command or the script.
     fn beginning(&self, words: &[OsString]) -> Vec<u8> {
         let mut text = include_bytes!("wrapper/prologue.sh").to_vec();
+        if self.needs_home {
+            text.extend(LOGIN_HOME.as_bytes());
+        }
         let (setting, command) = (self.setting(), self.command(words));
         match &self.user {
             None => text.extend([setting, command].concat()),
             // sudo gives the user an environment of its own, so that all of the rest is done below it.
             Some(user) => {
                 let below = [
-                    Vec::from(if self.needs_home { NEEDS_HOME } else { "" }),
                     ssh::without_comments(include_str!("wrapper/as_user.sh")).into_bytes(),
                     command,
                 ]
@@ -92,7 +93,7 @@ impl CommandWrapper {
                 text.extend(HAND_OVER.as_bytes());
                 text.extend(b"trap 'rm -f \"$f\"' EXIT\nsudo -n -H -u \"$u\" -- /bin/sh -c ");
                 text.extend(quote(&below));
-                text.extend(b" dsau \"$DSAU_HOST\" \"$DSAU_RANK\" \"$f\"");
+                text.extend(b" dsau \"$DSAU_HOST\" \"$DSAU_RANK\" \"$f\" \"$DSAU_HOME\"");
                 if self.script.is_some() {
                     text.extend(b" script <&9");
                 }

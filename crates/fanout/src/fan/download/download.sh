@@ -32,6 +32,7 @@ get() {
     W=$(printf %b. "$1")
     s=${W%.}
     case $s in -*) s=./$s ;; esac
+    start_of "$s" || { say next && exit 1; }
     [ -e "$s" ] || refuse "$s: No such file or directory"
     if [ -d "$s" ]; then
         [ "$2" = all ] || refuse "$s: a directory, not copied without -r"
@@ -63,7 +64,7 @@ list() {
     s=${W%.}
     # A file that has the pattern as its name wins. A pattern without a match stays as it is, and "get" reports it.
     IFS=
-    if [ -e "$s" ]; then set -- "$s"; else set -- $s; fi
+    if ! start_of "$s" 2>/dev/null || [ -e "$s" ]; then set -- "$s"; else set -- $s; fi
     unset IFS
     for s; do say "match $(printf %s "$s" | od -An -v -tx1 | tr -d ' \n')"; done
     say listed

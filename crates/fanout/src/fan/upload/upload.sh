@@ -73,8 +73,7 @@ target=$W
 keep=$4
 name=
 case $target in -*) target=./$target ;; esac
-# sshd starts a login without a home directory in /.
-[ "$PWD" != / ] || [ "$HOME" = / ] || [ -z "${target##/*}" ] || fail "$target: the login has no home directory; use an absolute path"
+start_of "$target" || exit 1
 if [ -d "$target" ]; then
     P=$target
 elif [ "$2" = into ]; then

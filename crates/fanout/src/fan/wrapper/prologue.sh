@@ -2,7 +2,7 @@
 # Precedes the command that receive.sh starts. $1: host, $2: rank, $3: what happens on disconnect, $4: below sudo, the
 # process ID of receive.sh, $5: not empty if standard error is to be taken from there.
 export DSAU_HOST="$1" DSAU_RANK="$2"
-w=
+DSAU_WATCHER=
 if [ "$4" ]; then
     echo >>/proc/$4/fd/8
     [ -z "$5" ] || { printf '\ndsau-started\n' >&2 && exec 2>>/proc/$4/fd/2; }
@@ -22,7 +22,7 @@ if [ "$4" ]; then
             sleep 2
             kill -s KILL -- -$g
         ) >/dev/null 2>&1 &
-        w=$!
+        DSAU_WATCHER=$!
     fi
 fi
 exec 8<&-
