@@ -296,13 +296,22 @@ fn retry_leaves_out_a_client_that_an_undo_has_removed() {
 #[test]
 fn retry_has_one_entry_for_a_name_that_resolves_later() {
     let Some(lab) = site(3) else { return };
-    lab.ok("master", "csync_wizard --enable files client1; ! csync_wizard late");
+    lab.ok("master", "csync_wizard --enable files client1; ! csync_wizard LATE");
     lab.ok(
         "master",
         &format!("echo '10.78.9.9 late.{DOMAIN} late' >>/etc/hosts; ! csync_wizard late"),
     );
     let said = lab.ok("master", "csync_wizard --remove late && csync_wizard --retry");
     assert!(said.contains("All requested clients are configured"), "{said}");
+}
+
+#[test]
+fn client_that_runs_no_command_is_not_removed() {
+    let Some(lab) = site(3) else { return };
+    lab.ok("master", "csync_wizard --enable files client1");
+    lab.ok("client1", "echo 'exec sh' >/root/.bashrc");
+    assert_ne!(lab.sh("master", "csync_wizard --remove client1").code, 0);
+    assert!(fetches(&lab, "client1"));
 }
 
 #[test]

@@ -378,6 +378,7 @@ impl SshCall<'_> {
 fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptOutput, RemoteError>> {
     let mut collector = OutputCollector {
         outputs: vec![ScriptOutput::default(); calls.len()],
+        started: vec![false; calls.len()],
         done: 0,
         on_done,
     };
@@ -392,14 +393,17 @@ fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Result<ScriptO
         Ok(reports) => reports
             .into_iter()
             .zip(collector.outputs)
-            .zip(calls)
-            .map(|((report, output), call)| {
-                let output = into_result(report.state, output)?;
+            .zip(calls.iter().zip(collector.started))
+            .map(|((report, output), (call, started))| {
+                let mut output = into_result(report.state, output)?;
                 if call.host.user.is_some() {
-                    sudo::result(output)
-                } else {
-                    Ok(output)
+                    return sudo::result(output);
                 }
+                if !started && output.status == 0 {
+                    output.status = 1;
+                    output.stderr = b"root's login shell does not run commands; check its start-up files\n".to_vec();
+                }
+                Ok(output)
             })
             .collect(),
         Err(error) => calls
@@ -465,6 +469,7 @@ fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, R
 
 struct OutputCollector<'a> {
     outputs: Vec<ScriptOutput>,
+    started: Vec<bool>,
     done: usize,
     on_done: &'a dyn Fn(usize),
 }
@@ -473,9 +478,14 @@ impl Sink for OutputCollector<'_> {
     fn started(&mut self, job: usize) {
         // Drops the output of a failed earlier attempt.
         self.outputs[job] = ScriptOutput::default();
+        self.started[job] = false;
     }
 
     fn line(&mut self, job: usize, _: &Host, stream: Stream, line: &[u8]) {
+        if !self.started[job] && matches!(stream, Stream::Err) && line.ends_with(scripts::STARTED) {
+            self.started[job] = true;
+            return;
+        }
         let output = &mut self.outputs[job];
         output.first_output.get_or_insert_with(SystemTime::now);
         let text = match stream {

@@ -105,7 +105,7 @@ impl Wizard<'_> {
         let mut alone = Vec::new();
         // It answers, and user or password may be mistyped.
         let answers = |name: &str, fault: &ClientError| match fault {
-            ClientError::Unreachable(_) => fault.needs_login() && self.remote.login(name).user.is_some(),
+            ClientError::Unreachable(_) => fault.needs_login() && self.remote.user(name).is_some(),
             _ => matches!(
                 fault,
                 ClientError::Step { .. } | ClientError::Remote(RemoteError::Sudo(_))

@@ -61,11 +61,6 @@ fn read_list(file: &Path) -> Result<Vec<(Host, RetryOptions)>, WizardError> {
         .collect())
 }
 
-/// A client whose name did not resolve may be listed without its domain.
-fn is_among(listed: &str, names: &[String]) -> bool {
-    names.iter().any(|full| full == listed || short_name(full) == listed)
-}
-
 impl Wizard<'_> {
     /// The list of a single master, and that on the package's file system if the package runs here. Only the last is written.
     fn retry_files(&self) -> Vec<PathBuf> {
@@ -197,6 +192,28 @@ impl Wizard<'_> {
         Ok(exit)
     }
 
+    /// Those of the listed clients that are one of `names`, in any spelling or by address. A name without a domain that does not resolve
+    /// matches a full one only if that does not resolve either, or if `is_certain`.
+    fn spellings(&self, listed: &[String], names: &[String], is_certain: bool) -> Vec<String> {
+        if listed.is_empty() || names.is_empty() {
+            return Vec::new();
+        }
+        let resolve = |name: &String| (name.to_ascii_lowercase(), self.resolve_client(name).ok());
+        let names: Vec<_> = names.iter().map(resolve).collect();
+        let is_named = |listed: &&String| {
+            let (name, host) = resolve(listed);
+            names.iter().any(|(other, other_host)| match (&host, other_host) {
+                _ if name == *other => true,
+                (Some(one), Some(two)) => {
+                    one.name == two.name || one.addresses.iter().any(|address| two.addresses.contains(address))
+                }
+                (None, Some(_)) => is_certain && name == short_name(other),
+                (_, None) => name == short_name(other) || short_name(&name) == other,
+            })
+        };
+        listed.iter().filter(is_named).cloned().collect()
+    }
+
     /// Updates the list after a run. `lost`: names that could not be used; only those that may yet resolve are listed.
     pub(super) fn record_failed(
         &mut self,
@@ -212,10 +229,10 @@ impl Wizard<'_> {
             .chain(lost.iter().cloned())
             .collect();
         let mut clients = self.load_retries()?;
-        let is_renamed = |name: &String| !failed.contains(name) && is_among(name, &failed);
-        clients.retain(|name| {
-            !is_among(name, &done) && !is_renamed(name) && *name != master.name && !refused.contains(name)
-        });
+        // A client has one entry, with the name and the options of its last attempt.
+        let mut outdated = self.spellings(&clients, &[&done[..], &failed].concat(), true);
+        outdated.retain(|name| !failed.contains(name));
+        clients.retain(|name| !outdated.contains(name) && *name != master.name && !refused.contains(name));
         for name in &failed {
             if !clients.contains(name) {
                 clients.push(name.clone());
@@ -239,9 +256,9 @@ impl Wizard<'_> {
     /// Removes clients from the list. Returns whether one was there.
     pub(super) fn drop_retries(&mut self, names: &[String]) -> Result<bool, WizardError> {
         let mut clients = self.load_retries()?;
-        let before = clients.len();
-        clients.retain(|name| !is_among(name, names));
-        let dropped = clients.len() != before;
+        let found = self.spellings(&clients, names, false);
+        clients.retain(|name| !found.contains(name));
+        let dropped = !found.is_empty();
         if dropped {
             self.store_retries(&clients, &[])?;
         }
