@@ -110,6 +110,11 @@ impl ScriptRunner for Logins {
         results
     }
 
+    /// Only one that is named now.
+    fn user(&self, host: &str) -> Option<String> {
+        find(&self.named.borrow(), host)?.user.clone()
+    }
+
     fn set_port(&self, host: &str, port: u16) {
         self.remote.set_port(host, port);
     }

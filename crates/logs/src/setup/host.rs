@@ -68,6 +68,12 @@ pub(super) fn key_in(output: &str) -> Result<PublicKey, HostError> {
         .ok_or(HostError::InvalidKey)
 }
 
+/// `clog_host` of version 0.3.0 has no command for this.
+const PRINT_HOST_KEYS: &str = r#"PATH=$PATH:/usr/sbin
+sshd -T 2>/dev/null | sed -n 's/^hostkey //p' | while read -r file; do ssh-keygen -y -P '' -f "$file"; done
+cat /etc/ssh/ssh_host_*_key.pub
+exit 0"#;
+
 impl Wizard<'_> {
     /// The host keys that these hosts have now. A host that was installed anew may have been added again under another name.
     pub(super) fn host_keys(&self, entries: &[HostEntry]) -> Vec<Result<Vec<PublicKey>, HostError>> {
@@ -77,7 +83,7 @@ impl Wizard<'_> {
             }
             ScriptCall {
                 host: entry.name.clone(),
-                script: "cat /etc/ssh/ssh_host_*_key.pub; :",
+                script: PRINT_HOST_KEYS,
                 args: Vec::new(),
                 stdin: [].into(),
             }

@@ -21,6 +21,7 @@ use dsau_base::hosts::{self, Host, short_name};
 use dsau_base::rcconf;
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
+use dsau_fanout::ssh::Cause;
 use dsau_fanout::ssh::known_hosts::PublicKey;
 use dsau_wizard::{Dialog, RemoteError, ScriptRunner};
 use jiff::Timestamp;
@@ -257,10 +258,16 @@ impl Wizard<'_> {
         }
         // Before any change: this may ask for a password.
         let mut present = self.host_keys(&removed).into_iter();
+        let may_be_mistyped = |name: &str, error: &HostError| match error {
+            HostError::Remote(RemoteError::Unreachable(failure)) => {
+                failure.cause == Cause::Auth && self.remote.user(name).is_some()
+            }
+            _ => matches!(error, HostError::Remote(RemoteError::Sudo(_))),
+        };
         let mut going = Vec::new();
         for entry in removed {
             match present.next() {
-                Some(Err(source @ HostError::Remote(RemoteError::Sudo(_)))) => {
+                Some(Err(source)) if may_be_mistyped(&entry.name, &source) => {
                     let host = entry.name.clone();
                     self.failures.push(SetupError::Host { host, source });
                     list.push(entry);
