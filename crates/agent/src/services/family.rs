@@ -22,7 +22,7 @@ pub struct Family {
     pub socket: Option<Unit>,
     /// Other sockets that start the service.
     pub other_sockets: Vec<Unit>,
-    /// The daemons of a group.
+    /// The daemons and groups that a group consists of, at any depth.
     pub parts: Vec<Unit>,
     /// What a socket, timer or path starts.
     pub triggered: Vec<Unit>,
@@ -67,6 +67,23 @@ fn existing(lines: &[String]) -> Vec<Unit> {
     units
 }
 
+/// A oneshot without `RemainAfterExit=` is a job, and no part.
+fn parts_of(group: &Unit, timeout: Duration) -> Result<Vec<Unit>, Failed> {
+    const LINKS: &[&str] = &["ConsistsOf", "PropagatesReloadTo"];
+    let (mut parts, mut names) = (Vec::new(), group.names(LINKS));
+    let mut seen = BTreeSet::from([group.id().to_string()]);
+    while !names.is_empty() {
+        names.sort();
+        names.retain(|name| (name.ends_with(".service") || name.ends_with(".target")) && seen.insert(name.clone()));
+        let mut level = show(&names, timeout)?;
+        level.retain(|unit| unit.is_daemon() || unit.kind() == Kind::Group);
+        let groups = level.iter().filter(|unit| unit.kind() == Kind::Group);
+        names = groups.flat_map(|unit| unit.names(LINKS)).collect();
+        parts.append(&mut level);
+    }
+    Ok(parts)
+}
+
 impl Family {
     /// `candidates`: the units that the name may mean, the preferred one first.
     pub fn load(candidates: &[String], timeout: Duration) -> Result<Family, Failed> {
@@ -85,12 +102,11 @@ impl Family {
             ..Family::default()
         };
         match main.kind() {
-            Kind::Group => family.parts = related(&["ConsistsOf", "PropagatesReloadTo"], ".service")?,
+            Kind::Group => family.parts = parts_of(&main, timeout)?,
             // The connections of a socket with `Accept=` are left alone.
             Kind::Trigger if !main.flag("Accept") => family.triggered = related(&["Triggers"], "")?,
             _ => {}
         }
-        family.parts.retain(Unit::is_daemon);
         Ok(Family { main, socket, ..family })
     }
 
@@ -135,9 +151,19 @@ impl Family {
         self.activating_socket().unwrap_or(&self.main)
     }
 
+    /// The main unit, and the groups among its parts that are in use.
+    fn groups(&self) -> impl Iterator<Item = &Unit> {
+        let is_used = |part: &&Unit| part.kind() == Kind::Group && (part.is_active() || self.main.pulls_in(part));
+        std::iter::once(&self.main).chain(self.parts.iter().filter(is_used))
+    }
+
+    fn pulls_in(&self, part: &Unit) -> bool {
+        self.groups().any(|group| group.pulls_in(part))
+    }
+
     /// Whether a part has to run while its group does. One that was stopped and is not started at boot does not.
     pub fn needs(&self, part: &Unit) -> bool {
-        let is_wanted = self.main.pulls_in(part) || part.is_enabled() || part.state() != State::Inactive;
+        let is_wanted = self.pulls_in(part) || part.is_enabled() || part.state() != State::Inactive;
         is_wanted && !part.is_masked() && !part.is_skipped() && !part.is_clustered()
     }
 
@@ -159,13 +185,13 @@ impl Family {
 
     /// The parts that the start of the group starts.
     pub fn wanted_parts(&self) -> BTreeSet<String> {
-        let wanted = self.parts.iter().filter(|part| self.main.pulls_in(part));
+        let wanted = self.parts.iter().filter(|part| self.pulls_in(part));
         wanted.map(|part| part.id().into()).collect()
     }
 
     /// Whether a reload reaches every running process.
     pub fn can_reload(&self) -> bool {
-        let reached = self.main.names(&["PropagatesReloadTo"]);
+        let reached = Vec::from_iter(self.groups().flat_map(|group| group.names(&["PropagatesReloadTo"])));
         let is_reached = |part: &Unit| part.flag("CanReload") && reached.iter().any(|name| name == part.id());
         self.main.flag("CanReload")
             && self.main.is_active()

@@ -61,7 +61,7 @@ impl Counter {
     pub fn of(unit: &Unit, now: Duration) -> Counter {
         Counter {
             restarts: unit.restarts(),
-            invocation: unit.text("InvocationID").into(),
+            invocation: unit.invocation().into(),
             at: now,
         }
     }
@@ -97,7 +97,7 @@ impl History {
     pub fn restarts_of(&self, unit: &Unit, now: Duration) -> Option<Restarts> {
         let (counter, since) = (self.counters.get(unit.id()), unit.active_since()?);
         let count = match counter {
-            Some(old) if old.invocation == unit.text("InvocationID") => 0,
+            Some(old) if old.invocation == unit.invocation() => 0,
             Some(old) if old.restarts < unit.restarts() => unit.restarts() - old.restarts,
             // A start by a command has reset the counter.
             _ => unit.restarts(),

@@ -1,21 +1,20 @@
 //! A service under systemd, through systemctl(1).
 
+mod load;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::family::{self, Family};
 use super::history::{Counter, History, Restarts, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
-use crate::check::{self, Exit, Failed};
+use crate::check::{self, Failed};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
-
-/// The wait between two looks at the jobs of a group.
-const JOB_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Systemd {
     candidates: Vec<String>,
@@ -141,7 +140,7 @@ impl Systemd {
     }
 
     fn invocation(&self) -> &str {
-        self.family.main.text("InvocationID")
+        self.family.main.invocation()
     }
 
     fn is_up(&self) -> bool {
@@ -180,115 +179,6 @@ impl Systemd {
                 Err(failed) => failed.output.iter().any(|line| line == "disabled").then_some(false),
             },
             _ => None,
-        }
-    }
-
-    fn load_on_demand(&self, step: Step, socket: &Unit) -> Result<(), Failed> {
-        let service = &self.family.main;
-        let has_new_units = self.before_reload.is_some();
-        if self.is_sshd() && step == Step::Restart {
-            // Ubuntu generates the addresses of the socket from sshd_config.
-            self.daemon_reload()?;
-        }
-        if service.is_clustered() && service.is_active() && has_new_units {
-            return self.restart_with(socket, &[service]);
-        } else if service.is_clustered() && service.is_active() {
-            return self.systemctl("restart", [service]);
-        }
-        if !socket.is_active() || step == Step::Restart && (self.is_sshd() || has_new_units) {
-            // systemd refuses to start a socket whose service is running.
-            self.systemctl("stop", Some(service).filter(|service| !service.is_stopped()))?;
-            self.start("restart", socket)?;
-        }
-        // Only a start shows whether a service that has failed works again.
-        if service.state() == State::Inactive || service.id().is_empty() {
-            return Ok(());
-        }
-        self.start("restart", service)
-    }
-
-    /// Restarts a socket or path with the daemons that it has started. systemd refuses to start a socket whose service is running.
-    fn restart_with(&self, trigger: &Unit, daemons: &[&Unit]) -> Result<(), Failed> {
-        if daemons.iter().any(|daemon| daemon.is_clustered()) {
-            // The cluster would take a pause between stop and start for a failure.
-            return self.systemctl("restart", std::iter::once(trigger).chain(daemons.iter().copied()));
-        }
-        self.systemctl("stop", daemons.iter().copied())?;
-        self.start("restart", trigger)?;
-        daemons.iter().try_for_each(|daemon| self.start("start", daemon))
-    }
-
-    fn load_trigger(&mut self, step: Step) -> Result<(), Failed> {
-        let trigger = &self.family.main;
-        let is_affected = |_: &&Unit| step == Step::Restart || trigger.is_socket();
-        let daemons: Vec<&Unit> = self.family.triggered_daemons().filter(is_affected).collect();
-        let result = self.restart_with(trigger, &daemons);
-        self.restarted = daemons.iter().map(|daemon| daemon.id().into()).collect();
-        result
-    }
-
-    /// Starts or restarts a service, its socket if that has changed, and its parts.
-    fn load(&mut self, step: Step) -> Result<(), Failed> {
-        let main = &self.family.main;
-        let has_changed = |socket: &&Unit| {
-            let differs = |old: &Unit| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen");
-            socket.is_active() && self.before_reload.as_ref().is_some_and(differs)
-        };
-        if let Some(socket) = self.family.socket.as_ref().filter(has_changed) {
-            self.restart_with(socket, &[main])?;
-        } else {
-            // The start of the group would sit out the delay of their automatic restart.
-            let waiting = self.needed_parts().filter(|part| part.state() == State::Restarting);
-            self.systemctl("stop", waiting)?;
-            let _ = self.systemctl("reset-failed", self.needed_parts());
-            self.start(step.verb(), main)?;
-        }
-        if main.kind() == Kind::Oneshot {
-            self.history.has_run = Some(true);
-        }
-        if self.history.parts.is_empty() {
-            return Ok(());
-        }
-        // A group that is active already does not start its parts.
-        self.status()?;
-        for part in self.needed_parts().filter(|part| !part.is_active()) {
-            self.start("start", part)?;
-        }
-        for part in self.lost_parts() {
-            family::systemctl("start", &[part], self.timeout)?;
-        }
-        self.await_parts()
-    }
-
-    /// systemctl does not wait for the jobs that a group passes on to its parts.
-    fn await_parts(&mut self) -> Result<(), Failed> {
-        let deadline = Instant::now() + self.timeout;
-        while !self.family.parts.is_empty() {
-            self.status()?;
-            let Some(part) = self.family.parts.iter().find(|part| part.has_job()) else {
-                break;
-            };
-            if Instant::now() > deadline {
-                return Err(Failed {
-                    exit: Exit::Timeout(self.timeout.as_secs()),
-                    output: vec![format!("{} has not finished", part.id())],
-                });
-            }
-            std::thread::sleep(JOB_INTERVAL);
-        }
-        Ok(())
-    }
-
-    fn reload(&mut self) -> Result<(), Failed> {
-        self.systemctl("reload", [&self.family.main])?;
-        self.await_parts()?;
-        let has_failed = |part: &&Unit| part.is_active() && !matches!(part.text("ReloadResult"), "" | "success");
-        match self.needed_parts().find(has_failed) {
-            Some(part) => Err(Failed {
-                exit: Exit::Status(1),
-                output: vec![format!("the reload of {} failed", part.id())],
-            }),
-            None => Ok(()),
         }
     }
 }
@@ -385,7 +275,8 @@ impl Manager for Systemd {
 
     fn stopped_parts(&self) -> BTreeSet<String> {
         let (running, stopped): (Vec<_>, Vec<_>) = self.needed_parts().partition(|part| part.is_active());
-        let is_partial = !running.is_empty() && self.family.main.is_active() && !self.has_lost_part();
+        let is_partial =
+            running.iter().any(|part| !part.is_target()) && self.family.main.is_active() && !self.has_lost_part();
         stopped
             .iter()
             .filter(|_| is_partial)

@@ -104,6 +104,15 @@ impl Unit {
         self.suffix() == "socket"
     }
 
+    pub fn is_target(&self) -> bool {
+        self.suffix() == "target"
+    }
+
+    /// Differs after each start.
+    pub fn invocation(&self) -> &str {
+        self.text("InvocationID")
+    }
+
     pub fn kind(&self) -> Kind {
         match self.suffix() {
             "socket" | "timer" | "path" => Kind::Trigger,
