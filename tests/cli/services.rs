@@ -257,7 +257,7 @@ fn change_for_two_services_is_judged_after_both_have_it() {
     client.file("backend", "old\n", 0o644);
     client.file("golden/a.conf", "new\n", 0o644);
     assert_ran(&run(&client), 0, "followed");
-    assert_eq!([calls(&client), client.read("loaded")], ["reload", "new\n"]);
+    assert_eq!([calls(&client), client.read("loaded")], ["reload reload", "new\n"]);
     client.file("golden/a.conf", "new\nonly app\n", 0o644);
     assert_ran(&run(&client), 1, "Service app: reverted");
     assert_eq!([client.read("loaded"), client.read("backend")], ["new\n"; 2]);

@@ -111,6 +111,7 @@ fn sshd_and_nginx_survive_bad_changes() {
 fn kinds_of_units_run_with_their_current_files() {
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
     lab.write("host", "/root/service-cases", include_str!("service-cases"));
+    lab.write("host", "/root/service-group-cases", include_str!("service-group-cases"));
     let cases = [
         "simple-restarting-stopped-none",
         "script-dead-running-none",
@@ -121,9 +122,11 @@ fn kinds_of_units_run_with_their_current_files() {
         "environment_*",
         "service_that_requires_*",
         "clustered_*",
+        "oneshot_part_*",
+        "shared_file_*",
     ];
     let ran = lab.sh("host", &format!("set -f; bash /root/service-cases {}", cases.join(" ")));
-    assert!(ran.code == 0 && ran.out.contains("10 cases"), "{}", ran.all());
+    assert!(ran.code == 0 && ran.out.contains("12 cases"), "{}", ran.all());
 }
 
 #[test]

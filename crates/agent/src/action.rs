@@ -71,6 +71,8 @@ pub struct ActionTable {
     /// Begins to watch the files of services, before any rule changes one.
     pub watch: fn(&mut Run<'_>),
     pub unwatch: fn(&mut Run<'_>),
+    /// The promises of `services:` that must run again.
+    pub unsettled_services: fn(&mut Run<'_>) -> Vec<(usize, usize)>,
     /// Whether `users:` must run again at the end.
     pub users_are_outdated: fn(&mut Run<'_>) -> bool,
 }

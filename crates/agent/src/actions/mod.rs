@@ -56,6 +56,7 @@ pub static TABLE: ActionTable = ActionTable {
     services: &services::ACTION,
     watch: services::watch,
     unwatch: services::unwatch,
+    unsettled_services: services::unsettled,
     users_are_outdated: users::is_outdated,
 };
 

@@ -17,7 +17,7 @@ use super::{module, no_effect, owed_commands, owner};
 use dsau_policy::{Phase, PolicyError, Section, SequenceEntry};
 use promise::ActionPromises;
 
-/// How often a service is carried out at most in one phase. What is left stays owed.
+/// How often a service is carried out at most in one phase. What is left fails, and stays owed.
 const SERVICE_ROUNDS: usize = 3;
 
 /// Which promises are done, and which are next.
@@ -104,7 +104,8 @@ impl Schedule {
         true
     }
 
-    /// Carries out `services:`. Their classes may start further rules, and those or a revert may change watched files again.
+    /// Carries out `services:`. Their classes may start further rules, and those, a revert or the step of another service may
+    /// change the files or the state of a service again.
     fn services(&mut self, run: &mut Run<'_>) {
         let (action, options) = (self.actions.services, run.query.options);
         if run.query.rules(action.section).is_empty() {
@@ -115,25 +116,26 @@ impl Schedule {
             return self.left_out.push(action.name.into());
         }
         self.pass_over_left_out(run);
-        let held = if run.effects.dry {
-            Vec::new()
-        } else {
-            run.effects.state.services.release()
-        };
-        self.done.retain(|id| !held.contains(id));
-        if !held.is_empty() {
-            self.released = held;
+        // A released change of a shared file is a new one for the other services that watch it.
+        while !run.effects.dry && run.effects.stop.is_none() {
+            self.released = run.effects.state.services.release();
+            if self.released.is_empty() {
+                break;
+            }
+            self.done.retain(|id| !self.released.contains(id));
             self.passes(run, 2);
         }
-        for _ in 0..SERVICE_ROUNDS {
+        for round in 0..=SERVICE_ROUNDS {
             if run.effects.stop.is_some() || self.jobs(run, action).is_empty() {
                 return;
             }
+            run.effects.state.services.is_exhausted = round == SERVICE_ROUNDS;
             self.visit(run, action);
             if self.more_to_do(run) {
                 self.passes(run, 2);
+                run.effects.state.services.note_action();
             }
-            let unsettled = run.effects.state.services.unsettled();
+            let unsettled = (self.actions.unsettled_services)(run);
             self.done.retain(|id| !unsettled.contains(id));
         }
     }

@@ -41,6 +41,8 @@ pub struct Status {
     pub has_triggered: bool,
     /// No run has found it running since one started or reloaded it.
     pub is_unproven: bool,
+    /// When one of its units has last started, reloaded or ended, on the monotonic clock. Only systemd knows.
+    pub changed_at: Option<Duration>,
 }
 
 /// Why a step cannot succeed, whatever the watched files contain.

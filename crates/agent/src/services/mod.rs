@@ -30,8 +30,9 @@ mod watch;
 
 pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predict, status_of_running_parts};
 pub use checks::{AcceptedChecks, Passed};
+pub use history::monotonic_now;
 pub use manager::{Status, Step};
 pub use rejection::{Intent, PromiseId};
 pub use spec::{PathRules, Spec, key_of_name};
-pub use verify::check_health;
-pub use watch::{Attempt, Watch, Watches, dismiss_rejections};
+pub use verify::{check_health, still_holds};
+pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections};

@@ -12,7 +12,8 @@ use super::history::{Counter, History, Restarts, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
-use crate::check::{self, Failed};
+use super::verify;
+use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
@@ -20,6 +21,7 @@ pub struct Systemd {
     candidates: Vec<String>,
     key: String,
     timeout: Duration,
+    health_timeout: Duration,
     /// Seconds since the epoch, with a fraction.
     since: String,
     family: Family,
@@ -59,6 +61,7 @@ impl Systemd {
             candidates: spec.units(),
             key: spec.key().into(),
             timeout: spec.timeout,
+            health_timeout: spec.health_timeout,
             since: format!("@{}.{:06}", now.as_second(), now.subsec_microsecond()),
             family: Family::default(),
             history: History::read(&history_dir, spec.key()),
@@ -212,6 +215,7 @@ impl Manager for Systemd {
             has_crashed: daemons().any(Unit::has_crashed),
             has_triggered: family.triggered_daemons().next().is_some(),
             is_unproven: self.history.is_unproven,
+            changed_at: self.workers().filter_map(Unit::changed_at).max(),
         })
     }
 
@@ -293,10 +297,27 @@ impl Manager for Systemd {
         let names = Vec::from_iter(std::mem::take(&mut self.history.dependents));
         let mut units = family::show(&names, self.timeout)?;
         units.retain(|unit| unit.is_stopped() && unit.exists() && !unit.is_masked());
+        let crashed = units.iter().filter(|unit| unit.has_crashed());
+        let lifetimes = crashed.filter_map(Unit::last_lifetime);
+        let lifetime = lifetimes.filter(|lifetime| *lifetime < self.health_timeout).max();
         self.systemctl("start", &units).map_err(|mut failed| {
             failed.output.insert(0, ids(&units).join(" "));
             failed
-        })
+        })?;
+        // This start must not hide that one of them ends soon after each.
+        let Some(lifetime) = lifetime else { return Ok(()) };
+        std::thread::sleep(verify::outliving(lifetime));
+        let names: Vec<String> = units.iter().map(|unit| unit.id().into()).collect();
+        match family::show(&names, self.timeout)?
+            .iter()
+            .find(|unit| unit.has_crashed())
+        {
+            Some(unit) => Err(Failed {
+                exit: Exit::Status(1),
+                output: vec![format!("{} has ended again", unit.id())],
+            }),
+            None => Ok(()),
+        }
     }
 
     fn has_failed(&self) -> bool {

@@ -10,6 +10,7 @@ pub const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitF
     FragmentPath,SourcePath,DropInPaths,EnvironmentFiles,RuntimeDirectory,\
     Type,RemainAfterExit,PIDFile,MainPID,NRestarts,Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
+    StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,RequiredBy,BoundBy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -216,6 +217,11 @@ impl Unit {
     /// On the monotonic clock.
     pub fn active_since(&self) -> Option<Duration> {
         self.time("ActiveEnter")
+    }
+
+    /// When it has last started, reloaded or ended, on the monotonic clock.
+    pub fn changed_at(&self) -> Option<Duration> {
+        self.time("StateChange")
     }
 
     /// How long it was active before it ended; `None` while it is active.

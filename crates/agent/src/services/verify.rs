@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use super::activate::{Failure, manager_of};
+use super::activate::{Failure, manager_of, plan};
 use super::history::Restarts;
 use super::manager::{Manager, Status, Step};
 use super::spec::Spec;
@@ -16,8 +16,17 @@ const SETTLE: Duration = Duration::from_millis(200);
 /// The wait between two probes.
 const INTERVAL: Duration = Duration::from_millis(500);
 
+fn settle_time(spec: &Spec) -> Duration {
+    let default = if spec.health.is_empty() {
+        SETTLE
+    } else {
+        SETTLE_BEFORE_HEALTH
+    };
+    spec.settle.unwrap_or(default)
+}
+
 /// How long a process must run to count as stable, if an earlier one has ended after this time.
-fn outliving(lifetime: Duration) -> Duration {
+pub(super) fn outliving(lifetime: Duration) -> Duration {
     lifetime * 3 / 2 + Duration::from_secs(1)
 }
 
@@ -43,11 +52,6 @@ pub fn after_step(
     before: Status,
     probation: Duration,
 ) -> Result<(), Failure> {
-    let default = if spec.health.is_empty() {
-        SETTLE
-    } else {
-        SETTLE_BEFORE_HEALTH
-    };
     let mut up_since = Instant::now();
     let mut counter = match step {
         Step::Reload => before.restart_counter,
@@ -55,7 +59,7 @@ pub fn after_step(
         _ => manager.status().map_or(0, |status| status.restart_counter),
     };
     let mut stable_at = up_since + probation;
-    sleep(spec.settle.unwrap_or(default));
+    sleep(settle_time(spec));
     let deadline = Instant::now() + spec.health_timeout;
     loop {
         // The last probe begins at the deadline, also after one that hung until then.
@@ -122,6 +126,21 @@ pub fn check_health(spec: &Spec, paths: &Paths) -> Result<(), Failure> {
         return Err(Failure::Died(Step::Reload, manager.log()));
     }
     running(spec, manager.as_mut(), status)
+}
+
+/// Whether a service is still as its rule says. One that something else has started or reloaded `since` first gets its time to
+/// settle. Changes nothing.
+pub fn still_holds(spec: &Spec, paths: &Paths, since: Duration) -> bool {
+    let mut manager = manager_of(spec, paths);
+    let mut status = manager.status();
+    if status.as_ref().is_ok_and(|status| status.changed_at > Some(since)) {
+        sleep(settle_time(spec));
+        status = manager.status();
+    }
+    status.is_ok_and(|status| {
+        let is_running = spec.running && status.is_up;
+        plan(spec, status, None).is_empty() && (!is_running || running(spec, manager.as_mut(), status).is_ok())
+    })
 }
 
 /// The result of one probe. Unlike a [`Failure`] it has no log, which is slow to get.

@@ -4,10 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::activate::{Change, Failure};
+use super::checks::Passed;
+use super::history::monotonic_now;
 use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, key_of_path};
 use super::spec::Spec;
 use crate::undo::{Journal, Scope, Undo};
@@ -21,7 +24,19 @@ const RECORD: &str = "record";
 pub struct Record {
     /// The service may have loaded files that were reverted since.
     pub owed: Option<Change>,
+    /// `onchange=restart` does not apply to the files for which the reload is owed.
+    #[serde(default)]
+    pub is_reload_enough: bool,
     pub rejection: Option<Rejection>,
+}
+
+/// Changes that a service has loaded. They stay in its journal while another service may still revert a part of them.
+#[derive(Debug)]
+pub struct Loaded {
+    pub spec: Spec,
+    pub change: Option<Change>,
+    /// `None` after a failure for which the files are not to blame.
+    pub passed: Option<Passed>,
 }
 
 /// How the changes of a run relate to the rejected ones.
@@ -40,6 +55,13 @@ pub struct Watch {
     pub promises: Vec<PromiseId>,
     /// The changed files with which the service has failed in this run, while they are not reverted yet.
     pub postponed: Option<(BTreeSet<PathBuf>, Failure)>,
+    pub loaded: Option<Loaded>,
+    /// The spec that the service has met in this run, and when that was last seen, on the monotonic clock.
+    pub observed: Option<(Spec, Duration)>,
+    /// It no longer meets that spec.
+    pub is_disturbed: bool,
+    /// When the watching began, on the monotonic clock.
+    pub since: Duration,
     /// Whether the rejection keeps its changes from being tried in this run.
     is_holding: bool,
     held: Held,
@@ -53,6 +75,10 @@ pub struct Watches {
     pub by_key: BTreeMap<String, Watch>,
     /// The lock keys of promises that were skipped or failed: this run cannot tell what they would change.
     pub unchecked: HashSet<String>,
+    /// When a step of a service, or a rule that follows the services, has last acted; on the monotonic clock.
+    pub last_action: Duration,
+    /// The rounds of the phase are used up: promises that are still due fail.
+    pub is_exhausted: bool,
     /// By path.
     stated: BTreeMap<String, Stated>,
 }
@@ -65,6 +91,10 @@ impl Watch {
             record: Record::default(),
             promises: Vec::new(),
             postponed: None,
+            loaded: None,
+            observed: None,
+            is_disturbed: false,
+            since: monotonic_now(),
             is_holding: false,
             held: Held::default(),
             missed: BTreeSet::new(),
@@ -78,7 +108,7 @@ impl Watch {
             Ok(record) => record.unwrap_or_default(),
             Err(_) => Record {
                 owed: Some(Change::Files),
-                rejection: None,
+                ..Record::default()
             },
         };
     }
@@ -153,9 +183,19 @@ impl Watch {
         if is_same { Attempt::Same } else { Attempt::Different }
     }
 
-    /// Whether the service has changed files, an owed reload or a rejection.
+    /// Whether the service has files to load: from this run, or from an earlier one that did not finish.
+    pub fn has_changes(&self) -> bool {
+        self.journal.is_touched() || self.loaded.is_none() && !self.journal.is_empty() || self.record.owed.is_some()
+    }
+
+    /// Whether its promise is due whatever its lock says.
     pub fn is_pending(&self) -> bool {
-        self.journal.is_touched() || !self.journal.is_empty() || self.record != Record::default()
+        self.has_changes() || self.record.rejection.is_some() || self.is_disturbed
+    }
+
+    /// Whether its files have changed since its promises were carried out.
+    pub fn is_outdated(&self) -> bool {
+        !self.promises.is_empty() && self.journal.is_touched()
     }
 
     pub fn has_held(&self) -> bool {
@@ -292,10 +332,8 @@ impl Watches {
         promises
     }
 
-    /// The promises of services whose files have changed again since they were carried out.
-    pub fn unsettled(&self) -> Vec<PromiseId> {
-        let touched = self.by_key.values().filter(|watch| watch.journal.is_touched());
-        touched.flat_map(|watch| watch.promises.iter().copied()).collect()
+    pub fn note_action(&mut self) {
+        self.last_action = monotonic_now();
     }
 
     /// Ends the watching, and releases the locks.

@@ -1,6 +1,7 @@
 //! `services:`: keeps services running or stopped, and has them load the watched files that other rules change. It runs after
-//! the passes. `rules` reads the attributes, `settle` carries out the promise of one service.
+//! the passes. `rules` reads the attributes, `settle` carries out the promise of one service, `finish` ends a round of them.
 
+mod finish;
 mod rules;
 mod settle;
 
@@ -10,10 +11,12 @@ use std::io;
 use bstr::ByteSlice;
 
 use crate::report::RuleSwitches;
-use crate::services::{Failure, Spec, Watch, Watches, key_of_name, manager_of};
+use crate::services::{Failure, Spec, Watch, Watches, key_of_name, manager_of, plan};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
+
+pub use finish::unsettled;
 
 pub static ACTION: Action = Action {
     name: "services",
@@ -50,6 +53,7 @@ pub fn watch(run: &mut Run<'_>) {
 
 /// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
+    finish::accept_all(run);
     if !run.effects.dry
         && run.effects.stop.is_none()
         && let Err(error) = forget_unused(run)
@@ -89,46 +93,47 @@ struct Service {
     /// `action=warn`
     warns: bool,
     jobs: Vec<Job>,
+    /// Before the first step of the round it had files to load, or had to be started or stopped.
+    has_work: bool,
     /// It is postponed, with its first job parked: how many services had settled their changes by then.
     failed_at: Option<usize>,
 }
 
-/// A service that fails with its new files waits for the others that have changes, and is tried again after each of them.
+/// A service that fails with its new files waits for the others that have work, and is tried again after each of them.
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let mut queue = due_services(run, promises);
     let candidates = rules::candidates(&run.query);
-    note_stopped_parts(run, &mut queue);
+    survey(run, &mut queue);
     let (mut settled, mut given_up) = (0, Vec::new());
     while let Some(mut service) = queue.pop_front() {
         let watches = &run.effects.state.services.by_key;
-        let has_changes = |other: &Service| {
-            let watch = watches.get(other.spec.key()).filter(|_| !other.warns);
-            watch.is_some_and(|watch| watch.journal.is_touched() || watch.postponed.is_some())
-        };
         let is_stuck = |other: &Service| other.failed_at == Some(settled);
         // A service that has not even started is more likely at fault than one whose check fails. Then the policy's order counts.
         let rank = |other: &Service| {
             let postponed = watches.get(other.spec.key()).and_then(|watch| watch.postponed.as_ref());
             (matches!(postponed, Some((_, Failure::Health(_)))), other.jobs[0].id)
         };
-        let turn = if !is_stuck(&service) {
-            if queue.iter().any(has_changes) {
+        // One without work is judged when no other is down with files that may yet be reverted.
+        let turn = if !service.has_work && queue.iter().any(|other| other.failed_at.is_some()) {
+            queue.push_back(service);
+            continue;
+        } else if !is_stuck(&service) {
+            if service.has_work && queue.iter().any(|other| other.has_work) {
                 Turn::Early
             } else {
                 Turn::Alone
             }
         } else if queue
             .iter()
-            .any(|other| has_changes(other) && (!is_stuck(other) || rank(other) < rank(&service)))
+            .any(|other| other.has_work && (!is_stuck(other) || rank(other) < rank(&service)))
         {
             queue.push_back(service);
             continue;
         } else {
             Turn::GiveUp
         };
-        let counts = has_changes(&service);
         if keep(run, promises, &service, (candidates.get(service.spec.key()), turn)) {
-            settled += usize::from(counts);
+            settled += usize::from(service.has_work);
             given_up.extend((turn == Turn::GiveUp).then_some((settled, service)));
         } else {
             service.failed_at = Some(settled);
@@ -143,22 +148,27 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
             run.effects.state.services.by_key.insert(key, watch);
         }
     }
+    // A revert of a shared file sends a service into the next round, where its own revert may concern any other.
+    if !run.effects.state.services.by_key.values().any(Watch::is_outdated) {
+        finish::accept_all(run);
+    }
 }
 
-/// The restart of one service can restart the parts of another, which then load their new files out of turn.
-fn note_stopped_parts(run: &Run<'_>, queue: &mut VecDeque<Service>) {
+/// Looks at the services before the first step of a round: the restart of one can stop another, or restart its parts, which then
+/// load their new files out of turn.
+fn survey(run: &Run<'_>, queue: &mut VecDeque<Service>) {
     let watches = &run.effects.state.services.by_key;
-    let is_changed = |service: &&mut Service| {
-        let watch = watches.get(service.spec.key());
-        !service.warns && watch.is_some_and(|watch| watch.journal.is_touched())
-    };
-    let changed: Vec<&mut Service> = queue.iter_mut().filter(is_changed).collect();
-    if changed.len() < 2 || run.effects.dry {
+    let has_changes =
+        |service: &Service| !service.warns && watches.get(service.spec.key()).is_some_and(Watch::has_changes);
+    if queue.len() < 2 || run.effects.dry || !queue.iter().any(has_changes) {
         return;
     }
-    for service in changed {
+    for service in queue.iter_mut().filter(|service| !service.warns) {
         let mut manager = manager_of(&service.spec, run.query.paths);
-        service.spec.stopped_before = manager.status().ok().map(|_| manager.stopped_parts());
+        let status = manager.status().ok().filter(|status| status.installed);
+        let needs_step = |status| !plan(&service.spec, status, None).is_empty();
+        service.has_work = has_changes(service) || status.is_some_and(needs_step);
+        service.spec.stopped_before = status.map(|_| manager.stopped_parts());
     }
 }
 
@@ -179,6 +189,7 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
                     spec,
                     warns,
                     jobs: vec![job],
+                    has_work: false,
                     failed_at: None,
                 }),
             },
@@ -202,6 +213,7 @@ fn keep(
         warns,
         jobs,
         failed_at,
+        ..
     }: &Service,
     (watched, turn): (Option<&Spec>, Turn),
 ) -> bool {

@@ -3,19 +3,16 @@
 //! At every moment the disk says what is still to be done: either the journal has the changes, or the record has an owed
 //! reload. The journal is cleared only after the service is healthy, or after the record is written.
 
+mod revert;
+
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use super::rules;
+use super::finish;
 use crate::event::ChangeKind;
-use crate::services::{
-    self, AcceptedChecks, Activated, Attempt, Change, Failure, Passed, PromiseId, Spec, Step, Watch,
-};
-use crate::{Level, Outcome, Run, owed_commands};
-
-/// Changed paths that a message names.
-const NAMED_PATHS: usize = 3;
+use crate::services::{self, AcceptedChecks, Activated, Attempt, Change, Failure, Loaded, Passed, Spec, Step, Watch};
+use crate::{Level, Outcome, Run};
 
 /// How far the promise of a service has come.
 pub enum Settled {
@@ -37,6 +34,12 @@ pub enum Turn {
 
 /// `watched` is the spec that [`Watch::hold_rejected`] gets in the next run.
 pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch, turn: Turn) -> Settled {
+    if run.effects.state.services.is_exhausted {
+        let cause = "other rules keep changing its state or its files";
+        run.effects.report.error(format_args!("Service {}: {cause}", spec.name));
+        run.effects.failed(&spec.name, cause, &[] as &[&str]);
+        return Settled::Done(Some(Outcome::Failed));
+    }
     let mut promise = Promise {
         run,
         spec,
@@ -50,10 +53,7 @@ pub fn settle(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch,
         promise.carry_out(turn)
     };
     result.unwrap_or_else(|error| {
-        let (name, dir) = (&spec.name, watch.journal.dir().display());
-        let cause = format!("cannot update its state in {dir}: {error}");
-        run.effects.report.error(format_args!("Service {name}: {cause}"));
-        run.effects.failed(name, cause, &[] as &[&str]);
+        finish::report_state_error(run, &spec.name, watch, &error);
         Settled::Done(Some(Outcome::Failed))
     })
 }
@@ -69,7 +69,9 @@ pub fn revive(run: &mut Run<'_>, spec: &Spec, watched: &Spec, watch: &mut Watch)
     };
     if promise.watch.record.rejection.is_some()
         && promise.is_doubtful()
-        && let Err(error) = promise.recover_again(promise.watch.record.owed)
+        && let Err(error) = promise
+            .choose_step(&BTreeSet::new())
+            .and_then(|()| promise.recover_again(promise.watch.record.owed))
     {
         let text = format_args!("Service {}: cannot update its state: {error}", spec.name);
         run.effects.report.error(text);
@@ -122,18 +124,6 @@ fn outcome_of(steps: &[Step]) -> Outcome {
     }
 }
 
-fn list(paths: &BTreeSet<PathBuf>) -> String {
-    let named: Vec<_> = paths
-        .iter()
-        .take(NAMED_PATHS)
-        .map(|path| path.to_string_lossy())
-        .collect();
-    match paths.len() - named.len() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    }
-}
-
 struct Promise<'p, 'r> {
     run: &'p mut Run<'r>,
     spec: &'p Spec,
@@ -155,13 +145,21 @@ impl Promise<'_, '_> {
         Ok(self.watch.record.owed.max(self.change_of(&earlier)))
     }
 
-    /// Narrows `onchange=restart` to the paths of its rule, unless a reload for unknown files is owed.
+    /// Narrows `onchange=restart` to the paths of its rule. Every try and the way back take the step that is chosen here.
     fn choose_step(&mut self, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
-        if self.restart && self.watch.record.owed.is_none() && !self.watch.has_held() {
+        let owes_restart = self.watch.record.owed.is_some() && !self.watch.record.is_reload_enough;
+        if self.restart && !owes_restart && !self.watch.has_held() {
             let earlier = self.watch.journal.earlier_paths()?;
             self.restart = self.spec.restarts_for(changed) || self.spec.restarts_for(&earlier);
         }
         Ok(())
+    }
+
+    /// Records what is owed, with the step that it needs.
+    fn owe(&mut self, change: Option<Change>) -> io::Result<()> {
+        let is_reload_enough = change.is_some() && self.spec.restart && !self.restart;
+        self.watch
+            .update(|record| (record.owed, record.is_reload_enough) = (change, is_reload_enough))
     }
 
     fn new_spec(&self) -> Spec {
@@ -216,6 +214,15 @@ impl Promise<'_, '_> {
         if self.watch.is_pending() {
             self.watch.lock()?;
         }
+        (self.watch.observed, self.watch.is_disturbed) = (None, false);
+        if !self.watch.journal.is_touched() {
+            finish::accept(self.run, self.watch)?;
+        } else if let Some(loaded) = self.watch.loaded.take() {
+            // Some of the files that it has loaded were reverted or changed since.
+            self.restart = loaded.spec.restart;
+            self.owe(loaded.change)?;
+            self.restart = self.spec.restart;
+        }
         let changed = self.watch.journal.changed()?;
         let owed = self.owed()?;
         self.choose_step(&changed)?;
@@ -231,189 +238,70 @@ impl Promise<'_, '_> {
         // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
         let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
         let mut spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
-        spec.has_removals = changed.iter().any(|path| !path.exists());
+        let is_gone = |path: &Path| !path.exists();
+        spec.has_removals = changed.iter().any(|path| is_gone(path)) || self.watch.journal.has_touched(is_gone);
         // The files of a service that is stopped may be removed.
         if !spec.running && spec.has_removals {
             spec.validate.clear();
         }
         // Another service may have reverted some of the files meanwhile.
         let earlier = self.watch.postponed.take().filter(|(files, _)| *files == changed);
-        let has_loaded = match earlier {
-            Some((_, failure)) if turn == Turn::GiveUp => {
-                return self.reject(failure, &changed, (change, owed)).map(Settled::Done);
-            }
-            Some((_, failure)) => matches!(failure, Failure::Health(_)) && !self.has_parts(),
-            None => false,
-        };
+        if let Some((_, failure)) = earlier.filter(|_| turn == Turn::GiveUp) {
+            return self.reject(failure, &changed, (change, owed)).map(Settled::Done);
+        }
         let may_wait = turn == Turn::Early && !changed.is_empty();
-        let to_load = change.filter(|_| !has_loaded);
-        let failure = match self.activate(&spec, to_load, !changed.is_empty() && !has_loaded) {
-            Err(failure) if failure.blames_files() => failure,
+        match self.activate(&spec, change, !changed.is_empty()) {
+            Err(failure) if failure.blames_files() && may_wait && !matches!(failure, Failure::Validate(_)) => {
+                // It may have loaded files that another service reverts.
+                self.owe(change)?;
+                self.watch.postponed = Some((changed, failure));
+                Ok(Settled::Postponed)
+            }
+            Err(failure) if failure.blames_files() => self.reject(failure, &changed, (change, owed)).map(Settled::Done),
             // The files wait for the service.
             Err(Failure::NotInstalled) if !self.spec.optional && change != Some(Change::Unit) => {
                 self.watch.journal.take_touched();
-                return Ok(Settled::Done(fail(self.run, self.spec, &Failure::NotInstalled)));
+                Ok(Settled::Done(fail(self.run, self.spec, &Failure::NotInstalled)))
             }
             result => {
-                self.watch.journal.clear()?;
-                self.watch.update(|record| *record = Default::default())?;
-                return Ok(Settled::Done(match result {
-                    Ok((steps, activated)) => {
-                        let passed = Passed {
-                            validate: !changed.is_empty(),
-                            health: activated.is_healthy,
-                        };
-                        self.note_checks(&spec, passed);
-                        if let Some(warning) = activated.warning {
-                            let text = format_args!("Service {}: {warning}", spec.name);
-                            self.run.effects.report.say(Level::Silent, text);
-                        }
-                        Some(if has_loaded {
-                            Outcome::Repaired
-                        } else {
-                            outcome_of(&steps)
-                        })
-                    }
-                    Err(failure) => fail(self.run, self.spec, &failure),
-                }));
+                let passed = result.as_ref().ok().map(|(_, activated)| Passed {
+                    validate: !changed.is_empty(),
+                    health: activated.is_healthy,
+                });
+                self.keep_files(Loaded { spec, change, passed })?;
+                Ok(Settled::Done(self.report_result(result)))
             }
-        };
-        if may_wait && !matches!(failure, Failure::Validate(_)) {
-            // It may have loaded files that another service reverts.
-            self.watch.update(|record| record.owed = record.owed.max(change))?;
-            self.watch.postponed = Some((changed, failure));
-            return Ok(Settled::Postponed);
         }
-        self.reject(failure, &changed, (change, owed)).map(Settled::Done)
     }
 
-    /// Reports a failure for which the files may be to blame, and reverts those that have changed.
-    fn reject(
-        &mut self,
-        failure: Failure,
-        changed: &BTreeSet<PathBuf>,
-        (change, owed): (Option<Change>, Option<Change>),
-    ) -> io::Result<Option<Outcome>> {
-        let outcome = fail(self.run, self.spec, &failure);
-        if changed.is_empty() {
-            let owed = owed.filter(|_| failure.leaves_reload());
-            self.watch
-                .update(|record| (record.owed, record.rejection) = (owed, None))?;
-            self.watch.journal.clear()?;
-            self.report_owed();
-            return Ok(outcome);
+    fn keep_files(&mut self, loaded: Loaded) -> io::Result<()> {
+        let is_final = loaded.change.is_none();
+        self.watch.journal.take_touched();
+        self.watch.observed = loaded.passed.map(|_| (loaded.spec.clone(), services::monotonic_now()));
+        self.watch.loaded = Some(loaded);
+        if is_final {
+            finish::accept(self.run, self.watch)?;
         }
-        // After a failed validation the service still runs with its old files.
-        let is_untouched = matches!(failure, Failure::Validate(_))
-            && owed != Some(Change::Unit)
-            && !self.spec.needs_daemon_reload(self.run.query.paths, changed);
-        // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
-        let _ = self
-            .watch
-            .reject(failure, changed, self.spec.environment_files(self.run.query.paths));
-        self.note_intents();
-        self.recover(if is_untouched { owed } else { change })?;
-        Ok(outcome)
+        self.watch.update(|record| *record = Default::default())
     }
 
-    /// Goes back to the old files. If they had failed too and work now, the cause lay elsewhere, and the change gets another try.
-    fn recover_again(&mut self, owed: Option<Change>) -> io::Result<()> {
-        let was_failing = self.is_doubtful();
-        self.recover(owed)?;
-        if was_failing && !self.is_doubtful() {
-            self.watch.retry_once()?;
+    fn report_result(&mut self, result: Result<(Vec<Step>, Activated), Failure>) -> Option<Outcome> {
+        match result {
+            Ok((steps, activated)) => {
+                if let Some(warning) = activated.warning {
+                    let text = format_args!("Service {}: {warning}", self.spec.name);
+                    self.run.effects.report.say(Level::Silent, text);
+                }
+                Some(outcome_of(&steps))
+            }
+            Err(failure) => fail(self.run, self.spec, &failure),
         }
-        Ok(())
-    }
-
-    /// Only a step tells the parts that judge a change from those that were down before.
-    fn has_parts(&self) -> bool {
-        let status = services::manager_of(self.spec, self.run.query.paths).status();
-        status.is_ok_and(|status| status.has_parts)
-    }
-
-    /// Whether the service has failed with its old files too. Version 0.3.0 records only the owed reload.
-    fn is_doubtful(&self) -> bool {
-        let record = &self.watch.record;
-        record.owed.is_some() || record.rejection.as_ref().is_some_and(|rejection| rejection.is_doubtful)
     }
 
     /// The spec for the files that the service had before. Without known checks it only has to run.
     fn old_spec(&self) -> Spec {
         let checks = AcceptedChecks::read(self.watch.journal.dir());
         checks.unwrap_or_default().apply_to(&self.new_spec())
-    }
-
-    fn note_checks(&mut self, spec: &Spec, passed: Passed) {
-        if let Err(error) = AcceptedChecks::record(self.watch.journal.dir(), spec, passed) {
-            let text = format_args!("Service {}: cannot record its checks: {error}", spec.name);
-            self.run.effects.report.error(text);
-        }
-    }
-
-    fn note_intents(&mut self) {
-        let run = &*self.run;
-        let is_triggered = |(rule, _): PromiseId| {
-            let rule = run.query.all_rules().get(rule);
-            rule.is_some_and(|rule| owed_commands::is_triggered(run, rule))
-        };
-        // An error must not prevent the revert. The next run then makes the changes once more.
-        let _ = self.watch.note_intents(&run.effects.state.services, &is_triggered);
-    }
-
-    /// Reverts the journal, and has the service run with the old files.
-    fn recover(&mut self, owed: Option<Change>) -> io::Result<()> {
-        let name = &self.spec.name;
-        let reverted = self.watch.journal.revert(&self.run.effects.undo())?;
-        let effects = &mut self.run.effects;
-        if !reverted.restored.is_empty() {
-            effects
-                .report
-                .error(format_args!("Service {name}: reverted {}", list(&reverted.restored)));
-        }
-        for path in &reverted.restored {
-            effects.changed(path.display(), ChangeKind::Reverted, "");
-        }
-        for (path, error) in &reverted.failed {
-            effects.report.error(format_args!(
-                "Service {name}: cannot revert {}: {error}",
-                path.display()
-            ));
-            effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
-        }
-        let recorded = self.watch.update(|record| record.owed = owed);
-        let spec = Spec {
-            has_removals: reverted.restored.iter().any(|path| !path.exists()),
-            ..self.old_spec()
-        };
-        let result = self.activate(&spec, owed, false);
-        if let Err(failure) = &result {
-            let text = format_args!("Service {name} also fails with its previous files: {failure}");
-            self.run.effects.report.error(text);
-            if *failure != Failure::NotInstalled {
-                let cause = format_args!("also with its previous files: {}", failure.cause());
-                self.run.effects.failed(name, cause, failure.output());
-            }
-        }
-        self.watch.journal.take_touched();
-        recorded?;
-        if reverted.failed.is_empty() {
-            self.watch.journal.clear()?;
-            if !reverted.restored.is_empty() {
-                let rules = rules::digest_of_changers(&self.run.query, self.watched);
-                self.watch.note_baseline(self.watched, &rules)?;
-            }
-        }
-        let failure = result.err();
-        self.watch.update(|record| {
-            record.owed = owed.filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload));
-            if let Some(rejection) = &mut record.rejection {
-                rejection.is_doubtful = owed.is_some() || rejection.is_doubtful;
-                rejection.is_doubtful &= failure.as_ref().is_some_and(Failure::blames_files);
-            }
-        })?;
-        self.report_owed();
-        Ok(())
     }
 
     fn still_rejected(&mut self) -> Option<Outcome> {
@@ -427,12 +315,6 @@ impl Promise<'_, '_> {
         outcome
     }
 
-    fn report_owed(&mut self) {
-        if self.watch.record.owed.is_some() {
-            self.run.effects.owes(&self.spec.name, "reload is pending");
-        }
-    }
-
     /// Returns the steps that were made.
     fn activate(
         &mut self,
@@ -442,6 +324,7 @@ impl Promise<'_, '_> {
     ) -> Result<(Vec<Step>, Activated), Failure> {
         let effects = &mut self.run.effects;
         let mut begin = |status| {
+            effects.state.services.note_action();
             if let Err(error) = effects.state.trial.note_status(spec, status) {
                 effects.report.error(error);
             }
