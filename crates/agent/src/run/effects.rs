@@ -74,6 +74,8 @@ pub(crate) struct AccountPasses {
     pub changed: HashSet<(BString, usize)>,
     /// A digest of the places where sshd read keys in the first pass.
     pub key_sources: Option<String>,
+    /// The key files that a service watches.
+    pub key_files: HashSet<PathBuf>,
     /// The next pass repeats the rules, whatever their locks say.
     pub is_repeated: bool,
 }

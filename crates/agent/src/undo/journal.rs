@@ -292,14 +292,17 @@ impl Journal {
         Ok(changed)
     }
 
-    /// Restores every path. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
-    pub fn revert(&self, undo: &Undo) -> io::Result<Reverted> {
+    /// Restores every path outside of `spared`. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
+    pub fn revert(&self, undo: &Undo, spared: &Scope) -> io::Result<Reverted> {
         let logs = self.logs(undo)?;
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
         for log in logs.iter().rev() {
             for change in log.changes() {
                 let path = path_of(&change.path);
+                if spared.contains(&path) {
+                    continue;
+                }
                 reverted.failed.retain(|(failed, _)| *failed != path);
                 match log.put(change, true) {
                     Ok(Restored::Back) => drop(reverted.restored.insert(path)),

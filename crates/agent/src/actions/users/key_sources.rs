@@ -12,9 +12,8 @@ use super::key::{Key, is_comment};
 use super::key_file::{self, KeyFile};
 use super::sshd::{self, Settings, Sshd, USUAL_FILE};
 use super::sshd_reload::Loaded;
-use super::{CHANGE, User, UserError};
+use super::{CHANGE, User, UserError, managed_files};
 use crate::diff;
-use crate::services::Intent;
 use dsau_base::sys::at;
 use dsau_base::sys::process::{Argv, Command};
 
@@ -136,6 +135,9 @@ impl User<'_, '_> {
         is_strict: bool,
     ) -> Result<(usize, usize), UserError> {
         let failed = UserError::file(&file.path);
+        if self.changes() {
+            managed_files::note_key_file(self.run, &file.path);
+        }
         if grants {
             file.check_base()?;
         }
@@ -143,11 +145,6 @@ impl User<'_, '_> {
         let content = old.as_ref().map_or(&[][..], |old| &old.content);
         let merged = keys.merge(content, grants);
         let differs = merged.added + merged.removed > 0;
-        // Only additions wait for a service that has rejected them; a revocation never does.
-        let intent = || Intent::Edit(dsau_base::digest::blake3(&merged.content));
-        if differs && merged.removed == 0 && !self.warns && self.run.effects.is_held(&file.path, intent()) {
-            return Ok((0, 0));
-        }
         let has_bad_mode = grants && old.as_ref().is_some_and(|old| file.has_bad_mode(old, is_strict));
         let directory_mode = file.directory_mode(is_strict).filter(|_| grants);
         if differs && self.run.query.options.diff {

@@ -9,6 +9,7 @@
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
 //! | `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
+//! | `managed_files` | the files that no service reverts |
 //! | `login` | what else keeps a key from logging in |
 
 mod account;
@@ -23,6 +24,7 @@ mod key_file;
 mod key_labels;
 mod key_sources;
 mod login;
+mod managed_files;
 mod rule;
 mod sshd;
 mod sshd_config;
@@ -44,6 +46,8 @@ use directory::Directory;
 use dsau_policy::{Rule, Section};
 use error::UserError;
 use rule::{Attributes, State};
+
+pub use managed_files::managed_files;
 
 pub static ACTION: Action = Action {
     name: "users",

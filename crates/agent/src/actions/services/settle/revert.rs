@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::{Promise, fail};
 use crate::actions::services::rules;
+use crate::actions::users;
 use crate::event::ChangeKind;
 use crate::services::{self, Change, Failure, PromiseId, Spec};
 use crate::{Outcome, owed_commands};
@@ -34,6 +35,10 @@ impl Promise<'_, '_> {
         (change, owed): (Option<Change>, Option<Change>),
     ) -> io::Result<Option<Outcome>> {
         let outcome = fail(self.run, self.spec, &failure);
+        let spared = users::managed_files(self.run);
+        let (staying, changed): (BTreeSet<_>, BTreeSet<_>) =
+            changed.iter().cloned().partition(|path| spared.contains(path));
+        let (changed, owed) = (&changed, owed.max(self.change_of(&staying)));
         if changed.is_empty() {
             let owed = owed.filter(|_| failure.leaves_reload());
             self.owe(owed)?;
@@ -91,7 +96,8 @@ impl Promise<'_, '_> {
     /// Reverts the journal, and has the service run with the old files.
     fn recover(&mut self, owed: Option<Change>) -> io::Result<()> {
         let name = &self.spec.name;
-        let reverted = self.watch.journal.revert(&self.run.effects.undo())?;
+        let spared = users::managed_files(self.run);
+        let reverted = self.watch.journal.revert(&self.run.effects.undo(), &spared)?;
         let effects = &mut self.run.effects;
         if !reverted.restored.is_empty() {
             effects
