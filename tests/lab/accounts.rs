@@ -221,9 +221,83 @@ fn keys_follow_a_later_change_of_their_place() {
         editfiles: {{ /etc/ssh/accounts.conf AppendIfNoSuchLine \"AuthorizedKeysFile /etc/ssh/keys/%u\" }}\n"
     );
     lab.write("host", "/root/p.cf", policy);
-    lab.ok("host", "cfagent --exit-status -f /root/p.cf");
+    let ran = lab.sh("host", "cfagent --exit-status -f /root/p.cf");
+    assert!(ran.code != 0 && ran.all().contains("reload sshd"), "{}", ran.all());
     lab.reload_sshd("host");
     assert_eq!(logins(&lab, "anna"), "new");
+}
+
+#[test]
+fn keys_hold_after_a_later_rule_changes_their_files() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "cp /root/old.pub /root/named.pub");
+    for copy in [
+        "/root/new.pub dest=/root/named.pub",
+        "/root/old.pub dest=/home/anna/.ssh/authorized_keys owner=anna",
+    ] {
+        let policy = format!(
+            "control: actionsequence = ( users copy )\nusers: anna sshkeyfile=/root/named.pub purgekeys=true
+            copy: {copy} type=checksum\n"
+        );
+        lab.write("host", "/root/p.cf", policy);
+        lab.ok("host", "cfagent -K --exit-status -f /root/p.cf");
+        assert_eq!(logins(&lab, "anna"), "new", "{copy}");
+    }
+}
+
+#[test]
+fn rule_fails_until_sshd_is_known_to_have_its_settings() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    let rule = format!("anna {EXCHANGE}");
+    lab.write("host", "/etc/ssh/older.conf", "AuthorizedKeysFile /etc/ssh/keys/%u\n");
+    for change in [
+        "ln -sf older.conf accounts.conf",
+        "echo AllowUsers root anna >>older.conf",
+        "echo AuthorizedKeysFile .ssh/other >older.conf; timeout 1 /usr/sbin/sshd -D -p 2222; test ! -e /run/sshd.pid",
+    ] {
+        // No run has seen this daemon.
+        lab.reload_sshd("host");
+        lab.ok("host", &format!("cd /etc/ssh; {change}"));
+        let ran = agent(&lab, "", &rule);
+        assert!(
+            ran.code != 0 && ran.all().contains("reload sshd"),
+            "{change}: {}",
+            ran.all()
+        );
+        lab.reload_sshd("host");
+        assert_eq!((agent(&lab, "", &rule).code, logins(&lab, "anna").as_str()), (0, "new"));
+    }
+}
+
+#[test]
+fn revert_of_a_service_brings_no_key_back() {
+    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    lab.ok(
+        "host",
+        "systemctl -q disable --now pacemaker corosync; cd /root; mkdir golden /etc/ssh/keys
+        for k in old new; do ssh-keygen -q -t ed25519 -N '' -f $k; done
+        echo 'AuthorizedKeysFile /etc/ssh/keys/%u' >golden/site.conf; cp golden/site.conf /etc/ssh; cp old.pub golden/anna.pub
+        sed -i '1i Include site.conf' /etc/ssh/sshd_config; systemctl restart ssh",
+    );
+    let policy = r#"control: actionsequence = ( copy users )
+        copy: /root/golden dest=/etc/ssh r=1 type=checksum
+        users: anna shell=/bin/sh sshkeyfile=/etc/ssh/anna.pub purgekeys=true
+        services: sshd watch=/etc/ssh validate="/usr/sbin/sshd -t"
+        "#;
+    lab.write("host", "/root/p.cf", policy);
+    let run = || lab.sh("host", "cfagent -KI --exit-status -f /root/p.cf");
+    assert_eq!((run().code, logins(&lab, "anna").as_str()), (0, "old"));
+    lab.ok(
+        "host",
+        "cd /root; cp new.pub golden/anna.pub; echo 'MaxAuthTrys 4' >>golden/site.conf",
+    );
+    for _ in 0..2 {
+        let ran = run();
+        assert!(ran.code != 0 && ran.all().contains("reverted"), "{}", ran.all());
+        assert_eq!(logins(&lab, "anna"), "new");
+        lab.ok("host", "/usr/sbin/sshd -t");
+    }
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub struct ActionTable {
     pub alerts: &'static Action,
     /// `services:` run after the passes, whether the action sequence names them or not.
     pub services: &'static Action,
-    /// Begins to watch the files of services, before any rule changes one.
+    /// Begins to watch the files of services and of sshd, before any rule changes one.
     pub watch: fn(&mut Run<'_>),
     pub unwatch: fn(&mut Run<'_>),
     /// The promises of `services:` that must run again.

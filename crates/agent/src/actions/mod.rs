@@ -54,7 +54,10 @@ pub static TABLE: ActionTable = ActionTable {
     actions: ACTIONS,
     alerts: &alerts::ACTION,
     services: &services::ACTION,
-    watch: services::watch,
+    watch: |run| {
+        services::watch(run);
+        users::note_sshd(run);
+    },
     unwatch: services::unwatch,
     unsettled_services: services::unsettled,
     users_are_outdated: users::is_outdated,

@@ -72,10 +72,10 @@ pub struct Effects<'a> {
 pub(crate) struct AccountPasses {
     /// Accounts that were changed, each with the address of the rule.
     pub changed: HashSet<(BString, usize)>,
-    /// A digest of the places where sshd read keys in the first pass.
-    pub key_sources: Option<String>,
-    /// The key files that a service watches.
-    pub key_files: HashSet<PathBuf>,
+    /// The digests of the settings of sshd on which the passes have relied.
+    pub sshd_settings: HashSet<String>,
+    /// The key files of the rules and the files that they name, with inode and change time after the rule.
+    pub files: HashMap<PathBuf, Option<(u64, i64, i64)>>,
     /// The next pass repeats the rules, whatever their locks say.
     pub is_repeated: bool,
 }

@@ -33,7 +33,7 @@ pub(super) enum UserError {
     Conflict { place: String, why: String },
     #[error("cannot ask sshd where it reads keys: {0}; check 'sshd -T'")]
     Sshd(String),
-    #[error("sshd has not read its current configuration and may take keys from other places; reload sshd")]
+    #[error("sshd may not have read its current configuration, and may admit other keys; reload sshd")]
     SshdNotReloaded,
     #[error("cannot log in: {0}")]
     Blocked(String),

@@ -84,13 +84,15 @@ impl User<'_, '_> {
         let settings = self.settings(database, account);
         if let Some(why) = &settings.failure {
             self.fail(UserError::Sshd(why.clone()));
-        } else if self.sshd().loaded == Loaded::Other {
+        } else if self.sshd().loaded == Loaded::Unproved {
             self.fail(UserError::SshdNotReloaded);
         }
         let mut files = self.key_files(database, account).own;
         let grants = grants && !files.is_empty();
         // A daemon that has not read its current configuration may still use the default files.
-        if keys.purge && self.sshd().loaded != Loaded::Same && !database.is_guest_in_home(account, self.run.query.paths)
+        if keys.purge
+            && self.sshd().loaded != Loaded::Proved
+            && !database.is_guest_in_home(account, self.run.query.paths)
         {
             let home = account.home_below(self.run.query.paths);
             for path in sshd::default_files().iter().map(|name| home.join(name.to_string())) {
@@ -108,7 +110,14 @@ impl User<'_, '_> {
             }
             let file = KeyFile::new(self.run.query.paths, account, path.clone());
             let grants = grants && index == 0 && !keys.named.is_empty();
-            match self.converge_file(&file, keys, grants, !settings.is("strictmodes", "no")) {
+            if self.changes() {
+                managed_files::note_key_file(self.run, path);
+            }
+            let result = self.converge_file(&file, keys, grants, !settings.is("strictmodes", "no"));
+            if self.changes() {
+                managed_files::note_version(self.run, path);
+            }
+            match result {
                 Ok((added, removed)) => {
                     counts = (counts.0 + added, counts.1 + removed);
                     done.extend(fs::canonicalize(path));
@@ -135,9 +144,6 @@ impl User<'_, '_> {
         is_strict: bool,
     ) -> Result<(usize, usize), UserError> {
         let failed = UserError::file(&file.path);
-        if self.changes() {
-            managed_files::note_key_file(self.run, &file.path);
-        }
         if grants {
             file.check_base()?;
         }

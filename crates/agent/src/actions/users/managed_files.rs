@@ -1,12 +1,14 @@
 //! The files that decide who can log in. The revert of a service leaves them alone: it could bring back a revoked key.
+//! If a later rule changes one, the account rules are repeated.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
 use crate::undo::Scope;
-use crate::{BytesPath, Job, Run};
+use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::Section;
 use dsau_transfer::state::Store;
 
@@ -15,7 +17,7 @@ const FILE: &str = "watched-key-files";
 
 /// To be called for each key file of a rule, before it is changed.
 pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
-    if !run.effects.state.undo().is_watched(path) || !run.effects.accounts.key_files.insert(path.into()) {
+    if !run.effects.state.undo().is_watched(path) {
         return;
     }
     if let Some(store) = run
@@ -25,8 +27,31 @@ pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
         .filter(|store| !recorded(store).contains(path))
     {
         // A full disk must not prevent a revocation.
-        let _ = store.update(FILE, |files: &mut BTreeSet<PathBuf>| files.insert(path.into()));
+        let _ = store.update(FILE, |files: &mut BTreeSet<PathBuf>| files.extend([path.into()]));
     }
+}
+
+/// Records a file as a rule has left or read it.
+pub(super) fn note_version(run: &mut Run<'_>, path: &Path) {
+    run.effects.accounts.files.insert(path.into(), version(path));
+}
+
+/// Whether a file has changed since [`note_version`].
+pub(super) fn have_changed(run: &Run<'_>) -> bool {
+    let mut files = run.effects.accounts.files.iter();
+    files.any(|(path, seen)| version(path) != *seen)
+}
+
+fn version(path: &Path) -> Option<(u64, i64, i64)> {
+    let meta = path.metadata().ok()?;
+    Some((meta.ino(), meta.ctime(), meta.ctime_nsec()))
+}
+
+/// The files from which a rule takes keys and a password.
+pub(super) fn sources(query: &Query<'_>, job: &Job) -> Vec<PathBuf> {
+    let values = ["sshkeyfile", "passwordfile"].map(|attribute| query.values(job, attribute));
+    let path_of = |value: &BString| BString::from(value.replace("%u", &job.object)).as_path().to_path_buf();
+    values.iter().flatten().map(path_of).collect()
 }
 
 fn recorded(store: &Store) -> BTreeSet<PathBuf> {
@@ -37,7 +62,7 @@ fn recorded(store: &Store) -> BTreeSet<PathBuf> {
 pub fn managed_files(run: &Run<'_>) -> Scope {
     let query = &run.query;
     let mut files = run.effects.state.store().map(recorded).unwrap_or_default();
-    files.extend(run.effects.accounts.key_files.iter().cloned());
+    files.extend(run.effects.accounts.files.keys().cloned());
     for rule in query.rules(Section::Users) {
         for object in query.iterate(rule.promiser.as_bstr()) {
             let job = Job {
@@ -46,12 +71,7 @@ pub fn managed_files(run: &Run<'_>) -> Scope {
                 object,
                 other: BString::default(),
             };
-            let values = ["sshkeyfile", "passwordfile"].map(|attribute| query.values(&job, attribute));
-            let names = values
-                .iter()
-                .flatten()
-                .map(|value| BString::from(value.replace("%u", &job.object)));
-            files.extend(names.map(|name| name.as_path().to_path_buf()));
+            files.extend(sources(query, &job));
         }
     }
     Scope::below(files.into_iter().filter(|path| path.is_absolute() && !path.is_dir()))

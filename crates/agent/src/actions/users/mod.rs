@@ -7,9 +7,9 @@
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
 //! | `account` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
-//! | `sshd_reload` | whether the running sshd has read them |
+//! | `sshd_daemon`, `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
-//! | `managed_files` | the files that no service reverts |
+//! | `managed_files` | the files that decide who can log in |
 //! | `login` | what else keeps a key from logging in |
 
 mod account;
@@ -28,11 +28,13 @@ mod managed_files;
 mod rule;
 mod sshd;
 mod sshd_config;
+mod sshd_daemon;
 mod sshd_reload;
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use bstr::{BString, ByteSlice};
 
@@ -46,6 +48,7 @@ use directory::Directory;
 use dsau_policy::{Rule, Section};
 use error::UserError;
 use rule::{Attributes, State};
+use sshd_reload::Loaded;
 
 pub use managed_files::managed_files;
 
@@ -56,6 +59,10 @@ pub static ACTION: Action = Action {
     work: Work::All(keep_all),
     ..Action::DEFAULT
 };
+
+/// How long sshd may take to act on the signal of a reload, and the wait between two looks.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(3);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Options of one of the tools, and what they do in words.
 #[derive(Default)]
@@ -124,14 +131,31 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
     }
     if let Some(sshd) = shared.and_then(|shared| shared.sshd) {
-        run.effects.accounts.key_sources.get_or_insert(sshd.key_sources());
+        run.effects.accounts.sshd_settings.insert(sshd.digest());
     }
 }
 
-/// Whether the rules must run again, because later ones have changed where sshd reads keys.
+/// Records the settings that sshd has read, before a rule changes its files.
+pub fn note_sshd(run: &Run<'_>) {
+    if !run.query.rules(Section::Users).is_empty() {
+        sshd::Sshd::new(run);
+    }
+}
+
+/// Whether the rules must run again at the end: their files or the settings of sshd have changed since, or sshd has not read
+/// those of this run.
 pub fn is_outdated(run: &mut Run<'_>) -> bool {
-    let before = run.effects.accounts.key_sources.take().filter(|_| !run.effects.dry);
-    run.effects.accounts.is_repeated = before.is_some_and(|before| before != sshd::Sshd::new(run).key_sources());
+    let before = std::mem::take(&mut run.effects.accounts.sshd_settings);
+    if before.is_empty() || run.effects.dry {
+        return false;
+    }
+    let (mut sshd, start) = (sshd::Sshd::new(run), Instant::now());
+    while sshd.loaded == Loaded::Pending && start.elapsed() < RELOAD_TIMEOUT {
+        std::thread::sleep(RELOAD_INTERVAL);
+        sshd = sshd::Sshd::new(run);
+    }
+    run.effects.accounts.is_repeated =
+        sshd.loaded == Loaded::Pending || before != HashSet::from([sshd.digest()]) || managed_files::have_changed(run);
     run.effects.accounts.is_repeated
 }
 
@@ -159,6 +183,9 @@ fn warns(run: &Run<'_>, job: &Job) -> bool {
 
 fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let warns = warns(run, job);
+    for path in managed_files::sources(&run.query, job) {
+        managed_files::note_version(run, &path);
+    }
     let mut user = User {
         run,
         job,

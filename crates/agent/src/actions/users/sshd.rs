@@ -1,7 +1,6 @@
 //! The settings of sshd for one account, from `sshd -T`.
 
 use std::collections::HashMap;
-use std::fs;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{self, Account};
 use super::sshd_config::{self, Config, Identity, Line};
+use super::sshd_daemon;
 use super::sshd_reload::{self, Loaded};
 use crate::Run;
 use dsau_base::sys::process::{self, Argv, Command};
@@ -17,7 +17,6 @@ use dsau_transfer::fsx::{Place, make_dir};
 
 const PROGRAMS: [&str; 3] = ["/usr/sbin/sshd", "/usr/bin/sshd", "/usr/local/sbin/sshd"];
 pub(super) const CONFIG: &str = "/etc/ssh/sshd_config";
-pub(super) const PID_FILE: &str = "/run/sshd.pid";
 /// Debian creates it only when the service starts, and `sshd -T` fails without it.
 const PRIVSEP_DIR: &str = "/run/sshd";
 /// The rest of the connection that `-C` requires. No connection is made.
@@ -75,12 +74,12 @@ impl Sshd {
         let paths = run.query.paths;
         let is_usable = database::prefix(paths).is_none() && nix::unistd::geteuid().is_root();
         let program = PROGRAMS.into_iter().find(|path| is_usable && Path::new(path).is_file());
-        let running = program.and_then(|_| running_options());
-        let options = running.clone().unwrap_or_default();
-        let file = options.iter().rev().find_map(|option| option.strip_prefix(b"-f"));
+        let daemons = program.map(|_| sshd_daemon::listeners()).unwrap_or_default();
+        let options = daemons.first().map(|daemon| daemon.options.clone()).unwrap_or_default();
+        let file = daemons.first().and_then(sshd_daemon::Daemon::config_file);
         let config = Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into());
         Sshd {
-            loaded: running.map_or(Loaded::Same, |_| sshd_reload::loaded(run, &config)),
+            loaded: sshd_reload::loaded(run, &config, &daemons),
             config,
             program,
             options,
@@ -89,8 +88,8 @@ impl Sshd {
         }
     }
 
-    /// Changes with the places where keys are read.
-    pub fn key_sources(&self) -> String {
+    /// Changes with the settings that decide which keys log in.
+    pub fn digest(&self) -> String {
         sshd_reload::digest(&self.config)
     }
 
@@ -191,25 +190,6 @@ fn answer_of(command: &Command) -> Result<Vec<BString>, String> {
     }
 }
 
-/// The options `-f` and `-o` of the running daemon.
-fn running_options() -> Option<Vec<BString>> {
-    let pid: u32 = fs::read_to_string(PID_FILE).ok()?.trim().parse().ok()?;
-    let is_sshd = fs::read(format!("/proc/{pid}/comm")).ok()? == b"sshd\n";
-    let title = fs::read(format!("/proc/{pid}/cmdline")).ok().filter(|_| is_sshd)?;
-    Some(options_of(&title))
-}
-
-/// sshd replaces its arguments with a title, in which only blanks separate them.
-fn options_of(title: &[u8]) -> Vec<BString> {
-    let title = title.replace("\0", " ");
-    let arguments = title.split_str(" [listener]").next().unwrap_or_default();
-    let options = arguments.split_str(" -").skip(1).filter_map(|option| {
-        let (letter, value) = option.split_first().filter(|(letter, _)| b"fo".contains(letter))?;
-        Some(BString::from([&[b'-', *letter], value.trim()].concat()))
-    });
-    options.collect()
-}
-
 /// Replaces the TOKENS of sshd_config(5). `None` for one that depends on the key or the connection.
 pub(super) fn expand(text: &[u8], account: &Account) -> Option<BString> {
     let mut expanded = BString::default();
@@ -228,18 +208,4 @@ pub(super) fn expand(text: &[u8], account: &Account) -> Option<BString> {
         }
     }
     Some(expanded)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn options_are_read_from_the_title() {
-        let title = b"sshd: /usr/sbin/sshd -D -f /etc/x -o AuthorizedKeysFile a b -oUsePAM=no [listener] 0 of 10-100\0";
-        assert_eq!(
-            options_of(title),
-            ["-f/etc/x", "-oAuthorizedKeysFile a b", "-oUsePAM=no"]
-        );
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 use jiff::Timestamp;
@@ -64,8 +64,6 @@ pub(super) struct Line {
     pub keyword: BString,
     pub words: Vec<BString>,
     pub block: Criteria,
-    /// When its file was changed.
-    pub changed: Timestamp,
 }
 
 #[derive(Default)]
@@ -73,7 +71,7 @@ pub(super) struct Config {
     pub lines: Vec<Line>,
     /// A part was not read, so there may be further blocks.
     pub is_partial: bool,
-    /// The last change of a file, or of a directory from which files are included.
+    /// The last change of a file, of a link to one, or of a directory from which files are included.
     pub changed: Timestamp,
 }
 
@@ -89,8 +87,7 @@ impl Config {
             self.is_partial = true;
             return;
         };
-        let changed = change_time(file).unwrap_or_default();
-        self.changed = self.changed.max(changed);
+        self.note_change(file, 0);
         for (keyword, words) in text.lines().filter_map(split) {
             if keyword == "match" {
                 block = Criteria::parse(&words);
@@ -100,12 +97,18 @@ impl Config {
                 }
             } else {
                 let block = block.clone();
-                self.lines.push(Line {
-                    keyword,
-                    words,
-                    block,
-                    changed,
-                });
+                self.lines.push(Line { keyword, words, block });
+            }
+        }
+    }
+
+    /// A link on the way to a file may have been pointed at it later.
+    fn note_change(&mut self, path: &Path, depth: usize) {
+        self.changed = self.changed.max(change_time(path).unwrap_or_default());
+        for link in path.ancestors().filter(|_| depth <= MAX_DEPTH) {
+            if let (Ok(target), Some(dir), Ok(rest)) = (link.read_link(), link.parent(), path.strip_prefix(link)) {
+                self.changed = self.changed.max(change_time(link).unwrap_or_default());
+                self.note_change(&dir.join(target).iter().chain(rest).collect::<PathBuf>(), depth + 1);
             }
         }
     }
@@ -119,9 +122,7 @@ impl Config {
         self.is_partial |= dir.as_os_str().as_encoded_bytes().find_byteset("*?[").is_some();
         // Only a directory shows that a file was removed.
         if name.as_encoded_bytes().find_byteset("*?[").is_some() || !pattern.exists() {
-            self.changed = self
-                .changed
-                .max(dir.ancestors().find_map(change_time).unwrap_or_default());
+            self.note_change(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir), 0);
         }
         let mut files: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
         files.retain(|file| wildcard::matches(name.as_encoded_bytes(), file.file_name().as_encoded_bytes()));
@@ -132,9 +133,9 @@ impl Config {
     }
 }
 
-/// Unlike the modification time, this also moves when an older file is put in place.
+/// Unlike the modification time, this also moves when an older file is put in place. A link has its own.
 pub(super) fn change_time(file: &Path) -> Option<Timestamp> {
-    let meta = fs::metadata(file).ok()?;
+    let meta = fs::symlink_metadata(file).ok()?;
     Timestamp::new(meta.ctime(), meta.ctime_nsec().try_into().ok()?).ok()
 }
 

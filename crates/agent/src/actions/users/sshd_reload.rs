@@ -1,70 +1,68 @@
-//! Whether the running sshd looks for keys where its configuration says. `sshd -T` reads the files, while the daemon keeps
-//! the settings that it had when it last wrote its PID file.
+//! Whether the running sshd has the settings that `sshd -T` reads from the files. That is proved in one of two ways: no file
+//! has changed since the daemon read them, or a run has seen that before, and the settings that matter are still the same.
 
-use std::fs;
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::sshd::{PID_FILE, USUAL_FILE};
-use super::sshd_config::{Config, Line, change_time};
-use crate::Run;
+use super::sshd_config::{Config, Line};
+use super::sshd_daemon::Daemon;
+use crate::{BytesPath, Run};
+use dsau_transfer::state::Store;
 
-/// In the state directory: the time of the PID file, and a digest of the lines that this daemon has read.
-const FILE: &str = "sshd-key-sources";
+const PID_FILE: &str = "/run/sshd.pid";
+/// In the state directory: the [`digest`] of what each daemon has read, by [`Daemon::last_load`].
+const FILE: &str = "sshd-settings";
+/// The beginnings of the keywords that `key_sources` and `login` ask for.
+const KEYWORDS: &str = "authorizedkeys pubkey allowusers allowgroups denyusers denygroups authenticationmethods \
+    permitrootlogin requiredrsasize revokedkeys chrootdirectory forcecommand strictmodes usepam";
 
-/// Whether a line differs from the default of sshd.
-fn is_key_source(line: &Line) -> bool {
-    match line.keyword.as_slice() {
-        b"authorizedkeysfile" => !line.words.iter().any(|file| file.ends_with(USUAL_FILE.as_bytes())),
-        keyword => keyword == b"authorizedkeyscommand",
-    }
-}
-
-/// How the key sources of the running daemon relate to those of its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Loaded {
-    Same,
-    /// The files are newer and have no unusual source, so the daemon may still use its defaults.
-    Unknown,
-    Other,
+    /// Also if no sshd is listening.
+    Proved,
+    /// The files have changed in this run, and a later rule may still reload sshd. The end of the run decides.
+    Pending,
+    Unproved,
 }
 
-/// Of the lines that say where keys are.
+/// Of the lines that decide which keys log in.
 pub(super) fn digest(config: &Config) -> String {
-    let lines = config
-        .lines
-        .iter()
-        .filter(|line| line.keyword.starts_with(b"authorizedkeys"));
+    let matters = |line: &&Line| {
+        KEYWORDS
+            .split(' ')
+            .any(|word| line.keyword.starts_with(word.as_bytes()))
+    };
+    let lines = config.lines.iter().filter(matters);
     let lines: Vec<_> = lines.map(|line| (&line.keyword, &line.words, &line.block)).collect();
     dsau_base::digest::hex(&dsau_base::digest::blake3(format!("{lines:?}").as_bytes()))
 }
 
-/// A change of this run is never [`Loaded::Other`]: a later rule may still activate it. An sshd must be running.
-pub(super) fn loaded(run: &Run<'_>, config: &Config) -> Loaded {
-    let Some(started) = change_time(Path::new(PID_FILE)) else {
-        return Loaded::Same;
+fn pid_file(config: &Config) -> &Path {
+    let line = config.lines.iter().find(|line| line.keyword == "pidfile");
+    let name = line.and_then(|line| line.words.first());
+    name.map_or(Path::new(PID_FILE), |name| name.as_path())
+}
+
+/// Records what it can prove.
+pub(super) fn loaded(run: &Run<'_>, config: &Config, daemons: &[Daemon]) -> Loaded {
+    let (digest, store) = (digest(config), run.effects.state.store());
+    let known = store.and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten());
+    let known: BTreeMap<String, String> = known.unwrap_or_default();
+    let settings_of = |daemon: &Daemon| {
+        let (load, time) = daemon.last_load(pid_file(config));
+        let read = known.get(&load).or((config.changed <= time).then_some(&digest))?;
+        Some((load, read.clone()))
     };
-    let (daemon, digest, store) = (started.to_string(), digest(config), run.effects.state.store());
-    let known = store
-        .and_then(|store| fs::read_to_string(store.dir().join(FILE)).ok())
-        .unwrap_or_default();
-    let current = format!("{daemon} {digest}");
-    if config.changed <= started {
-        if let Some(store) = store.filter(|_| !run.effects.dry && known != current) {
-            // Without the record, the next run compares the times again.
-            let _ = store.keep(FILE, &[current.as_bytes()]);
-        }
-        return Loaded::Same;
+    let proved: BTreeMap<String, String> = daemons.iter().filter_map(settings_of).collect();
+    if let Some(store) = store.filter(|_| !run.effects.dry && proved != known && !proved.is_empty()) {
+        // Without the record, the next run compares the times again.
+        let _ = store.update(FILE, |known: &mut BTreeMap<String, String>| known.clone_from(&proved));
     }
-    let is_unread = |line: &Line| line.changed > started && is_key_source(line);
-    // A removed file leaves no line, and shows only in the digest.
-    let differs = !known.is_empty() && !known.ends_with(&digest) || known.starts_with(&daemon);
-    let now = run.query.now.timestamp();
-    let is_overdue = |line: &Line| is_unread(line) && line.changed < now;
-    if known == current {
-        Loaded::Same
-    } else if differs && config.changed < now || config.lines.iter().any(is_overdue) {
-        Loaded::Other
+    if proved.values().filter(|read| **read == digest).count() == daemons.len() {
+        Loaded::Proved
+    } else if config.changed >= run.query.now.timestamp() && !run.effects.accounts.is_repeated {
+        Loaded::Pending
     } else {
-        Loaded::Unknown
+        Loaded::Unproved
     }
 }

@@ -1,0 +1,108 @@
+//! The listening sshd of this host, from proc(5). Its PID file does not tell: every sshd that is started overwrites that
+//! file, and removes it at its end.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use bstr::{BString, ByteSlice};
+use jiff::Timestamp;
+use nix::time::{ClockId, clock_gettime};
+
+use super::sshd_config::change_time;
+
+/// The unit of the times in /proc/PID/stat.
+const TICK_MILLIS: u64 = 10;
+
+pub(super) struct Daemon {
+    pid: u32,
+    parent: u32,
+    /// Since the boot.
+    started: Duration,
+    /// Its options `-f` and `-o`.
+    pub options: Vec<BString>,
+}
+
+/// The daemon, and others that were started with its options. It is the oldest, and one without `-f` if there is any.
+pub(super) fn listeners() -> Vec<Daemon> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let mut daemons: Vec<Daemon> = pids.filter_map(Daemon::of).collect();
+    // A child has the title of its listener for a moment.
+    let pids: Vec<u32> = daemons.iter().map(|daemon| daemon.pid).collect();
+    daemons.retain(|daemon| !pids.contains(&daemon.parent));
+    daemons.sort_by_key(|daemon| (daemon.config_file().is_some(), daemon.started));
+    let options = daemons.first().map(|daemon| daemon.options.clone());
+    daemons.retain(|daemon| Some(&daemon.options) == options.as_ref());
+    daemons
+}
+
+impl Daemon {
+    fn of(pid: u32) -> Option<Daemon> {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let fields: Vec<&str> = stat.strip_prefix(&format!("{pid} (sshd) "))?.split(' ').collect();
+        let title = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+        // Before OpenSSH 8.2 only the processes of a connection have a title.
+        let listens = title.contains_str("[listener]") || !title.is_empty() && !title.starts_with(b"sshd:");
+        let owner = fs::metadata(format!("/proc/{pid}")).ok()?.uid();
+        if !listens || owner != 0 || is_in_container(pid) {
+            return None;
+        }
+        Some(Daemon {
+            pid,
+            parent: fields.get(1)?.parse().ok()?,
+            started: Duration::from_millis(fields.get(19)?.parse::<u64>().ok()? * TICK_MILLIS),
+            options: options_of(&title),
+        })
+    }
+
+    pub fn config_file(&self) -> Option<&[u8]> {
+        self.options.iter().rev().find_map(|option| option.strip_prefix(b"-f"))
+    }
+
+    /// A name for its last reading of the configuration, and a time before which that has not happened. A reload shows only in
+    /// the PID file.
+    pub fn last_load(&self, pid_file: &Path) -> (String, Timestamp) {
+        let is_own = fs::read_to_string(pid_file).is_ok_and(|text| text.trim().parse() == Ok(self.pid));
+        if let Some(written) = change_time(pid_file).filter(|_| is_own) {
+            return (format!("{}@{written}", self.pid), written);
+        }
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::MAX, Duration::from);
+        let started = Timestamp::now().checked_sub(uptime.saturating_sub(self.started));
+        let name = format!("{}@{}+{}", self.pid, boot.trim(), self.started.as_millis());
+        (name, started.unwrap_or_default())
+    }
+}
+
+/// Whether the process is seen to have other accounts than this one.
+fn is_in_container(pid: u32) -> bool {
+    let identity = |root: &str| fs::metadata(format!("{root}/etc")).map(|meta| (meta.dev(), meta.ino()));
+    matches!((identity(&format!("/proc/{pid}/root")), identity("")), (Ok(other), Ok(own)) if other != own)
+}
+
+/// sshd replaces its arguments with a title, in which only blanks separate them.
+fn options_of(title: &[u8]) -> Vec<BString> {
+    let title = title.replace("\0", " ");
+    let arguments = title.split_str(" [listener]").next().unwrap_or_default();
+    let options = arguments.split_str(" -").skip(1).filter_map(|option| {
+        let (letter, value) = option.split_first().filter(|(letter, _)| b"fo".contains(letter))?;
+        Some(BString::from([&[b'-', *letter], value.trim()].concat()))
+    });
+    options.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_are_read_from_the_title() {
+        let title = b"sshd: /usr/sbin/sshd -D -f /etc/x -o AuthorizedKeysFile a b -oUsePAM=no [listener] 0 of 10-100\0";
+        assert_eq!(
+            options_of(title),
+            ["-f/etc/x", "-oAuthorizedKeysFile a b", "-oUsePAM=no"]
+        );
+    }
+}
