@@ -7,6 +7,7 @@ use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::control::{ControlError, Presence, detach_cluster, halt_cluster, halt_packages, presence};
+use dsau_cluster::engine::Engine;
 use dsau_cluster::model::Node;
 use dsau_cluster::node::Member;
 
@@ -53,7 +54,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let nodes = super::connect_current(&site, &site.node_names(), &[])?;
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
-    let is_whole = running.as_ref().is_some_and(|(_, state)| state.quorate);
+    let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);
+    let is_whole = running
+        .as_ref()
+        .is_some_and(|(member, state)| state.quorate && is_formed(member));
     if let Some((member, state)) = running {
         nodes.require_online(&state, |_| true)?;
         if !options.detach {
@@ -67,7 +71,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     } else {
         halt_cluster(&nodes, options.force, &say)?;
     }
-    // Without quorum, the nodes that do not answer may be a cluster of their own.
+    // Until the cluster has formed, the nodes that do not answer may be a cluster of their own.
     let is_silent = |node: &&Node| !is_whole && nodes.members.iter().all(|member| member.name != *node.name);
     let mut silent = presence(
         &site.cluster.nodes.iter().filter(is_silent).collect::<Vec<_>>(),

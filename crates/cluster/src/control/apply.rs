@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::check::{CSYNC, is_csync};
 use super::distribute::{distribute, keep, member_files};
+use super::formation::{require_accounted, unrecorded};
 use super::start::wait_for;
 use super::{ClusterNodes, ControlError, Presence, Progress, presence, running_on};
 use crate::applied::Applied;
@@ -74,6 +75,10 @@ impl Change {
         let Some((member, state)) = nodes.running() else {
             return Ok(());
         };
+        let engine = Engine::new(member);
+        if state.quorate && unrecorded(&state).next().is_some() && !engine.is_formed()? {
+            require_accounted(&engine, &state, &Paths::from_env())?;
+        }
         self.refuse_detached(member)?;
         // The node would reload the package from its old file.
         let changed = self.after.1.packages.iter().filter(|package| {

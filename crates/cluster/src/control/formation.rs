@@ -3,6 +3,7 @@
 //! Pacemaker fences a node that it has never seen. But it takes a node for cleanly halted once that has been a member of Corosync, even
 //! for a moment, although the node may run detached packages or a cluster of its own.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Presence, presence, probe};
@@ -75,33 +76,57 @@ fn ask(
     }
 }
 
-/// For the start of a package: fails if it may be running on a node outside of the cluster.
+/// Fails while a node that Pacemaker takes for halted may be running packages. An unclean node is left to Pacemaker, which starts nothing
+/// before it has fenced it.
+pub(super) fn require_accounted(engine: &Engine<'_>, state: &EngineState, paths: &Paths) -> Result<(), ControlError> {
+    match account(engine, state, paths)?.iter().find(|node| !node.unclean) {
+        Some(node) => Err(ControlError::Unaccounted(node.name.clone())),
+        None => Ok(()),
+    }
+}
+
+/// For the start of a package: fails if it may be running on a node that Pacemaker had not probed when it planned the start.
 pub(crate) fn ensure_accounted(paths: &Paths, package: &str) -> Result<(), ControlError> {
     let (engine, end) = (Engine::new(&LocalRunner), Instant::now() + JOINING);
-    loop {
-        // Without Pacemaker, the agent is being run by hand.
-        let Ok(state) = engine.state() else { return Ok(()) };
-        if state.nodes.iter().all(|node| node.online) {
+    let mut doubted = BTreeSet::new();
+    let state = loop {
+        let state = match engine.state() {
+            // Without Pacemaker, the agent is being run by hand.
+            Err(_) if doubted.is_empty() => return Ok(()),
+            state => state?,
+        };
+        if doubted.is_empty() && state.nodes.iter().all(|node| node.online) {
             return Ok(());
         }
-        let unknown = if engine.is_formed()? {
-            Vec::new()
-        } else {
-            account(&engine, &state, paths)?
-        };
-        match unknown.first() {
+        if engine.is_formed()? {
+            break state;
+        }
+        doubted.extend(unrecorded(&state).map(|node| node.name.clone()));
+        match account(&engine, &state, paths)?.first() {
             Some(_) if Instant::now() < end => std::thread::sleep(POLL),
             Some(node) => return Err(ControlError::Unaccounted(node.name.clone())),
-            None => {
-                // Pacemaker may have planned this start before the node was asked.
-                return match engine.flags()?.modes.remove(package) {
-                    Some(Mode::Detached(nodes)) if state.resource(package).is_some() => Err(ControlError::Detached {
-                        packages: package.to_string(),
-                        node: nodes.join(" "),
-                    }),
-                    _ => Ok(()),
-                };
-            }
+            None => break state,
         }
+    };
+    // A package that runs on several nodes has no resource of its name.
+    if state.resource(package).is_none() {
+        return Ok(());
+    }
+    let configuration = Configuration::load(paths);
+    let has_joined = |name: &&String| state.node(name).is_some_and(|node| node.online);
+    for name in doubted.iter().filter(has_joined) {
+        let info = configuration
+            .as_ref()
+            .and_then(|known| probe(known.cluster.node(name)?, paths));
+        if info.is_none_or(|info| info.packages.iter().any(|other| other == package)) {
+            return Err(ControlError::JoinedDuringStart(name.clone()));
+        }
+    }
+    match engine.flags()?.modes.remove(package) {
+        Some(Mode::Detached(nodes)) => Err(ControlError::Detached {
+            packages: package.to_string(),
+            node: nodes.join(" "),
+        }),
+        _ => Ok(()),
     }
 }

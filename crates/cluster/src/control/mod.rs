@@ -165,6 +165,9 @@ pub enum ControlError {
     /// It has left Corosync, or does not answer, and has never been in this cluster.
     #[error("node {0} has not joined since the cluster started, and may be running packages")]
     Unaccounted(String),
+    /// Pacemaker probes the node only after the start.
+    #[error("node {0} joined during the start, and may be running the package")]
+    JoinedDuringStart(String),
     /// The package was deleted while the node was taken for off.
     #[error("node {node} runs package {package}, which the cluster does not have")]
     UnknownPackage {

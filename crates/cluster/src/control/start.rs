@@ -168,12 +168,8 @@ fn form(
             }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((member, state)) if state.quorate => {
-                match formation::account(&Engine::new(*member), state, &Paths::from_env()) {
-                    // Pacemaker starts nothing before it has fenced an unclean node.
-                    Ok(unknown) => match unknown.iter().find(|node| !node.unclean) {
-                        Some(node) => ControlError::Unaccounted(node.name.clone()).to_string(),
-                        None => return Ok(()),
-                    },
+                match formation::require_accounted(&Engine::new(*member), state, &Paths::from_env()) {
+                    Ok(()) => return Ok(()),
                     Err(error @ ControlError::UnknownPackage { .. }) => return Err(error),
                     Err(error) => error.to_string(),
                 }

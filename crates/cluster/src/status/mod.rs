@@ -47,9 +47,12 @@ impl ClusterStatus {
         }
     }
 
-    /// Shows the packages that seem halted as unknown: a node that was not asked may run them.
+    /// Shows the packages that seem down as unknown: a node that was not asked may run them.
     pub fn doubt_halted(&mut self) {
-        let halted = self.packages.iter_mut().filter(|package| package.state == "halted");
+        let halted = self
+            .packages
+            .iter_mut()
+            .filter(|package| package.status == "down" && package.nodes.is_empty());
         halted.for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
     }
 
