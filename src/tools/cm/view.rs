@@ -62,11 +62,11 @@ impl View {
         troubles.extend(status::unmanaged(state, &flags, &packages));
         let mut status = status::running(&configured(site), state, &flags.disabled);
         status.apply_modes(&flags.modes);
-        let is_unasked = |node: &&EngineNode| !node.unclean && (node.standby || !node.pending);
+        let is_unasked = |node: &&EngineNode| node.standby || !node.pending;
         let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
         if !unasked.is_empty() && !engine.is_formed()? {
             status.doubt_halted();
-            troubles.extend(unasked.iter().map(|node| {
+            troubles.extend(unasked.iter().filter(|node| !node.unclean).map(|node| {
                 let error = ControlError::Unaccounted(node.name.clone());
                 let (what, hint) = (error.to_string(), error.hint().unwrap_or_default());
                 Trouble { what, hint }

@@ -55,6 +55,9 @@ pub fn detach_node(
     let (engine, node) = (Engine::new(member), member.name.as_str());
     let state = engine.state()?;
     let here = state.packages_on(Some(node));
+    if state.quorate {
+        formation::require_accounted(&engine, &state, &Paths::from_env())?;
+    }
     check_detachable(&engine, &here, &state)?;
     // To Pacemaker, a detached package is down.
     for other in packages.iter().filter(|other| !here.contains(&other.name)) {
@@ -68,9 +71,6 @@ pub fn detach_node(
                 why: format!("package {} on another node depends on it", other.name),
             });
         }
-    }
-    if state.quorate {
-        formation::account(&engine, &state, &Paths::from_env())?;
     }
     engine.node_attribute(attributes::REJOINED, node, None)?;
     for package in &here {
