@@ -256,7 +256,7 @@ fn tree_copy_survives_a_lost_relay() {
         &format!("{ASK} csshsetup --yes-host-keys -r -f /root/members.txt"),
     );
     lab.ok("master", "head -c 3000000 /dev/urandom >/root/f");
-    let line = "ccp --json --no-mux --tree=1 -w 'client[1-4]' /root/f /srv/g";
+    let line = "ccp --json --no-mux -p --tree=1 -w 'client[1-4]' /root/f /srv/g";
     // For each host in order of name, whether nothing was sent to it directly.
     let spared = |told: &str| -> Vec<bool> {
         let mut hosts: Vec<(&str, bool)> = told
@@ -273,6 +273,12 @@ fn tree_copy_survives_a_lost_relay() {
         assert_eq!(lab.ok(host, "sha256sum </srv/g"), sum);
         assert_eq!(strays(&lab, host, "/srv"), "");
     }
+    lab.ok("client1", "mkdir /srv/d && echo private >/srv/d/key");
+    lab.ok(
+        "master",
+        "mkdir d && touch d/f && ccp -r --tree=1 -w 'client[1-2]' d /srv",
+    );
+    assert_eq!(lab.ok("client2", "ls /srv/d"), "f\n");
     // The relay cannot reach one host and returns wrong data for another.
     lab.ok("master", "head -c 3000000 /dev/urandom >/root/f");
     lab.ok(

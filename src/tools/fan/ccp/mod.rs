@@ -326,7 +326,7 @@ fn copy(
     let mut all: Vec<Arc<Upload>> = recipients.iter().map(|(.., delivery)| Arc::clone(delivery)).collect();
     all.dedup_by(|a, b| Arc::ptr_eq(a, b));
     sink.set_progress_detail(Box::new(move || progress(&all)));
-    let reports = match tree::relays(options.tree, recipients.len()) {
+    let reports = match tree::relays(options, targets, transfer.target.as_bstr(), &recipients) {
         Some(relays) => tree::run(
             options,
             targets,

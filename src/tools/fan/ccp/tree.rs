@@ -31,10 +31,15 @@ exec ccp $options --no-mux -t "$wait" -w "$hosts" "$@" "${target%.}"
 /// Bytes of a relay's output that are kept.
 const MAX_RELAY_OUTPUT: usize = 64 * 1024;
 
-/// The number of relays; `None` without `--tree`, or if all hosts would be relays.
-pub(super) fn relays(tree: Option<Option<u32>>, hosts: usize) -> Option<usize> {
-    let relays = tree?.map_or_else(|| hosts.isqrt(), |relays| relays as usize);
-    (relays < hosts).then_some(relays)
+/// The number of relays; `None` without `--tree`, if all hosts would be relays, or if a relay might write something else than this
+/// machine: its own files in a directory, or into the home of another user.
+pub(super) fn relays(options: &Options, targets: &Targets, target: &BStr, recipients: &[Recipient]) -> Option<usize> {
+    let hosts = recipients.len();
+    let relays = options.tree?.map_or_else(|| hosts.isqrt(), |relays| relays as usize);
+    let user = |(host, ..): &Recipient| host.user.clone().or(targets.ssh.user.clone());
+    let first = user(recipients.first()?);
+    let is_alike = recipients.iter().all(|other| user(other) == first) && (first.is_some() || target.starts_with(b"/"));
+    (relays < hosts && is_alike && !options.recursive).then_some(relays)
 }
 
 /// Copies to the relays, lets them pass the files on, then checks and completes the other hosts.
@@ -72,11 +77,7 @@ fn pass_on(
     for (at, (host, ..)) in rest.iter().enumerate() {
         shares[at % well.len()].push(host);
     }
-    let passed_on = [(options.recursive, "-r "), (options.preserve, "-p ")];
-    let passed_on: String = passed_on
-        .iter()
-        .filter_map(|(given, option)| given.then_some(*option))
-        .collect();
+    let passed_on = if options.preserve { "-p" } else { "" };
     let wait = targets.ssh.connect_seconds.to_string();
     let job = |(&at, share): (&usize, &Vec<&Host>)| {
         let (host, _, delivery) = &recipients[at];
