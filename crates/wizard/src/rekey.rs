@@ -137,7 +137,7 @@ impl Wizard<'_> {
             ));
         }
         if !lost.is_empty() {
-            self.add_retries(&lost)?;
+            self.add_retries(&lost, false)?;
             self.dialog.say(text::KEYS_RETRY)?;
         }
         let done = fleet.succeeded().count();

@@ -1,6 +1,7 @@
 //! `--retry`: the list of clients that could not be configured, and another attempt for them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
@@ -96,8 +97,13 @@ impl Wizard<'_> {
         lists.flatten().map(|(host, options)| (host.name, options)).collect()
     }
 
-    /// `failed`: those of the clients that get the options of this run.
-    fn store_retries(&self, clients: &[String], failed: &[String]) -> Result<(), WizardError> {
+    /// `failed`: those of the clients that get the options of this run. `given`: the options of clients that have none yet.
+    fn store_retries(
+        &self,
+        clients: &[String],
+        failed: &[String],
+        given: BTreeMap<String, RetryOptions>,
+    ) -> Result<(), WizardError> {
         let current = RetryOptions {
             install: self.options.install,
             packages: self
@@ -108,7 +114,8 @@ impl Wizard<'_> {
                 .collect(),
             no_run: self.options.no_run,
         };
-        let mut options = self.retry_options();
+        let mut options = given;
+        options.extend(self.retry_options());
         options.extend(failed.iter().map(|name| (name.clone(), current.clone())));
         let stored = self.stored_retries()?;
         // Root is named too: it may replace the user in cfrun.hosts.
@@ -155,7 +162,12 @@ impl Wizard<'_> {
             .iter()
             .map(|(client, _)| self.take_login(&client.to_string()))
             .collect();
-        self.add_retries(&names)?;
+        self.list_retries(
+            names
+                .into_iter()
+                .zip(clients.into_iter().map(|(_, options)| options))
+                .collect(),
+        )?;
         local::remove(&file)
     }
 
@@ -205,7 +217,9 @@ impl Wizard<'_> {
             names.iter().any(|(other, other_host)| match (&host, other_host) {
                 _ if name == *other => true,
                 (Some(one), Some(two)) => {
-                    one.name == two.name || one.addresses.iter().any(|address| two.addresses.contains(address))
+                    // A new machine, or a new name, can have the address of a client that is being removed.
+                    let by_address = is_certain || [&name, other].iter().any(|name| name.parse::<IpAddr>().is_ok());
+                    one.name == two.name || (by_address && one.addresses.iter().any(|own| two.addresses.contains(own)))
                 }
                 (None, Some(_)) => is_certain && name == short_name(other),
                 (_, None) => name == short_name(other) || short_name(&name) == other,
@@ -238,7 +252,7 @@ impl Wizard<'_> {
                 clients.push(name.clone());
             }
         }
-        self.store_retries(&clients, &failed)?;
+        self.store_retries(&clients, &failed, BTreeMap::new())?;
         if !failed.is_empty() {
             self.dialog
                 .say(&format!("\n{}", text::remaining(done.len(), done.len() + failed.len())))?;
@@ -260,19 +274,27 @@ impl Wizard<'_> {
         clients.retain(|name| !found.contains(name));
         let dropped = !found.is_empty();
         if dropped {
-            self.store_retries(&clients, &[])?;
+            self.store_retries(&clients, &[], BTreeMap::new())?;
         }
         Ok(dropped)
     }
 
-    /// Adds clients to the list.
-    pub(super) fn add_retries(&mut self, names: &[String]) -> Result<(), WizardError> {
+    /// Adds clients to the list. With `no_run`, their retry does not apply the policy.
+    pub(super) fn add_retries(&mut self, names: &[String], no_run: bool) -> Result<(), WizardError> {
+        let options = RetryOptions {
+            no_run,
+            ..RetryOptions::default()
+        };
+        self.list_retries(names.iter().map(|name| (name.clone(), options.clone())).collect())
+    }
+
+    fn list_retries(&mut self, new: BTreeMap<String, RetryOptions>) -> Result<(), WizardError> {
         let mut clients = self.load_retries()?;
-        for name in names {
+        for name in new.keys() {
             if !clients.contains(name) {
                 clients.push(name.clone());
             }
         }
-        self.store_retries(&clients, &[])
+        self.store_retries(&clients, &[], new)
     }
 }

@@ -116,7 +116,8 @@ impl Wizard<'_> {
             return Err(error);
         }
         self.drop_retries(&left)?;
-        self.add_retries(&back)?;
+        // They may never have had the policy.
+        self.add_retries(&back, true)?;
         self.retire_reports(&left)?;
         for line in report(&fleet, &back) {
             self.dialog.say(&line)?;
