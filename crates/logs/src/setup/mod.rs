@@ -260,7 +260,7 @@ impl Wizard<'_> {
         let mut present = self.host_keys(&removed).into_iter();
         let may_be_mistyped = |name: &str, error: &HostError| match error {
             HostError::Remote(RemoteError::Unreachable(failure)) => {
-                failure.cause == Cause::Auth && self.remote.user(name).is_some()
+                failure.cause == Cause::Auth && self.remote.user(name).is_some_and(|user| user != "root")
             }
             _ => matches!(error, HostError::Remote(RemoteError::Sudo(_))),
         };
