@@ -24,6 +24,12 @@ pub enum Absent {
     Excluded(BTreeSet<String>),
 }
 
+impl Absent {
+    pub(super) fn is_confirmed(&self, node: &str) -> bool {
+        matches!(self, Absent::Excluded(confirmed) if confirmed.contains(node))
+    }
+}
+
 /// What is known now about a node that is not in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence {
@@ -103,7 +109,7 @@ pub(super) fn decide(
             || halted.as_ref().is_some_and(|halted| halted.contains(&*node.name))
     };
     let mut down = is_down(&silent.iter().copied().filter(is_spared).collect::<Vec<_>>());
-    let is_confirmed = |node: &Node| matches!(absent, Absent::Excluded(confirmed) if confirmed.contains(&*node.name));
+    let is_confirmed = |node: &Node| absent.is_confirmed(&node.name);
     // For a node with a watchdog, Pacemaker still waits until it would have reset itself.
     let unfenced = silent
         .iter()

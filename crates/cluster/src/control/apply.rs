@@ -77,7 +77,7 @@ impl Change {
         };
         let engine = Engine::new(member);
         if state.quorate && unrecorded(&state).next().is_some() && !engine.is_formed()? {
-            require_accounted(&engine, &state, &Paths::from_env())?;
+            require_accounted(&engine, &state, &super::Absent::Awaited, &Paths::from_env())?;
         }
         self.refuse_detached(member)?;
         // The node would reload the package from its old file.

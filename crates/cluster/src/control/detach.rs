@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
+use super::{Absent, ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
 use crate::engine::{Detached, Engine, EngineError, EngineState, Mode, attributes};
 use crate::model::PackageConfig;
 use crate::node::Member;
@@ -56,7 +56,7 @@ pub fn detach_node(
     let state = engine.state()?;
     let here = state.packages_on(Some(node));
     if state.quorate {
-        formation::require_accounted(&engine, &state, &Paths::from_env())?;
+        formation::require_accounted(&engine, &state, &Absent::Awaited, &Paths::from_env())?;
     }
     check_detachable(&engine, &here, &state)?;
     // To Pacemaker, a detached package is down.
@@ -76,6 +76,17 @@ pub fn detach_node(
     for package in &here {
         say(&format!("Detaching package {package}."));
         mark_detached(&engine, package, node)?;
+    }
+    // A change waits for the end of a network fault. If the others have not got it, they rely on this node's watchdog.
+    if let Some(package) = here
+        .first()
+        .filter(|_| !engine.votes().is_ok_and(|votes| votes.quorate))
+    {
+        here.iter().try_for_each(|package| engine.set_mode(package, None))?;
+        return Err(ControlError::NotDetachable {
+            package: package.clone(),
+            why: format!("node {node} has no quorum"),
+        });
     }
     say(&format!("Halting node {node}."));
     engine.set_standby(node, true)?;

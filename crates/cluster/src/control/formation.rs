@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::absent::{Presence, presence, probe};
+use super::absent::{Absent, Presence, presence, probe};
 use super::{ControlError, detach};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineNode, EngineState, LocalRunner, Mode, attributes};
@@ -16,10 +16,21 @@ use dsau_base::sys::Paths;
 const JOINING: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_secs(2);
 
+/// A device is `sg-fence-NODE-LEVEL`; the lock device, which fences all nodes, has neither part.
+fn has_device(state: &EngineState, node: &str) -> bool {
+    let mut devices = state
+        .resources
+        .iter()
+        .filter_map(|one| one.id.strip_prefix("sg-fence-"));
+    devices.any(|device| device.rsplit_once('-').is_none_or(|(target, _)| target == node))
+}
+
 /// The nodes that are not in the cluster, and of which it has recorded neither a halt nor a fencing.
 pub fn unrecorded(state: &EngineState) -> impl Iterator<Item = &EngineNode> {
     state.nodes.iter().filter(|node| {
-        let is_off = !node.pending && (state.was_fenced(&node.name) || state.was_confirmed_off(&node.name));
+        // A watchdog resets neither a detached node nor one that has a quorum of its own, but Pacemaker records a fencing.
+        let was_cut_off = state.was_fenced(&node.name) && has_device(state, &node.name);
+        let is_off = !node.pending && (was_cut_off || state.was_confirmed_off(&node.name));
         !node.online && !is_off && state.attribute(&node.name, attributes::LEFT).is_none()
     })
 }
@@ -29,6 +40,7 @@ pub fn unrecorded(state: &EngineState) -> impl Iterator<Item = &EngineNode> {
 pub(super) fn account<'a>(
     engine: &Engine<'_>,
     state: &'a EngineState,
+    absent: &Absent,
     paths: &Paths,
 ) -> Result<Vec<&'a EngineNode>, ControlError> {
     let is_formed = engine.is_formed()?;
@@ -36,7 +48,9 @@ pub(super) fn account<'a>(
     for node in unrecorded(state) {
         // Without fencing, Pacemaker shows a voter as offline, not as pending.
         let is_voter = node.pending || engine.reachable_nodes().contains(&node.id);
-        let is_known = if is_voter || !(is_formed || node.unclean) {
+        let is_known = if !is_voter && absent.is_confirmed(&node.name) {
+            true
+        } else if is_voter || !(is_formed || node.unclean) {
             ask(engine, state, &node.name, is_voter, paths)?
         } else {
             false
@@ -78,8 +92,13 @@ fn ask(
 
 /// Fails while a node that Pacemaker takes for halted may be running packages. An unclean node is left to Pacemaker, which starts nothing
 /// before it has fenced it.
-pub(super) fn require_accounted(engine: &Engine<'_>, state: &EngineState, paths: &Paths) -> Result<(), ControlError> {
-    match account(engine, state, paths)?.iter().find(|node| !node.unclean) {
+pub(super) fn require_accounted(
+    engine: &Engine<'_>,
+    state: &EngineState,
+    absent: &Absent,
+    paths: &Paths,
+) -> Result<(), ControlError> {
+    match account(engine, state, absent, paths)?.iter().find(|node| !node.unclean) {
         Some(node) => Err(ControlError::Unaccounted(node.name.clone())),
         None => Ok(()),
     }
@@ -102,7 +121,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str) -> Result<(), Contr
             break state;
         }
         doubted.extend(unrecorded(&state).map(|node| node.name.clone()));
-        match account(&engine, &state, paths)?.first() {
+        match account(&engine, &state, &Absent::Awaited, paths)?.first() {
             Some(_) if Instant::now() < end => std::thread::sleep(POLL),
             Some(node) => return Err(ControlError::Unaccounted(node.name.clone())),
             None => break state,

@@ -168,7 +168,7 @@ fn form(
             }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((member, state)) if state.quorate => {
-                match formation::require_accounted(&Engine::new(*member), state, &Paths::from_env()) {
+                match formation::require_accounted(&Engine::new(*member), state, absent, &Paths::from_env()) {
                     Ok(()) => return Ok(()),
                     Err(error @ ControlError::UnknownPackage { .. }) => return Err(error),
                     Err(error) => error.to_string(),

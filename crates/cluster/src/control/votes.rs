@@ -1,6 +1,6 @@
 //! What each running node does every few seconds, as Pacemaker's resource `sg-quorum`.
 
-use super::{ControlError, detach, formation};
+use super::{Absent, ControlError, detach, formation};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, LocalRunner, attributes};
 use crate::history::Recorder;
@@ -34,7 +34,7 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let connected = follow_quorum_server(paths);
     let here = this_node();
     if state.attribute(&here, attributes::FEATURES).is_none() {
-        if !formation::account(&engine, &state, paths)?.is_empty() {
+        if !formation::account(&engine, &state, &Absent::Awaited, paths)?.is_empty() {
             return connected.map_err(ControlError::QuorumDevice);
         }
         detach::note_join(&engine, &here)?;
