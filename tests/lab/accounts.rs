@@ -246,6 +246,29 @@ fn keys_hold_after_a_later_rule_changes_their_files() {
 }
 
 #[test]
+fn rule_of_a_later_pass_hides_no_change() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "cp /root/old.pub /root/named.pub");
+    prepare(&lab, "bert", "");
+    for (copy, late_rule) in [
+        ("/root/new.pub dest=/root/named.pub", "bert sshkeyfile=/root/named.pub"),
+        (
+            "/root/old.pub dest=/home/anna/.ssh/authorized_keys owner=anna",
+            "anna sshkeyfile=/root/new.pub",
+        ),
+    ] {
+        let policy = format!(
+            "control: actionsequence = ( users copy )
+            users: anna sshkeyfile=/root/named.pub purgekeys=true\ncopied:: {late_rule}
+            copy: {copy} type=checksum define=copied\n"
+        );
+        lab.write("host", "/root/p.cf", policy);
+        lab.ok("host", "cfagent -K --exit-status -f /root/p.cf");
+        assert_eq!(logins(&lab, "anna"), "new", "{copy}");
+    }
+}
+
+#[test]
 fn rule_fails_until_sshd_is_known_to_have_its_settings() {
     let Some(lab) = host("") else { return };
     prepare(&lab, "anna", "");

@@ -67,6 +67,9 @@ pub struct Effects<'a> {
     pub(super) has_unknown_effects: bool,
 }
 
+/// Inode and change time.
+type FileVersion = (u64, i64, i64);
+
 /// What the passes of `users:` tell each other.
 #[derive(Default)]
 pub(crate) struct AccountPasses {
@@ -74,8 +77,12 @@ pub(crate) struct AccountPasses {
     pub changed: HashSet<(BString, usize)>,
     /// The digests of the settings of sshd on which the passes have relied.
     pub sshd_settings: HashSet<String>,
-    /// The key files of the rules and the files that they name, with inode and change time after the rule.
-    pub files: HashMap<PathBuf, Option<(u64, i64, i64)>>,
+    /// The key files, as the last rule has left them.
+    pub key_files: HashMap<PathBuf, Option<FileVersion>>,
+    /// The files that the rules name, as the first rule has read them.
+    pub sources: HashMap<PathBuf, Option<FileVersion>>,
+    /// One of these files has changed between two passes.
+    pub is_outdated: bool,
     /// The next pass repeats the rules, whatever their locks say.
     pub is_repeated: bool,
 }

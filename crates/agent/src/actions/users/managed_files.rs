@@ -31,15 +31,24 @@ pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
     }
 }
 
-/// Records a file as a rule has left or read it.
+/// Records a key file as a rule has left it.
 pub(super) fn note_version(run: &mut Run<'_>, path: &Path) {
-    run.effects.accounts.files.insert(path.into(), version(path));
+    run.effects.accounts.key_files.insert(path.into(), version(path));
 }
 
-/// Whether a file has changed since [`note_version`].
-pub(super) fn have_changed(run: &Run<'_>) -> bool {
-    let mut files = run.effects.accounts.files.iter();
-    files.any(|(path, seen)| version(path) != *seen)
+/// Records a file that a rule is about to read, unless an earlier rule relies on it.
+pub(super) fn note_source(run: &mut Run<'_>, path: &Path) {
+    let sources = &mut run.effects.accounts.sources;
+    sources.entry(path.into()).or_insert_with(|| version(path));
+}
+
+/// Sets `is_outdated` if a file has changed since it was recorded. Records the current versions.
+pub(super) fn note_changes(run: &mut Run<'_>) {
+    let accounts = &mut run.effects.accounts;
+    for (path, seen) in accounts.key_files.iter_mut().chain(&mut accounts.sources) {
+        let current = version(path);
+        accounts.is_outdated |= std::mem::replace(seen, current) != current;
+    }
 }
 
 fn version(path: &Path) -> Option<(u64, i64, i64)> {
@@ -62,7 +71,8 @@ fn recorded(store: &Store) -> BTreeSet<PathBuf> {
 pub fn managed_files(run: &Run<'_>) -> Scope {
     let query = &run.query;
     let mut files = run.effects.state.store().map(recorded).unwrap_or_default();
-    files.extend(run.effects.accounts.files.keys().cloned());
+    let accounts = &run.effects.accounts;
+    files.extend(accounts.key_files.keys().chain(accounts.sources.keys()).cloned());
     for rule in query.rules(Section::Users) {
         for object in query.iterate(rule.promiser.as_bstr()) {
             let job = Job {

@@ -109,6 +109,8 @@ struct User<'a, 'r> {
 }
 
 fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
+    // A rule of this pass may record a key file anew on which an earlier rule relies.
+    managed_files::note_changes(run);
     let is_repeated = run.effects.accounts.is_repeated;
     let mut shared: Option<Shared> = None;
     for rule in promises.rules(run) {
@@ -154,8 +156,10 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         std::thread::sleep(RELOAD_INTERVAL);
         sshd = sshd::Sshd::new(run);
     }
+    managed_files::note_changes(run);
+    let has_changed_files = std::mem::take(&mut run.effects.accounts.is_outdated);
     run.effects.accounts.is_repeated =
-        sshd.loaded == Loaded::Pending || before != HashSet::from([sshd.digest()]) || managed_files::have_changed(run);
+        sshd.loaded == Loaded::Pending || before != HashSet::from([sshd.digest()]) || has_changed_files;
     run.effects.accounts.is_repeated
 }
 
@@ -184,7 +188,7 @@ fn warns(run: &Run<'_>, job: &Job) -> bool {
 fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let warns = warns(run, job);
     for path in managed_files::sources(&run.query, job) {
-        managed_files::note_version(run, &path);
+        managed_files::note_source(run, &path);
     }
     let mut user = User {
         run,
