@@ -269,6 +269,19 @@ fn rule_of_a_later_pass_hides_no_change() {
 }
 
 #[test]
+fn rule_fails_if_a_later_one_opens_the_home() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    let policy = format!(
+        "control: actionsequence = ( users files )\nusers: anna {EXCHANGE}
+        files: /home/anna mode=777 action=fixall\n"
+    );
+    lab.write("host", "/root/p.cf", policy);
+    let ran = lab.sh("host", "cfagent -K --exit-status -f /root/p.cf");
+    assert!(ran.code != 0 && ran.all().contains("StrictModes"), "{}", ran.all());
+}
+
+#[test]
 fn rule_fails_until_sshd_is_known_to_have_its_settings() {
     let Some(lab) = host("") else { return };
     prepare(&lab, "anna", "");

@@ -67,8 +67,8 @@ pub struct Effects<'a> {
     pub(super) has_unknown_effects: bool,
 }
 
-/// Inode and change time.
-type FileVersion = (u64, i64, i64);
+/// Inode and change time of a file, and mode, owner and group of each directory above it.
+pub(crate) type FileVersion = ((u64, i64, i64), Vec<[u32; 3]>);
 
 /// What the passes of `users:` tell each other.
 #[derive(Default)]

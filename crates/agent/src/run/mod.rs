@@ -35,8 +35,8 @@ use dsau_transfer::sync::Compress;
 pub use crate::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
 pub(crate) use conflicts::Permissions;
-pub(crate) use effects::OpenPromise;
 pub use effects::{Effects, StopReason};
+pub(crate) use effects::{FileVersion, OpenPromise};
 pub use file_changes::ShownDiff;
 pub use query::Query;
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use crate::run::FileVersion;
 use crate::undo::Scope;
 use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::Section;
@@ -47,13 +48,18 @@ pub(super) fn note_changes(run: &mut Run<'_>) {
     let accounts = &mut run.effects.accounts;
     for (path, seen) in accounts.key_files.iter_mut().chain(&mut accounts.sources) {
         let current = version(path);
-        accounts.is_outdated |= std::mem::replace(seen, current) != current;
+        accounts.is_outdated |= *seen != current;
+        *seen = current;
     }
 }
 
-fn version(path: &Path) -> Option<(u64, i64, i64)> {
+/// sshd ignores a key file below a directory that the user cannot enter, or that others can write to.
+fn version(path: &Path) -> Option<FileVersion> {
+    let path = path.canonicalize().ok()?;
     let meta = path.metadata().ok()?;
-    Some((meta.ino(), meta.ctime(), meta.ctime_nsec()))
+    let directories = path.ancestors().skip(1).flat_map(Path::metadata);
+    let permissions = directories.map(|meta| [meta.mode(), meta.uid(), meta.gid()]);
+    Some(((meta.ino(), meta.ctime(), meta.ctime_nsec()), permissions.collect()))
 }
 
 /// The files from which a rule takes keys and a password.
