@@ -282,6 +282,18 @@ fn rule_fails_if_a_later_one_opens_the_home() {
 }
 
 #[test]
+fn repeat_of_a_repaired_rule_sets_no_elsedefine() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    let policy = format!(
+        "control: actionsequence = ( users files shellcommands )\nusers: anna {EXCHANGE} elsedefine=same
+        files: /home/anna mode=711 action=fixall\nshellcommands: same:: \"/usr/bin/touch /root/ran\"\n"
+    );
+    lab.write("host", "/root/p.cf", policy);
+    lab.ok("host", "cfagent -K --exit-status -f /root/p.cf && test ! -e /root/ran");
+}
+
+#[test]
 fn rule_fails_until_sshd_is_known_to_have_its_settings() {
     let Some(lab) = host("") else { return };
     prepare(&lab, "anna", "");
@@ -304,6 +316,43 @@ fn rule_fails_until_sshd_is_known_to_have_its_settings() {
         lab.reload_sshd("host");
         assert_eq!((agent(&lab, "", &rule).code, logins(&lab, "anna").as_str()), (0, "new"));
     }
+}
+
+/// A machine whose sshd reads `/etc/ssh/site.conf`, and keys in `/etc/ssh/keys`.
+fn machine_with_key_directory() -> Option<Lab> {
+    let lab = Lab::of(&["host:machine"])?;
+    lab.ok(
+        "host",
+        "systemctl -q disable --now pacemaker corosync; cd /root
+        for k in old new; do ssh-keygen -q -t ed25519 -N '' -f $k; done
+        echo 'AuthorizedKeysFile /etc/ssh/keys/%u' >/etc/ssh/site.conf
+        sed -i '1i Include site.conf' /etc/ssh/sshd_config; systemctl restart ssh",
+    );
+    Some(lab)
+}
+
+#[test]
+fn commands_and_services_follow_a_repeated_rule() {
+    let Some(lab) = machine_with_key_directory() else {
+        return;
+    };
+    let policy = r#"control: actionsequence = ( users copy shellcommands )
+        users: anna shell=/bin/sh sshkeyfile=/root/named.pub purgekeys=true define=changed
+        copy: /root/source.pub dest=/root/named.pub type=checksum
+        shellcommands: changed:: "/usr/bin/touch /root/ran"
+        services: sshd watch=/etc/ssh
+        "#;
+    lab.write("host", "/root/p.cf", policy);
+    let run = || lab.ok("host", "cfagent -KI --exit-status -f /root/p.cf 2>&1");
+    lab.ok(
+        "host",
+        "cd /root; mkdir /etc/ssh/keys; cp old.pub source.pub; cp old.pub named.pub",
+    );
+    run();
+    lab.ok("host", "cd /root; rm ran && cp new.pub source.pub");
+    assert!(run().contains("Reloaded service sshd"));
+    lab.ok("host", "test -e /root/ran");
+    assert_eq!((run().trim(), logins(&lab, "anna").as_str()), ("", "new"));
 }
 
 #[test]

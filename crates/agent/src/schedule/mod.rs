@@ -10,6 +10,7 @@ use bstr::{BString, ByteSlice};
 use super::action::{Action, ActionTable, Work};
 use super::event::Event;
 use super::job::Job;
+use super::outcome::Outcome;
 use super::perms::acl;
 use super::report::RuleSwitches;
 use super::run::{Run, StopReason};
@@ -19,6 +20,8 @@ use promise::ActionPromises;
 
 /// How often a service is carried out at most in one phase. What is left fails, and stays owed.
 const SERVICE_ROUNDS: usize = 3;
+/// How often the account rules are repeated at most in one phase.
+const USER_REPEATS: usize = 3;
 
 /// Which promises are done, and which are next.
 pub struct Schedule {
@@ -107,12 +110,11 @@ impl Schedule {
     /// Carries out `services:`. Their classes may start further rules, and those, a revert or the step of another service may
     /// change the files or the state of a service again.
     fn services(&mut self, run: &mut Run<'_>) {
-        let (action, options) = (self.actions.services, run.query.options);
+        let action = self.actions.services;
         if run.query.rules(action.section).is_empty() {
             return;
         }
-        let is_named = |list: &[BString]| list.iter().any(|word| word == action.name);
-        if (!options.just.is_empty() && !is_named(&options.just)) || is_named(&options.avoid) {
+        if is_excluded(run, action) {
             return self.left_out.push(action.name.into());
         }
         self.pass_over_left_out(run);
@@ -125,24 +127,46 @@ impl Schedule {
             self.done.retain(|id| !self.released.contains(id));
             self.passes(run, 2);
         }
+        self.service_rounds(run);
+    }
+
+    fn service_rounds(&mut self, run: &mut Run<'_>) {
+        let action = self.actions.services;
         for round in 0..=SERVICE_ROUNDS {
             if run.effects.stop.is_some() || self.jobs(run, action).is_empty() {
                 return;
             }
             run.effects.state.services.is_exhausted = round == SERVICE_ROUNDS;
             self.visit(run, action);
-            if self.more_to_do(run) {
-                self.passes(run, 2);
-                run.effects.state.services.note_action();
-            }
-            let unsettled = (self.actions.unsettled_services)(run);
-            self.done.retain(|id| !unsettled.contains(id));
+            self.follow_up(run);
         }
     }
 
+    /// Runs the rules whose classes hold by now, and makes the services due that are no longer settled.
+    fn follow_up(&mut self, run: &mut Run<'_>) {
+        if self.more_to_do(run) {
+            self.passes(run, 2);
+            run.effects.state.services.note_action();
+        }
+        let unsettled = (self.actions.unsettled_services)(run);
+        self.done.retain(|id| !unsettled.contains(id));
+    }
+
+    /// Repeats `users:` if it is outdated. That may start further rules and services, which may outdate it again.
     fn repeat_users(&mut self, run: &mut Run<'_>) {
-        let users = self.actions.find(b"users").filter(|_| run.effects.stop.is_none());
-        if let Some(action) = users.filter(|_| (self.actions.users_are_outdated)(run)) {
+        let Some(action) = self.actions.find(b"users") else {
+            return;
+        };
+        for repeat in 0..=USER_REPEATS {
+            if run.effects.stop.is_some() || !(self.actions.users_are_outdated)(run) {
+                return;
+            }
+            if repeat == USER_REPEATS {
+                let cause = "other rules keep changing the files of accounts";
+                run.effects.report.error(format_args!("users: {cause}"));
+                run.effects.failed(action.name, cause, &[""; 0]);
+                return run.effects.count(Outcome::Failed);
+            }
             let rules = self.ordered(run, action);
             self.done.retain(|(rule, _)| !rules.contains(rule));
             // The suffixes of an entry define classes.
@@ -151,6 +175,14 @@ impl Schedule {
                 self.entry(run, entry);
             }
             run.effects.accounts.is_repeated = false;
+            let before = run.effects.report.tally;
+            self.follow_up(run);
+            if !is_excluded(run, self.actions.services) && !run.effects.state.services.is_exhausted {
+                self.service_rounds(run);
+            }
+            if run.effects.report.tally == before {
+                return;
+            }
         }
     }
 
@@ -323,6 +355,13 @@ impl Schedule {
             .filter(|action| !action.once)
             .any(|action| !self.jobs(run, action).is_empty())
     }
+}
+
+/// Whether `-j` or `-o` excludes an action that needs no entry in the action sequence.
+fn is_excluded(run: &Run<'_>, action: &Action) -> bool {
+    let options = run.query.options;
+    let is_named = |list: &[BString]| list.iter().any(|word| word == action.name);
+    (!options.just.is_empty() && !is_named(&options.just)) || is_named(&options.avoid)
 }
 
 fn changes_files(section: Section) -> bool {

@@ -206,15 +206,16 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
         user.attempt(revoked);
     }
     let User { differs, errors, .. } = user;
+    let change = (job.object.clone(), Rc::as_ptr(&job.rule).addr());
+    let has_changed = run.effects.accounts.changed.contains(&change);
     if differs && !warns && !run.effects.dry {
-        run.effects
-            .accounts
-            .changed
-            .insert((job.object.clone(), Rc::as_ptr(&job.rule).addr()));
+        run.effects.accounts.changed.insert(change);
     }
     let object = format!("user {}", job.object);
     let Some(first) = errors.first() else {
         return match (differs, warns) {
+            // `elsedefine=` does not apply to the repeat of a rule that has made a change.
+            (false, _) if has_changed => run.effects.record_without_classes(job, Outcome::Kept),
             (false, _) => run.record(job, Outcome::Kept),
             (true, true) => run.effects.left(job),
             (true, false) => run.record(job, Outcome::Repaired),
