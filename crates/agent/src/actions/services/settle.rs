@@ -268,14 +268,16 @@ impl Promise<'_, '_> {
                     validate: !changed.is_empty(),
                     health: activated.is_healthy,
                 });
-                self.keep_files(Loaded { spec, change, passed })?;
+                self.keep_files(Loaded { spec, change, passed }, &changed)?;
                 Ok(Settled::Done(self.report_result(result)))
             }
         }
     }
 
-    fn keep_files(&mut self, loaded: Loaded) -> io::Result<()> {
-        let is_final = loaded.change.is_none();
+    /// The changes are final at once unless another service can revert one: the run may not reach the end of the round.
+    fn keep_files(&mut self, loaded: Loaded, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
+        let mut others = self.run.effects.state.services.by_key.values();
+        let is_final = !others.any(|other| changed.iter().any(|path| other.journal.scope().contains(path)));
         self.watch.journal.take_touched();
         self.watch.observed = loaded.passed.map(|_| (loaded.spec.clone(), services::monotonic_now()));
         self.watch.loaded = Some(loaded);
