@@ -356,6 +356,30 @@ fn commands_and_services_follow_a_repeated_rule() {
 }
 
 #[test]
+fn new_key_directory_is_no_part_of_a_rejected_change() {
+    let Some(lab) = machine_with_key_directory() else {
+        return;
+    };
+    let policy = r#"control: actionsequence = ( directories users copy )
+        directories: /etc/ssh/keys mode=755
+        users: anna shell=/bin/sh sshkeyfile=/root/new.pub
+        copy: /root/site.conf dest=/etc/ssh/site.conf mode=644 type=checksum
+        services: sshd watch=/etc/ssh validate="/usr/sbin/sshd -t"
+        "#;
+    lab.write("host", "/root/p.cf", policy);
+    lab.write(
+        "host",
+        "/root/site.conf",
+        "AuthorizedKeysFile /etc/ssh/keys/%u\nMaxAuthTrys 4\n",
+    );
+    for text in ["reverted /etc/ssh/site.conf", "reverted by an earlier run"] {
+        let said = lab.sh("host", "cfagent -KI -f /root/p.cf").all();
+        assert!(said.contains(text), "{said}");
+    }
+    assert_eq!(logins(&lab, "anna"), "new");
+}
+
+#[test]
 fn revert_of_a_service_brings_no_key_back() {
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
     lab.ok(

@@ -225,6 +225,20 @@ impl Watch {
         self.update(|record| record.rejection = Some(rejection))
     }
 
+    /// Takes the directories out of the rejection that the revert has left as they were, because they hold a file of `spared`.
+    /// No later run asks for them, so its changes would never equal the rejected ones.
+    pub fn spare_directories(&mut self, changed: &BTreeSet<PathBuf>, spared: &Scope) -> io::Result<()> {
+        self.update(|record| {
+            if let Some(rejection) = &mut record.rejection {
+                for path in changed {
+                    if spared.is_inside(path) && rejection.has_state(path) {
+                        rejection.files.remove(&key_of_path(path));
+                    }
+                }
+            }
+        })
+    }
+
     /// Adds the intents of this run to the rejection, so that the next run holds these changes.
     pub fn note_intents(&mut self, watches: &Watches, is_triggered: &dyn Fn(PromiseId) -> bool) -> io::Result<()> {
         self.update(|record| {

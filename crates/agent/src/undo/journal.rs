@@ -47,7 +47,7 @@ impl Scope {
     }
 
     /// Whether a path is a directory above a part of the scope.
-    pub(super) fn is_inside(&self, path: &Path) -> bool {
+    pub fn is_inside(&self, path: &Path) -> bool {
         matches!(self, Scope::Below(tops) if tops.iter().any(|top| top.starts_with(path)))
     }
 }

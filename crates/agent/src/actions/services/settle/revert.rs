@@ -58,6 +58,7 @@ impl Promise<'_, '_> {
             .reject(failure, changed, self.spec.environment_files(self.run.query.paths));
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
+        self.watch.spare_directories(changed, &spared)?;
         Ok(outcome)
     }
 
