@@ -323,10 +323,10 @@ fn machine_with_key_directory() -> Option<Lab> {
     let lab = Lab::of(&["host:machine"])?;
     lab.ok(
         "host",
-        "systemctl -q disable --now pacemaker corosync; cd /root
-        for k in old new; do ssh-keygen -q -t ed25519 -N '' -f $k; done
-        echo 'AuthorizedKeysFile /etc/ssh/keys/%u' >/etc/ssh/site.conf
-        sed -i '1i Include site.conf' /etc/ssh/sshd_config; systemctl restart ssh",
+        "echo 'AuthorizedKeysFile /etc/ssh/keys/%u' >/etc/ssh/site.conf
+        sed -i '1i Include site.conf' /etc/ssh/sshd_config
+        for k in old new; do ssh-keygen -q -t ed25519 -N '' -f /root/$k; done
+        systemctl -q disable --now pacemaker corosync; systemctl restart ssh",
     );
     Some(lab)
 }
@@ -346,7 +346,7 @@ fn commands_and_services_follow_a_repeated_rule() {
     let run = || lab.ok("host", "cfagent -KI --exit-status -f /root/p.cf 2>&1");
     lab.ok(
         "host",
-        "cd /root; mkdir /etc/ssh/keys; cp old.pub source.pub; cp old.pub named.pub",
+        "cd /root; mkdir /etc/ssh/keys; cp old.pub source.pub; cp old.pub named.pub; systemctl restart ssh",
     );
     run();
     lab.ok("host", "cd /root; rm ran && cp new.pub source.pub");
