@@ -246,6 +246,37 @@ fn keys_hold_after_a_later_rule_changes_their_files() {
 }
 
 #[test]
+fn every_file_that_a_rule_reads_can_cause_a_repeat() {
+    let Some(lab) = host("RevokedKeys /root/revoked") else {
+        return;
+    };
+    lab.ok("host", "cd /root; touch revoked; cp old.pub named.pub");
+    let run = |rules: &str| {
+        let policy = format!("control: actionsequence = ( users copy )\nusers: {rules} type=checksum\n");
+        lab.write("host", "/root/p.cf", policy);
+        lab.sh("host", "cfagent -K --exit-status -f /root/p.cf").code
+    };
+    let anna = "anna shell=/bin/sh sshkeyfile=/root/named.pub purgekeys=true";
+    assert_eq!(agent(&lab, "", anna).code, 0);
+    let bob = "bob shell=/bin/sh sshkeyfile=/home/anna/.ssh/authorized_keys purgekeys=true";
+    assert_eq!(
+        run(&format!("{bob}\n{anna}\ncopy: /root/new.pub dest=/root/named.pub")),
+        0
+    );
+    assert_eq!(logins(&lab, "bob"), "new");
+    assert_eq!(run(&format!("{anna}\ncopy: /root/new.pub dest=/root/revoked")), 1);
+    lab.ok(
+        "host",
+        "cd /root; umask 077; openssl passwd -6 a >hash; openssl passwd -6 b >hash.new",
+    );
+    assert_eq!(
+        run("bob passwordfile=/root/hash\ncopy: /root/hash.new dest=/root/hash mode=600"),
+        0
+    );
+    lab.ok("host", "grep -Ff /root/hash.new /etc/shadow");
+}
+
+#[test]
 fn rule_of_a_later_pass_hides_no_change() {
     let Some(lab) = host("") else { return };
     prepare(&lab, "anna", "cp /root/old.pub /root/named.pub");

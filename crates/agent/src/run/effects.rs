@@ -81,6 +81,8 @@ pub(crate) struct AccountPasses {
     pub key_files: HashMap<PathBuf, Option<FileVersion>>,
     /// The files that the rules name, as the first rule has read them.
     pub sources: HashMap<PathBuf, Option<FileVersion>>,
+    /// The other files from which sshd takes keys or revocations.
+    pub consulted: HashMap<PathBuf, Option<FileVersion>>,
     /// One of these files has changed between two passes.
     pub is_outdated: bool,
     /// The next pass repeats the rules, whatever their locks say.

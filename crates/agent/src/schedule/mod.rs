@@ -180,7 +180,7 @@ impl Schedule {
             if !is_excluded(run, self.actions.services) && !run.effects.state.services.is_exhausted {
                 self.service_rounds(run);
             }
-            if run.effects.report.tally == before {
+            if run.effects.report.tally == before && !run.effects.accounts.is_outdated {
                 return;
             }
         }

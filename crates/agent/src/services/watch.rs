@@ -236,6 +236,8 @@ impl Watch {
                     }
                 }
             }
+            // It would pass for a change that has been withdrawn.
+            record.rejection.take_if(|rejection| rejection.files.is_empty());
         })
     }
 

@@ -23,7 +23,7 @@ pub(super) struct Files {
     /// Files of this account alone. New keys go to the first.
     pub own: Vec<PathBuf>,
     /// Files that other accounts use too. They are never changed.
-    shared: Vec<PathBuf>,
+    pub shared: Vec<PathBuf>,
     /// Patterns that do not name one file.
     unknown: Vec<BString>,
 }

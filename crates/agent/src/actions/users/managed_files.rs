@@ -43,10 +43,17 @@ pub(super) fn note_source(run: &mut Run<'_>, path: &Path) {
     sources.entry(path.into()).or_insert_with(|| version(path));
 }
 
+/// Records a file that decides a login, but belongs to no rule.
+pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
+    let consulted = &mut run.effects.accounts.consulted;
+    consulted.entry(path.into()).or_insert_with(|| version(path));
+}
+
 /// Sets `is_outdated` if a file has changed since it was recorded. Records the current versions.
 pub(super) fn note_changes(run: &mut Run<'_>) {
     let accounts = &mut run.effects.accounts;
-    for (path, seen) in accounts.key_files.iter_mut().chain(&mut accounts.sources) {
+    let read = accounts.sources.iter_mut().chain(&mut accounts.consulted);
+    for (path, seen) in accounts.key_files.iter_mut().chain(read) {
         let current = version(path);
         accounts.is_outdated |= *seen != current;
         *seen = current;

@@ -41,7 +41,7 @@ use bstr::{BString, ByteSlice};
 use crate::action::Promises;
 use crate::event::ChangeKind;
 use crate::report::RuleSwitches;
-use crate::{Action, Job, Level, Outcome, Run, Work};
+use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
 use authorized_keys::Keys;
 use database::{Account, Database};
 use directory::Directory;
@@ -135,6 +135,8 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     if let Some(sshd) = shared.and_then(|shared| shared.sshd) {
         run.effects.accounts.sshd_settings.insert(sshd.digest());
     }
+    // The key file of one account can be the source of another.
+    managed_files::note_changes(run);
 }
 
 /// Records the settings that sshd has read, before a rule changes its files.
@@ -148,8 +150,13 @@ pub fn note_sshd(run: &Run<'_>) {
 /// those of this run.
 pub fn is_outdated(run: &mut Run<'_>) -> bool {
     let before = std::mem::take(&mut run.effects.accounts.sshd_settings);
-    if before.is_empty() || run.effects.dry {
+    if run.effects.dry {
         return false;
+    }
+    if before.is_empty() {
+        managed_files::note_changes(run);
+        run.effects.accounts.is_repeated = std::mem::take(&mut run.effects.accounts.is_outdated);
+        return run.effects.accounts.is_repeated;
     }
     let (mut sshd, start) = (sshd::Sshd::new(run), Instant::now());
     while sshd.loaded == Loaded::Pending && start.elapsed() < RELOAD_TIMEOUT {
@@ -381,7 +388,12 @@ impl User<'_, '_> {
         let shadow = account.login().ok();
         let mut checks = vec![shadow.map(|shadow| login::check_expiry(shadow, today))];
         if let Some(settings) = &settings {
-            let files = self.key_files(database, account).own;
+            let files = self.key_files(database, account);
+            let revoked = settings.fixed("revokedkeys").iter().map(|file| file.as_path());
+            for path in revoked.chain(files.shared.iter().map(|path| path.as_path())) {
+                managed_files::note_consulted(self.run, path);
+            }
+            let files = files.own;
             if files.is_empty() {
                 checks.push(Some(Err(
                     "sshd reads no key file of this user alone; see AuthorizedKeysFile in sshd_config".into(),
