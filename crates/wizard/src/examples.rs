@@ -9,6 +9,7 @@ use bstr::ByteSlice;
 use dsau_base::diag::Exit;
 use dsau_base::sys;
 
+use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files::MODE;
 use super::local;
@@ -123,6 +124,12 @@ impl Wizard<'_> {
             if staging::staged_master(self.paths).is_some() {
                 self.dialog
                     .line("With staging enabled, this takes effect on the next push: run cfrun.")?;
+            } else if on
+                && examples.iter().any(|name| name == "schedule" || name == "cron")
+                && CurrentConfig::read(self.paths).is_ok_and(|site| !site.clients.is_empty())
+            {
+                self.dialog
+                    .line("Existing clients start their schedule with the next push: run cfrun.")?;
             }
         }
         if !roaming.is_empty() {

@@ -171,6 +171,10 @@ impl<'w> Wizard<'w> {
         if self.options.no_run && members().next().is_some() {
             lines
                 .push("The policy was not applied: 'cfrun --preview' shows what the next run will change.".to_string());
+            lines.push(
+                "If cfexecd or cron already runs cfagent there, it continues; a new schedule starts with a push."
+                    .into(),
+            );
         }
         let names: Vec<String> = members().map(|member| member.host.name.clone()).collect();
         let fetch = |member: &Member| {

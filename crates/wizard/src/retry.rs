@@ -97,7 +97,8 @@ impl Wizard<'_> {
         lists.flatten().map(|(host, options)| (host.name, options)).collect()
     }
 
-    /// `failed`: those of the clients that get the options of this run. `given`: the options of clients that have none yet.
+    /// `failed`: those of the clients that get the options of this run. `given`: the options of clients that have none yet; its
+    /// `no_run` also counts for the others.
     fn store_retries(
         &self,
         clients: &[String],
@@ -114,8 +115,11 @@ impl Wizard<'_> {
                 .collect(),
             no_run: self.options.no_run,
         };
-        let mut options = given;
-        options.extend(self.retry_options());
+        let mut options = self.retry_options();
+        for (name, given) in given {
+            let no_run = given.no_run;
+            options.entry(name).or_insert(given).no_run |= no_run;
+        }
         options.extend(failed.iter().map(|name| (name.clone(), current.clone())));
         let stored = self.stored_retries()?;
         // Root is named too: it may replace the user in cfrun.hosts.
@@ -275,6 +279,13 @@ impl Wizard<'_> {
         let dropped = !found.is_empty();
         if dropped {
             self.store_retries(&clients, &[], BTreeMap::new())?;
+        }
+        // The removed machine under another name, or its successor.
+        for name in self.spellings(&clients, names, true) {
+            self.add_retries(std::slice::from_ref(&name), true)?;
+            self.dialog.say(&format!(
+                "{name} may be the same system, and is still listed for --retry, which will not apply the policy there."
+            ))?;
         }
         Ok(dropped)
     }

@@ -122,6 +122,10 @@ impl Wizard<'_> {
         for line in report(&fleet, &back) {
             self.dialog.say(&line)?;
         }
+        if staging::staged_master(self.paths).is_some() {
+            self.dialog
+                .say("With staging enabled, clients keep their policy until the next push: run cfrun.")?;
+        }
         Ok(worst_exit(fleet.exit(), before))
     }
 
