@@ -274,6 +274,11 @@ fn every_file_that_a_rule_reads_can_cause_a_repeat() {
         0
     );
     lab.ok("host", "grep -Ff /root/hash.new /etc/shadow");
+    let policy = "control: actionsequence = ( users shellcommands )
+        users: bob passwordfile=/root/hash
+        shellcommands: \"/bin/rm /root/hash\"\n";
+    lab.write("host", "/root/p.cf", policy);
+    lab.ok("host", "cfagent -K --exit-status -f /root/p.cf");
 }
 
 #[test]
@@ -417,7 +422,8 @@ fn revert_of_a_service_brings_no_key_back() {
         "host",
         "systemctl -q disable --now pacemaker corosync; cd /root; mkdir golden /etc/ssh/keys
         for k in old new; do ssh-keygen -q -t ed25519 -N '' -f $k; done
-        echo 'AuthorizedKeysFile /etc/ssh/keys/%u' >golden/site.conf; cp golden/site.conf /etc/ssh; cp old.pub golden/anna.pub
+        printf '%s\\n' 'AuthorizedKeysFile /etc/ssh/keys/%u' 'RevokedKeys /etc/ssh/revoked' >golden/site.conf
+        touch golden/revoked; cp golden/* /etc/ssh; cp old.pub golden/anna.pub
         sed -i '1i Include site.conf' /etc/ssh/sshd_config; systemctl restart ssh",
     );
     let policy = r#"control: actionsequence = ( copy users )
@@ -438,6 +444,8 @@ fn revert_of_a_service_brings_no_key_back() {
         assert_eq!(logins(&lab, "anna"), "new");
         lab.ok("host", "/usr/sbin/sshd -t");
     }
+    lab.ok("host", "cd /root; cp new.pub golden/revoked");
+    assert_eq!((run().code, logins(&lab, "anna").as_str()), (1, ""));
 }
 
 #[test]

@@ -203,6 +203,9 @@ impl User<'_, '_> {
                 "cannot resolve AuthorizedKeysFile {pattern}; name single files"
             ));
         }
+        for path in &files.shared {
+            managed_files::note_consulted(self.run, path);
+        }
         for path in files.shared.iter().filter(|path| path.exists()) {
             let content = at::open_plain(path).and_then(key_file::read);
             if content.map_err(UserError::file(path))?.lines().any(is_other) {

@@ -45,6 +45,7 @@ pub(super) fn note_source(run: &mut Run<'_>, path: &Path) {
 
 /// Records a file that decides a login, but belongs to no rule.
 pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
+    note_key_file(run, path);
     let consulted = &mut run.effects.accounts.consulted;
     consulted.entry(path.into()).or_insert_with(|| version(path));
 }
@@ -52,7 +53,9 @@ pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
 /// Sets `is_outdated` if a file has changed since it was recorded. Records the current versions.
 pub(super) fn note_changes(run: &mut Run<'_>) {
     let accounts = &mut run.effects.accounts;
-    let read = accounts.sources.iter_mut().chain(&mut accounts.consulted);
+    // A secret may be removed after its use.
+    let sources = accounts.sources.iter_mut().filter(|(path, _)| path.exists());
+    let read = sources.chain(&mut accounts.consulted);
     for (path, seen) in accounts.key_files.iter_mut().chain(read) {
         let current = version(path);
         accounts.is_outdated |= *seen != current;
