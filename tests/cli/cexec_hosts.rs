@@ -142,6 +142,10 @@ fn sudo_user_has_the_command_and_its_variables() {
     let sudo = "#!/bin/sh\nuser=root\nwhile [ \"$1\" != -- ]; do [ \"$1\" != -u ] || user=$2; shift; done; shift\n\
                 [ $user != root ] || IFS= read -r p\nAS=$AS$user, exec env -i PATH=\"$PATH\" HOST=$HOST AS=\"$AS$user,\" \"$@\"\n";
     support::write_program(bin.join("sudo"), sudo);
+    support::write_program(
+        bin.join("chown"),
+        "#!/bin/sh\n[ \"$2\" = 'db admin' ] && grep -q A= \"$3\"\n",
+    );
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
     let args = [
         "--sudo-user",
