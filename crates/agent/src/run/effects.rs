@@ -83,7 +83,9 @@ pub(crate) struct AccountPasses {
     pub sources: HashMap<PathBuf, Option<FileVersion>>,
     /// The other files from which sshd takes keys or revocations.
     pub consulted: HashMap<PathBuf, Option<FileVersion>>,
-    /// One of these files has changed between two passes.
+    /// The lists of revoked keys that sshd's configuration named when the run began.
+    pub revocations: Vec<PathBuf>,
+    /// A recorded file has changed between two passes.
     pub is_outdated: bool,
     /// The next pass repeats the rules, whatever their locks say.
     pub is_repeated: bool,

@@ -45,7 +45,6 @@ pub(super) fn note_source(run: &mut Run<'_>, path: &Path) {
 
 /// Records a file that decides a login, but belongs to no rule.
 pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
-    note_key_file(run, path);
     let consulted = &mut run.effects.accounts.consulted;
     consulted.entry(path.into()).or_insert_with(|| version(path));
 }
@@ -53,9 +52,7 @@ pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
 /// Sets `is_outdated` if a file has changed since it was recorded. Records the current versions.
 pub(super) fn note_changes(run: &mut Run<'_>) {
     let accounts = &mut run.effects.accounts;
-    // A secret may be removed after its use.
-    let sources = accounts.sources.iter_mut().filter(|(path, _)| path.exists());
-    let read = sources.chain(&mut accounts.consulted);
+    let read = accounts.sources.iter_mut().chain(&mut accounts.consulted);
     for (path, seen) in accounts.key_files.iter_mut().chain(read) {
         let current = version(path);
         accounts.is_outdated |= *seen != current;
@@ -83,12 +80,14 @@ fn recorded(store: &Store) -> BTreeSet<PathBuf> {
     Store::peek(&store.dir().join(FILE)).ok().flatten().unwrap_or_default()
 }
 
-/// The key files of accounts, and the files from which rules take keys and passwords.
+/// The key files of accounts, sshd's lists of revoked keys, and the files from which rules take keys and passwords.
 pub fn managed_files(run: &Run<'_>) -> Scope {
     let query = &run.query;
     let mut files = run.effects.state.store().map(recorded).unwrap_or_default();
     let accounts = &run.effects.accounts;
     files.extend(accounts.key_files.keys().chain(accounts.sources.keys()).cloned());
+    // Without its list, sshd refuses all keys.
+    files.extend(accounts.revocations.iter().filter(|path| path.exists()).cloned());
     for rule in query.rules(Section::Users) {
         for object in query.iterate(rule.promiser.as_bstr()) {
             let job = Job {

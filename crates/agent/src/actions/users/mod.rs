@@ -140,9 +140,9 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
 }
 
 /// Records the settings that sshd has read, before a rule changes its files.
-pub fn note_sshd(run: &Run<'_>) {
+pub fn note_sshd(run: &mut Run<'_>) {
     if !run.query.rules(Section::Users).is_empty() {
-        sshd::Sshd::new(run);
+        run.effects.accounts.revocations = sshd::Sshd::new(run).revocations();
     }
 }
 
@@ -154,6 +154,8 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         return false;
     }
     if before.is_empty() {
+        // No rule has keys, and the file of a password may be removed after its use.
+        run.effects.accounts.sources.retain(|path, _| path.exists());
         managed_files::note_changes(run);
         run.effects.accounts.is_repeated = std::mem::take(&mut run.effects.accounts.is_outdated);
         return run.effects.accounts.is_repeated;

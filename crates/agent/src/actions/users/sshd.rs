@@ -1,7 +1,7 @@
 //! The settings of sshd for one account, from `sshd -T`.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use super::database::{self, Account};
 use super::sshd_config::{self, Config, Identity, Line};
 use super::sshd_daemon;
 use super::sshd_reload::{self, Loaded};
+use crate::BytesPath;
 use crate::Run;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::{Place, make_dir};
@@ -91,6 +92,15 @@ impl Sshd {
     /// Changes with the settings that decide which keys log in.
     pub fn digest(&self) -> String {
         sshd_reload::digest(&self.config)
+    }
+
+    /// The files of all `RevokedKeys` lines.
+    pub fn revocations(&self) -> Vec<PathBuf> {
+        let lines = self.config.lines.iter().filter(|line| line.keyword == "revokedkeys");
+        let files = lines
+            .flat_map(|line| &line.words)
+            .map(|word| word.as_path().to_path_buf());
+        files.filter(|path| path.is_absolute()).collect()
     }
 
     pub fn settings(&mut self, identity: &Identity) -> Rc<Settings> {
