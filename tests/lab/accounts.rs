@@ -257,6 +257,9 @@ fn every_file_that_a_rule_reads_can_cause_a_repeat() {
         lab.sh("host", "cfagent -K --exit-status -f /root/p.cf").code
     };
     let anna = "anna shell=/bin/sh sshkeyfile=/root/named.pub purgekeys=true";
+    lab.ok("host", "echo SHA256:fingerprint >/root/revoked");
+    assert_eq!((agent(&lab, "", anna).code, logins(&lab, "anna").as_str()), (1, ""));
+    lab.ok("host", "echo '# none' >/root/revoked");
     assert_eq!(agent(&lab, "", anna).code, 0);
     let bob = "bob shell=/bin/sh sshkeyfile=/home/anna/.ssh/authorized_keys purgekeys=true";
     assert_eq!(
@@ -275,7 +278,7 @@ fn every_file_that_a_rule_reads_can_cause_a_repeat() {
     );
     lab.ok("host", "grep -Ff /root/hash.new /etc/shadow");
     let policy = "control: actionsequence = ( users shellcommands )
-        users: bob passwordfile=/root/hash
+        users: bob passwordfile=/root/hash sshkeyfile=/root/old.pub
         shellcommands: \"/bin/rm /root/hash\"\n";
     lab.write("host", "/root/p.cf", policy);
     lab.ok("host", "cfagent -K --exit-status -f /root/p.cf");

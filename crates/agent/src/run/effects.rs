@@ -81,6 +81,8 @@ pub(crate) struct AccountPasses {
     pub key_files: HashMap<PathBuf, Option<FileVersion>>,
     /// The files that the rules name, as the first rule has read them.
     pub sources: HashMap<PathBuf, Option<FileVersion>>,
+    /// Those of the sources that have a password.
+    pub passwords: HashSet<PathBuf>,
     /// The other files from which sshd takes keys or revocations.
     pub consulted: HashMap<PathBuf, Option<FileVersion>>,
     /// The lists of revoked keys that sshd's configuration named when the run began.

@@ -126,6 +126,8 @@ impl Schedule {
             }
             self.done.retain(|id| !self.released.contains(id));
             self.passes(run, 2);
+            // The account rules have seen the files as they were before.
+            run.effects.accounts.is_outdated |= !run.effects.accounts.sshd_settings.is_empty();
         }
         self.service_rounds(run);
     }

@@ -62,6 +62,10 @@ impl Key {
         Ok(key)
     }
 
+    pub fn has_options(&self) -> bool {
+        !self.parts().0.is_empty()
+    }
+
     /// The options, and the rest of the line.
     fn parts(&self) -> (&[u8], &[u8]) {
         let line = self.line.as_slice();

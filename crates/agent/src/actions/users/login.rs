@@ -7,7 +7,7 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::database::{Account, Database, Login};
-use super::key::Key;
+use super::key::{Key, is_comment};
 use super::sshd::{self, Settings};
 use super::sshd_config::Identity;
 use crate::BytesPath;
@@ -146,9 +146,29 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     })?;
     // Only a list in text form is read. sshd refuses all keys if it cannot read the file.
     let revoked = settings.fixed("revokedkeys").first().filter(|file| *file != "none");
-    let lists = |line: &[u8]| Key::parse(line).is_ok_and(|listed| keys.iter().any(|key| key.is_same(&listed)));
-    let revokes = |file: &BString| fs::read(file.as_path()).map_or(true, |text| text.lines().any(lists));
-    refuse("RevokedKeys", revoked.is_some_and(revokes))
+    let Some(file) = revoked else { return Ok(()) };
+    let text = fs::read(file.as_path());
+    refuse("RevokedKeys", text.is_err())?;
+    let text = text
+        .ok()
+        .filter(|text| !text.starts_with(b"SSHKRL"))
+        .unwrap_or_default();
+    let is_certificate = |line: &[u8]| line.fields().next().is_some_and(|kind| kind.contains_str("-cert-"));
+    for (at, line) in text.lines().enumerate() {
+        if line.trim_ascii().is_empty() || is_comment(line.trim_ascii()) || is_certificate(line) {
+            continue;
+        }
+        match Key::parse(line) {
+            Ok(listed) if !listed.has_options() => refuse("RevokedKeys", keys.iter().any(|key| key.is_same(&listed)))?,
+            _ => {
+                return Err(format!(
+                    "{file}:{}: not a key without options, so sshd refuses all keys",
+                    at + 1
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// sshd reads the file as the user. With `StrictModes` it checks the path up to the home directory.

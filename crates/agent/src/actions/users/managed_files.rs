@@ -37,10 +37,14 @@ pub(super) fn note_version(run: &mut Run<'_>, path: &Path) {
     run.effects.accounts.key_files.insert(path.into(), version(path));
 }
 
-/// Records a file that a rule is about to read, unless an earlier rule relies on it.
-pub(super) fn note_source(run: &mut Run<'_>, path: &Path) {
-    let sources = &mut run.effects.accounts.sources;
-    sources.entry(path.into()).or_insert_with(|| version(path));
+/// Records the files that a rule is about to read, unless an earlier rule relies on them.
+pub(super) fn note_sources(run: &mut Run<'_>, job: &Job) {
+    let passwords = named_files(&run.query, job, "passwordfile");
+    run.effects.accounts.passwords.extend(passwords);
+    for path in sources(&run.query, job) {
+        let seen = version(&path);
+        run.effects.accounts.sources.entry(path).or_insert(seen);
+    }
 }
 
 /// Records a file that decides a login, but belongs to no rule.
@@ -55,7 +59,8 @@ pub(super) fn note_changes(run: &mut Run<'_>) {
     let read = accounts.sources.iter_mut().chain(&mut accounts.consulted);
     for (path, seen) in accounts.key_files.iter_mut().chain(read) {
         let current = version(path);
-        accounts.is_outdated |= *seen != current;
+        // The file of a password may be removed after its use.
+        accounts.is_outdated |= *seen != current && (current.is_some() || !accounts.passwords.contains(path));
         *seen = current;
     }
 }
@@ -70,10 +75,15 @@ fn version(path: &Path) -> Option<FileVersion> {
 }
 
 /// The files from which a rule takes keys and a password.
-pub(super) fn sources(query: &Query<'_>, job: &Job) -> Vec<PathBuf> {
-    let values = ["sshkeyfile", "passwordfile"].map(|attribute| query.values(job, attribute));
+fn sources(query: &Query<'_>, job: &Job) -> Vec<PathBuf> {
+    ["sshkeyfile", "passwordfile"]
+        .map(|attribute| named_files(query, job, attribute))
+        .concat()
+}
+
+fn named_files(query: &Query<'_>, job: &Job, attribute: &str) -> Vec<PathBuf> {
     let path_of = |value: &BString| BString::from(value.replace("%u", &job.object)).as_path().to_path_buf();
-    values.iter().flatten().map(path_of).collect()
+    query.values(job, attribute).iter().map(path_of).collect()
 }
 
 fn recorded(store: &Store) -> BTreeSet<PathBuf> {

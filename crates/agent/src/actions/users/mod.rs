@@ -154,8 +154,6 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         return false;
     }
     if before.is_empty() {
-        // No rule has keys, and the file of a password may be removed after its use.
-        run.effects.accounts.sources.retain(|path, _| path.exists());
         managed_files::note_changes(run);
         run.effects.accounts.is_repeated = std::mem::take(&mut run.effects.accounts.is_outdated);
         return run.effects.accounts.is_repeated;
@@ -196,9 +194,7 @@ fn warns(run: &Run<'_>, job: &Job) -> bool {
 
 fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let warns = warns(run, job);
-    for path in managed_files::sources(&run.query, job) {
-        managed_files::note_source(run, &path);
-    }
+    managed_files::note_sources(run, job);
     let mut user = User {
         run,
         job,
