@@ -188,5 +188,9 @@ fn client_authorizes_the_server(lab: &Lab) {
     lab.ok("web", "rm ~admin/.ssh/authorized_keys; logger -t test again");
     lab.ok("log", &format!("{} --relay", dialog.lines().last().unwrap()));
     lab.wait("log", "clog -t test -g again");
-    assert_eq!(lab.ok("log", "clog -t test -o cat"), "before\nunseen\nafter\nagain\n");
+    // What was collected under the second name is still there.
+    assert_eq!(
+        lab.ok("log", "clog -w web -t test -o cat"),
+        "before\nunseen\nafter\nagain\n"
+    );
 }
