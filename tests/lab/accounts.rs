@@ -452,6 +452,19 @@ fn revert_of_a_service_brings_no_key_back() {
 }
 
 #[test]
+fn deletion_of_a_home_spares_what_others_use() {
+    let Some(lab) = host("") else { return };
+    lab.ok(
+        "host",
+        "useradd -m anna && useradd -m bob && mkdir /srv/www ~anna/www && touch /srv/www/f ~bob/f && mount --bind /srv/www ~anna/www",
+    );
+    let rules =
+        "anna state=absent deletehome=true\nbob state=absent deletehome=true\ncarl home=/home/bob shell=/bin/sh";
+    assert_eq!(agent(&lab, "", rules).code, 1);
+    lab.ok("host", "ls /srv/www/f /home/bob/f");
+}
+
+#[test]
 fn conflicting_rules_take_nothing_from_each_other() {
     let Some(lab) = host("") else { return };
     for user in ["anna", "bert", "carl"] {

@@ -7,7 +7,7 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::database::{Account, Database, Login};
-use super::key::{Key, is_comment};
+use super::key::Key;
 use super::sshd::{self, Settings};
 use super::sshd_config::Identity;
 use crate::BytesPath;
@@ -153,9 +153,15 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         .ok()
         .filter(|text| !text.starts_with(b"SSHKRL"))
         .unwrap_or_default();
-    let is_certificate = |line: &[u8]| line.fields().next().is_some_and(|kind| kind.contains_str("-cert-"));
-    for (at, line) in text.lines().enumerate() {
-        if line.trim_ascii().is_empty() || is_comment(line.trim_ascii()) || is_certificate(line) {
+    let is_certificate = |line: &[u8]| {
+        let mut fields = line.fields();
+        fields.next().is_some_and(|kind| kind.contains_str("-cert-"))
+            && fields.next().and_then(dsau_base::digest::from_base64).is_some()
+    };
+    // For sshd, a line with only a carriage return is not empty.
+    for (at, line) in text.split_str("\n").enumerate() {
+        let line = line.trim_start_with(|c| c == ' ' || c == '\t');
+        if line.is_empty() || line.starts_with(b"#") || is_certificate(line) {
             continue;
         }
         match Key::parse(line) {
