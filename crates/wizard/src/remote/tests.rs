@@ -1,4 +1,5 @@
 use super::super::process::run_with_input;
+use super::calls::remote_command;
 use super::*;
 
 #[test]
