@@ -19,7 +19,6 @@ use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::question;
-use super::remote::RemoteError;
 use super::text;
 use super::transaction::addresses;
 use super::trust::Trust;
@@ -106,10 +105,7 @@ impl Wizard<'_> {
         // It answers, and user or password may be mistyped.
         let answers = |name: &str, fault: &ClientError| match fault {
             ClientError::Unreachable(_) => fault.needs_login() && self.remote.user(name).is_some(),
-            _ => matches!(
-                fault,
-                ClientError::Step { .. } | ClientError::Remote(RemoteError::Sudo(_))
-            ),
+            _ => fault.is_sudo() || matches!(fault, ClientError::Step { .. }),
         };
         let told: Vec<(String, String, bool)> = fleet
             .failed()

@@ -8,7 +8,7 @@ use dsau_base::sys::DeferredSignals;
 use dsau_base::text::read_file;
 
 use super::backup::{Backups, SavedFile, is_version};
-use super::client::{self, ClientError};
+use super::client;
 use super::cluster::ThisNode;
 use super::current_config::{CurrentConfig, value};
 use super::error::WizardError;
@@ -17,7 +17,6 @@ use super::journal::Journal;
 use super::local;
 use super::menu::{Wizard, worst_exit};
 use super::question;
-use super::remote::RemoteError;
 use super::staging;
 use super::transaction::{KEY_PREFIX, addresses};
 use super::trust::{self, Trust};
@@ -87,8 +86,7 @@ impl Wizard<'_> {
         with_sudo.retain(|name| self.remote.login(name).user.is_some());
         let mut asked = self.named(&with_sudo);
         asked.all(|member| client::probe(&member.host.name));
-        let is_sudo = |fault: &ClientError| matches!(fault, ClientError::Remote(RemoteError::Sudo(_)));
-        if let Some((member, fault)) = asked.failed().find(|(_, fault)| is_sudo(fault)) {
+        if let Some((member, fault)) = asked.failed().find(|(_, fault)| fault.is_sudo()) {
             let name = &member.host.name;
             self.dialog
                 .say(&format!("{name} cannot be configured: {fault}. Nothing was changed."))?;

@@ -53,6 +53,10 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    pub(crate) fn is_sudo(&self) -> bool {
+        matches!(self, ClientError::Remote(RemoteError::Sudo(_)))
+    }
+
     /// Whether csshsetup(1) would help.
     pub(crate) fn needs_login(&self) -> bool {
         match self {
