@@ -74,29 +74,12 @@ sshd -T 2>/dev/null | sed -n 's/^hostkey //p' | while read -r file; do ssh-keyge
 cat /etc/ssh/ssh_host_*_key.pub
 exit 0"#;
 
-impl Wizard<'_> {
-    /// The host keys that these hosts have now. A host that was installed anew may have been added again under another name.
-    pub(super) fn host_keys(&self, entries: &[HostEntry]) -> Vec<Result<Vec<PublicKey>, HostError>> {
-        let ask = |entry: &HostEntry| {
-            if entry.port != 22 {
-                self.remote.set_port(&entry.name, entry.port);
-            }
-            ScriptCall {
-                host: entry.name.clone(),
-                script: PRINT_HOST_KEYS,
-                args: Vec::new(),
-                stdin: [].into(),
-            }
-        };
-        let own: Vec<bool> = entries.iter().map(|entry| is_own(&entry.name)).collect();
-        let others = entries.iter().zip(&own).filter(|(_, is_own)| !**is_own);
-        let calls: Vec<ScriptCall> = others.map(|(entry, _)| ask(entry)).collect();
-        let mut outputs = self.remote.run_all(&calls).into_iter().map(result);
-        let keys = |is_own: bool| match (!is_own).then(|| outputs.next()).flatten() {
-            Some(output) => Ok(output?.lines().filter_map(PublicKey::parse).collect()),
-            None => Ok(Vec::new()),
-        };
-        own.into_iter().map(keys).collect()
+/// How the wizard reaches a listed host.
+pub(super) fn of_entry(entry: &HostEntry) -> Host {
+    Host {
+        name: entry.name.clone(),
+        user: None,
+        port: Some(entry.port).filter(|port| *port != 22),
     }
 }
 
@@ -128,8 +111,26 @@ impl Wizard<'_> {
         self.locally(args).map_err(|source| SetupError::Host { host, source })
     }
 
-    /// Returns the output of each host, in their order.
+    /// The host keys that these hosts have now. A host that was installed anew may have been added again under another name.
+    pub(super) fn host_keys(&self, hosts: &[Host]) -> Vec<Result<Vec<PublicKey>, HostError>> {
+        let outputs = self.run_on(hosts, PRINT_HOST_KEYS, &[], || Ok(String::new()));
+        let keys = |output: String| output.lines().filter_map(PublicKey::parse).collect();
+        outputs.into_iter().map(|output| output.map(keys)).collect()
+    }
+
+    /// Runs `clog_host`, and returns the output of each host, in their order.
     pub(super) fn on_hosts(&self, hosts: &[Host], args: &[&str]) -> Vec<Result<String, HostError>> {
+        self.run_on(hosts, REMOTE_COMMAND, args, || self.locally(args))
+    }
+
+    /// `locally` stands in for the script on this host.
+    fn run_on(
+        &self,
+        hosts: &[Host],
+        script: &'static str,
+        args: &[&str],
+        locally: impl Fn() -> Result<String, HostError>,
+    ) -> Vec<Result<String, HostError>> {
         let own: Vec<bool> = hosts.iter().map(|host| is_own(&host.name)).collect();
         let mut calls = Vec::new();
         for (host, _) in hosts.iter().zip(&own).filter(|(_, is_own)| !**is_own) {
@@ -138,18 +139,14 @@ impl Wizard<'_> {
             }
             calls.push(ScriptCall {
                 host: host.name.clone(),
-                script: REMOTE_COMMAND,
+                script,
                 args: args.iter().map(|arg| arg.to_string()).collect(),
                 stdin: [].into(),
             });
         }
         let mut remote = self.remote.run_all(&calls).into_iter().map(result);
         let output = |is_own| {
-            if is_own {
-                Some(self.locally(args))
-            } else {
-                remote.next()
-            }
+            if is_own { Some(locally()) } else { remote.next() }
         };
         own.into_iter().filter_map(output).collect()
     }

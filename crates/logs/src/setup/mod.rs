@@ -257,7 +257,9 @@ impl Wizard<'_> {
             removed.push(list.remove(index));
         }
         // Before any change: this may ask for a password.
-        let mut present = self.host_keys(&removed).into_iter();
+        let mut present = self
+            .host_keys(&Vec::from_iter(removed.iter().map(host::of_entry)))
+            .into_iter();
         let may_be_mistyped = |name: &str, error: &HostError| match error {
             HostError::Remote(RemoteError::Unreachable(failure)) => {
                 failure.cause == Cause::Auth && self.remote.user(name).is_some_and(|user| user != "root")
@@ -291,12 +293,7 @@ impl Wizard<'_> {
     }
 
     fn revoke(&mut self, store: &Store, entries: &[HostEntry]) -> Result<(), SetupError> {
-        let host = |entry: &HostEntry| Host {
-            name: entry.name.clone(),
-            user: None,
-            port: Some(entry.port).filter(|port| *port != 22),
-        };
-        let hosts: Vec<Host> = entries.iter().map(host).collect();
+        let hosts: Vec<Host> = entries.iter().map(host::of_entry).collect();
         let outputs = self.revoke_keys(store, &hosts)?;
         for (host, output) in hosts.iter().zip(outputs) {
             if let Err(error) = output {
