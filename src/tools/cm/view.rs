@@ -65,7 +65,7 @@ impl View {
         let is_unasked = |node: &&EngineNode| node.standby || !node.pending;
         let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
         if !unasked.is_empty() && !engine.is_formed()? {
-            status.doubt_halted();
+            status.mark_down_as_unknown();
             troubles.extend(unasked.iter().filter(|node| !node.unclean).map(|node| {
                 let error = ControlError::Unaccounted(node.name.clone());
                 let (what, hint) = (error.to_string(), error.hint().unwrap_or_default());
@@ -97,7 +97,7 @@ impl View {
         }
         let troubles = silent_nodes(site, &answered);
         if !troubles.is_empty() {
-            status.doubt_halted();
+            status.mark_down_as_unknown();
         }
         View {
             status,

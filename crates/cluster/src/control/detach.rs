@@ -73,16 +73,18 @@ pub fn detach_node(
         }
     }
     engine.node_attribute(attributes::REJOINED, node, None)?;
+    let before = engine.flags()?.modes;
     for package in &here {
         say(&format!("Detaching package {package}."));
         mark_detached(&engine, package, node)?;
     }
-    // A change waits for the end of a network fault. If the others have not got it, they rely on this node's watchdog.
+    // A CIB update returns only once the membership is settled. Nodes that have missed it rely on this node's watchdog.
     if let Some(package) = here
         .first()
         .filter(|_| !engine.votes().is_ok_and(|votes| votes.quorate))
     {
-        here.iter().try_for_each(|package| engine.set_mode(package, None))?;
+        here.iter()
+            .try_for_each(|package| engine.set_mode(package, before.get(package)))?;
         return Err(ControlError::NotDetachable {
             package: package.clone(),
             why: format!("node {node} has no quorum"),

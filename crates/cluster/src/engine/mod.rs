@@ -97,9 +97,9 @@ impl<'a> Engine<'a> {
         Ok(self.has_admin_epoch()? || !options()?.contains(attributes::GENERATION))
     }
 
-    /// Makes the CIB of a cluster that has accounted for all nodes prevail over that of any node that joins. Pacemaker takes the one with the highest
-    /// `admin_epoch`, which is 0 in [`crate::plan::cib`]; by `epoch` alone, a node with newer files would erase what commands have
-    /// set, detachment included. Of two CIBs that were both marked, the later one prevails.
+    /// Makes the CIB of a cluster that has accounted for all nodes prevail over that of any node that joins. Pacemaker takes the one
+    /// with the highest `admin_epoch`, which is 0 in [`crate::plan::cib`]; by `epoch` alone, a node with newer files would erase what
+    /// commands have set, detachment included. Of two CIBs that were both marked, the later one prevails.
     pub fn mark_formed(&self) -> Result<(), EngineError> {
         // 2020-01-01: Pacemaker reads a signed 32-bit number.
         const ORIGIN: u64 = 1_577_836_800;

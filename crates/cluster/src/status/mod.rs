@@ -48,7 +48,7 @@ impl ClusterStatus {
     }
 
     /// Shows the packages that seem down as unknown: a node that was not asked may run them.
-    pub fn doubt_halted(&mut self) {
+    pub fn mark_down_as_unknown(&mut self) {
         let halted = self
             .packages
             .iter_mut()
