@@ -1,4 +1,4 @@
-//! A cluster of two nodes with a quorum server.
+//! Quorum: two nodes with a quorum server, and a node that has lost it.
 
 use support::wait_for;
 
@@ -31,4 +31,32 @@ fn server_votes_for_the_node_that_is_left() {
     lab.ok("n2", "seq 4 | xargs -P 4 -I N cmrunnode");
     assert_eq!(ended(crash).code, 0, "Corosync was not killed");
     lab.wait("n2", ALL_VOTES);
+}
+
+/// A clean halt disarms the watchdog, on which the others may rely.
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn minority_detaches_nothing() {
+    let Some(lab) = Lab::of(&["n1:member", "n2:member", "n3:member"]) else {
+        return;
+    };
+    lab.install_askpass("n1");
+    // The policy keeps the package running, as it does in the first moments after the loss of the quorum.
+    lab.ok(
+        "n1",
+        "set -e; SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r n[1-3]
+        cmquerycl -C c.ascii -n n1 -n n2 -n n3 --fence fence_lab
+        printf '%s\\n' 'PACKAGE_NAME web' 'NODE_NAME n1' {RUN,HALT}'_SCRIPT /bin/true' >web.conf
+        cmapplyconf -f -C c.ascii -P web.conf && cmruncl
+        crm_attribute -n no-quorum-policy -v freeze",
+    );
+    lab.wait("n1", "cmviewcl | grep -E 'web +up'");
+    lab.tool("power n1 fails");
+    lab.cut("n1");
+    lab.wait("n1", "crm_mon -1 | grep 'DC: n1.*WITHOUT quorum'");
+    for command in ["cmhaltnode -d", "cmhaltcl -d"] {
+        let ran = lab.sh("n1", command);
+        assert!(ran.code == 1 && ran.err.contains("no quorum"), "{}", ran.all());
+        lab.ok("n1", "pidof corosync && ! crm_mon -1 | grep -E 'maintenance|unmanaged'");
+    }
 }

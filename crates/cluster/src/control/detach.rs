@@ -36,6 +36,18 @@ fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineStat
     Ok(())
 }
 
+/// Call it after the CIB update that detaches the packages, which returns only once the membership is settled. Nodes that have
+/// missed the update rely on the watchdog of this node, which a halt would disarm.
+fn require_quorum(engine: &Engine<'_>, node: &str, packages: &[String]) -> Result<(), ControlError> {
+    match packages.first() {
+        Some(package) if !engine.votes().is_ok_and(|votes| votes.quorate) => Err(ControlError::NotDetachable {
+            package: package.clone(),
+            why: format!("node {node} has no quorum"),
+        }),
+        _ => Ok(()),
+    }
+}
+
 pub(super) fn mark_detached(engine: &Engine<'_>, package: &str, node: &str) -> Result<(), EngineError> {
     let mut nodes = match engine.flags()?.modes.remove(package) {
         Some(Mode::Detached(nodes)) => nodes,
@@ -78,17 +90,10 @@ pub fn detach_node(
         say(&format!("Detaching package {package}."));
         mark_detached(&engine, package, node)?;
     }
-    // A CIB update returns only once the membership is settled. Nodes that have missed it rely on this node's watchdog.
-    if let Some(package) = here
-        .first()
-        .filter(|_| !engine.votes().is_ok_and(|votes| votes.quorate))
-    {
+    if let Err(error) = require_quorum(&engine, node, &here) {
         here.iter()
             .try_for_each(|package| engine.set_mode(package, before.get(package)))?;
-        return Err(ControlError::NotDetachable {
-            package: package.clone(),
-            why: format!("node {node} has no quorum"),
-        });
+        return Err(error);
     }
     say(&format!("Halting node {node}."));
     engine.set_standby(node, true)?;
@@ -100,10 +105,17 @@ pub fn detach_node(
 pub fn detach_cluster(nodes: &ClusterNodes, say: Progress<'_>) -> Result<(), ControlError> {
     if let Some((member, state)) = nodes.running() {
         let engine = Engine::new(member);
-        check_detachable(&engine, &state.packages_on(None), &state)?;
+        let packages = state.packages_on(None);
+        check_detachable(&engine, &packages, &state)?;
+        // The packages of a cluster that has not formed yet are still detached.
+        let is_formed = engine.is_formed()?;
         say("Detaching all packages.");
         // The next start resets this, because it begins with the applied configuration.
         engine.set_cluster_maintenance(true)?;
+        if is_formed && let Err(error) = require_quorum(&engine, &member.name, &packages) {
+            engine.set_cluster_maintenance(false)?;
+            return Err(error);
+        }
         engine.settle(SETTLE)?;
     }
     say("Halting the cluster on all nodes.");
