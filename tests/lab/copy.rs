@@ -133,6 +133,29 @@ fn full_disk_and_dead_host_are_reported() {
 }
 
 #[test]
+fn delete_empties_no_other_file_system() {
+    let Some(lab) = trusted(2) else { return };
+    lab.ok("master", "mkdir site && echo new >site/index");
+    lab.ok(
+        "client1",
+        "mkdir -p /srv/site /srv/uploads && echo kept >/srv/uploads/f",
+    );
+    for point in ["uploads", "old/my 1st\\disk"] {
+        let point = format!("'/srv/site/{point}'");
+        lab.ok(
+            "client1",
+            &format!("mkdir -p {point} && mount --bind /srv/uploads {point}"),
+        );
+        let ran = lab.sh("master", "ccp -w client1 -r --delete site /srv");
+        assert_eq!(lab.ok("client1", "cat /srv/uploads/f"), "kept\n");
+        assert!(ran.code == 1 && ran.err.contains("is mounted on"), "{}", ran.all());
+        lab.ok("client1", &format!("umount {point}"));
+    }
+    lab.ok("master", "ccp -w client1 -r --delete site /srv");
+    assert_eq!(lab.ok("client1", "ls -A /srv/site"), "index\n");
+}
+
+#[test]
 fn replaced_files_keep_their_groups_or_stay() {
     let Some(lab) = trusted(2) else { return };
     let group = "echo 'domain users:x:5000:' >>/etc/group";

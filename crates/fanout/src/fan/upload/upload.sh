@@ -208,6 +208,20 @@ before() {
             fail "$W: cannot keep the owner and group of the old file, so nothing was replaced; -p does not keep them"
     done <"$stage/x"
 }
+# no_mount_in DIR: fails if a file system is mounted on or below it, which rm would empty.
+no_mount_in() {
+    [ -d "$1" ] && [ ! -L "$1" ] || return 0
+    while read -r x x x x m x; do
+        point=
+        # The kernel writes blanks and backslashes as three octal digits.
+        while [ "${m#*\\}" != "$m" ]; do
+            point=$point${m%%\\*} m=${m#*\\}
+            word "\\0${m%"${m#???}"}"
+            point=$point$W m=${m#???}
+        done
+        case $point$m/ in "$1"/*) echo "$1: not removed: a file system is mounted on $point$m" >&2 && return 1 ;; esac
+    done </proc/self/mountinfo
+}
 after() {
     while read -r verb n a b c d; do
         word "$n"
@@ -222,7 +236,7 @@ after() {
                     chmod -- "00$a" . && touch -d "$d" .
             ) || bad=1
             ;;
-        gone) [ $bad = 1 ] || (enter "${t%/*}" && rm -rf -- "./${t##*/}") || bad=1 ;;
+        gone) [ $bad = 1 ] || (enter "${t%/*}" && no_mount_in "$t" && rm -rf -- "./${t##*/}") || bad=1 ;;
         esac
     done <"$stage/x"
 }
