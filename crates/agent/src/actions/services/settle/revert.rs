@@ -52,6 +52,7 @@ impl Promise<'_, '_> {
             && owed != Some(Change::Unit)
             && !self.spec.needs_daemon_reload(self.run.query.paths, changed)
             && !self.has_stirred();
+        let leaves_reload = failure.leaves_reload();
         // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
         let _ = self
             .watch
@@ -59,6 +60,11 @@ impl Promise<'_, '_> {
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         self.watch.spare_directories(changed, &spared)?;
+        // Nothing was reverted, so the failure stands.
+        if self.watch.record.rejection.is_none() && leaves_reload {
+            self.owe(change)?;
+            self.report_owed();
+        }
         Ok(outcome)
     }
 
