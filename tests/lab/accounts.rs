@@ -1,5 +1,8 @@
 //! `users:`, judged by logins through sshd. Each case has an account of its own, to which the key `old` logs in at first.
 
+mod home_removal;
+mod revocations;
+
 use support::lab::{Lab, Ran};
 
 const EXCHANGE: &str = "sshkeyfile=/root/new.pub purgekeys=true";
@@ -419,6 +422,29 @@ fn new_key_directory_is_no_part_of_a_rejected_change() {
 }
 
 #[test]
+fn failed_validation_outlasts_a_new_key_directory() {
+    let Some(lab) = machine_with_key_directory() else {
+        return;
+    };
+    let policy = r#"control: actionsequence = ( directories users )
+        directories: /etc/ssh/keys mode=755
+        users: anna shell=/bin/sh sshkeyfile=/root/new.pub
+        services: sshd watch=/etc/ssh validate="/usr/bin/test -e /root/valid"
+        "#;
+    lab.write("host", "/root/p.cf", policy);
+    for _ in 0..2 {
+        let ran = lab.sh("host", "cfagent -KI --exit-status -f /root/p.cf");
+        assert!(
+            ran.code == 1 && ran.all().contains("validation failed"),
+            "{}",
+            ran.all()
+        );
+    }
+    lab.ok("host", "touch /root/valid && cfagent -K -f /root/p.cf");
+    assert_eq!(logins(&lab, "anna"), "new");
+}
+
+#[test]
 fn revert_of_a_service_brings_no_key_back() {
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
     lab.ok(
@@ -452,16 +478,18 @@ fn revert_of_a_service_brings_no_key_back() {
 }
 
 #[test]
-fn deletion_of_a_home_spares_what_others_use() {
-    let Some(lab) = host("") else { return };
-    lab.ok(
-        "host",
-        "useradd -m anna && useradd -m bob && mkdir /srv/www ~anna/www && touch /srv/www/f ~bob/f && mount --bind /srv/www ~anna/www",
+fn rule_is_repeated_after_a_change_of_its_account() {
+    let Some(lab) = host("DenyGroups banned\n") else { return };
+    prepare(&lab, "anna", "cp -a $H /srv/anna; groupadd banned");
+    let ran = agent(&lab, "", &format!("anna {EXCHANGE}\nanna home=/srv/anna"));
+    assert_eq!((ran.code, logins(&lab, "anna").as_str()), (0, "new"), "{}", ran.all());
+    let rules = format!(
+        "anna {EXCHANGE}
+        shellcommands: \"/usr/sbin/usermod -aG banned anna\"
+        control: actionsequence = ( shellcommands )"
     );
-    let rules =
-        "anna state=absent deletehome=true\nbob state=absent deletehome=true\ncarl home=/home/bob shell=/bin/sh";
-    assert_eq!(agent(&lab, "", rules).code, 1);
-    lab.ok("host", "ls /srv/www/f /home/bob/f");
+    let ran = agent(&lab, "", &rules);
+    assert_eq!((ran.code, logins(&lab, "anna").as_str()), (1, ""), "{}", ran.all());
 }
 
 #[test]

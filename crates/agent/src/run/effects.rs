@@ -85,8 +85,10 @@ pub(crate) struct AccountPasses {
     pub passwords: HashSet<PathBuf>,
     /// The other files from which sshd takes keys or revocations.
     pub consulted: HashMap<PathBuf, Option<FileVersion>>,
-    /// The lists of revoked keys that sshd's configuration named when the run began.
-    pub revocations: Vec<PathBuf>,
+    /// The lists of revoked keys that sshd's configuration has named during the run.
+    pub revocations: std::collections::BTreeSet<PathBuf>,
+    /// The local accounts, as their rules have left them.
+    pub entries: HashMap<BString, Option<dsau_base::digest::Digest>>,
     /// A recorded file has changed between two passes.
     pub is_outdated: bool,
     /// The next pass repeats the rules, whatever their locks say.

@@ -10,8 +10,7 @@ use bstr::{BString, ByteSlice};
 use super::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
-use crate::{BytesPath, Job};
-use dsau_base::sys::mount_table::Mounts;
+use crate::BytesPath;
 use dsau_base::sys::process::{self, Argv, Command};
 
 /// A password field that matches no password. With the `!` of useradd(8), sshd without PAM would refuse keys as well.
@@ -93,19 +92,7 @@ impl User<'_, '_> {
             .iter()
             .any(|error| matches!(error, UserError::Conflict { .. }));
         if self.run.query.flag(self.job, "deletehome", false) && home.exists() && !is_disputed {
-            let resolved = home.canonicalize().map_err(UserError::file(&home))?;
-            let other = database.other_home_within(account, self.run.query.paths);
-            if let Some(other) = other.or_else(|| self.named_home_within(&resolved)) {
-                let home = account.home.clone();
-                return Err(UserError::SharedHome { home, other });
-            }
-            // userdel(8) crosses mount points.
-            let mounts = Mounts::read().map_err(UserError::file(Path::new("/proc/self/mountinfo")))?;
-            let mut targets = mounts.0.into_iter().map(|mount| mount.target);
-            if let Some(mount) = targets.find(|target| target.as_path().starts_with(&resolved)) {
-                let home = account.home.clone();
-                return Err(UserError::MountInHome { home, mount });
-            }
+            self.check_home_removal(database, account)?;
             edit.options.push("--remove".into());
             edit.details.push(format!("including {}", account.home));
             if !self.warns {
@@ -124,29 +111,10 @@ impl User<'_, '_> {
         Ok(())
     }
 
-    /// Another account whose rule names a home at or below this directory.
-    fn named_home_within(&self, directory: &Path) -> Option<BString> {
-        let query = &self.run.query;
-        let others = self.shared.rules.iter().filter(|(name, _)| **name != self.job.object);
-        let mut jobs = others.flat_map(|(name, rules)| {
-            rules.iter().filter(|rule| query.holds(&rule.class)).map(|rule| Job {
-                rule: rule.clone(),
-                object: name.clone(),
-                ..self.job.clone()
-            })
-        });
-        let claims = |job: &Job| {
-            let home = query.value(job, "home").map(|home| database::below(query.paths, &home));
-            let is_within = home.is_some_and(|home| home.canonicalize().unwrap_or(home).starts_with(directory));
-            is_within && !matches!(State::of(query, job), Ok(Some(State::Absent)))
-        };
-        jobs.find(claims).map(|job| job.object)
-    }
-
     /// Returns the new account, unless nothing is changed.
     pub(super) fn create(&mut self, wanted: &Attributes, state: Option<State>) -> Result<Option<Account>, UserError> {
         let name = &self.job.object;
-        let home = wanted.home.clone().unwrap_or_else(|| format!("/home/{name}").into());
+        let home = wanted.home.clone().unwrap_or_else(|| database::default_home(name));
         let home = database::below(self.run.query.paths, &home);
         let is_described = state.is_some() || wanted.describes_account();
         let directory = &self.shared.directory;

@@ -15,6 +15,7 @@ use nix::unistd::Gid;
 use super::UserError;
 use super::sshd_config::Identity;
 use crate::BytesPath;
+use dsau_base::digest::{self, Digest};
 use dsau_base::sys::Paths;
 
 /// The expiry date of a locked account in days since 1970, as usermod(8) recommends it.
@@ -84,7 +85,23 @@ impl Login {
     }
 }
 
+pub(super) fn default_home(name: &BString) -> BString {
+    format!("/home/{name}").into()
+}
+
 impl Account {
+    fn of_directory(user: nix::unistd::User) -> Account {
+        Account {
+            name: user.name.into(),
+            uid: user.uid.as_raw(),
+            gid: user.gid.as_raw(),
+            comment: user.gecos.into_bytes().into(),
+            home: user.dir.into_os_string().into_vec().into(),
+            shell: user.shell.into_os_string().into_vec().into(),
+            login: LoginEntry::NotLocal,
+        }
+    }
+
     pub fn is_local(&self) -> bool {
         !matches!(self.login, LoginEntry::NotLocal)
     }
@@ -160,15 +177,25 @@ impl Database {
         let Some(name) = name.to_str().ok().filter(|_| self.asks_name_service) else {
             return Ok(None);
         };
-        Ok(answer(name, nix::unistd::User::from_name(name))?.map(|user| Account {
-            name: user.name.into(),
-            uid: user.uid.as_raw(),
-            gid: user.gid.as_raw(),
-            comment: user.gecos.into_bytes().into(),
-            home: user.dir.into_os_string().into_vec().into(),
-            shell: user.shell.into_os_string().into_vec().into(),
-            login: LoginEntry::NotLocal,
-        }))
+        Ok(answer(name, nix::unistd::User::from_name(name))?.map(Account::of_directory))
+    }
+
+    /// The account with this user ID, unless it is a local one.
+    pub fn directory_account(&self, uid: u32) -> Result<Option<Account>, UserError> {
+        if !self.asks_name_service || self.has_uid(uid) {
+            return Ok(None);
+        }
+        let user = answer(&format!("user ID {uid}"), nix::unistd::User::from_uid(uid.into()))?;
+        Ok(user.map(Account::of_directory))
+    }
+
+    /// A digest of all that the files say of a local account.
+    pub fn version_of(&self, name: &BString) -> Option<Digest> {
+        let mut fields = named(&self.passwd, name).next()?;
+        fields.extend(named(self.shadow.as_deref().unwrap_or_default(), name).flatten());
+        let groups = self.groups_of(name);
+        fields.extend(groups.iter().map(|group| group.as_slice()));
+        Some(digest::blake3(&bstr::join(":", fields)))
     }
 
     fn local_account(&self, fields: &[&[u8]]) -> Option<Account> {
@@ -198,17 +225,6 @@ impl Database {
             shell: shell.into(),
             login,
         })
-    }
-
-    /// Another account whose home directory is that of `account`, or inside it.
-    pub fn other_home_within(&self, account: &Account, paths: &Paths) -> Option<BString> {
-        let resolved = |account: &Account| {
-            let home = account.home_below(paths);
-            fs::canonicalize(&home).unwrap_or(home)
-        };
-        let home = resolved(account);
-        let other = self.others(account).find(|other| resolved(other).starts_with(&home));
-        other.map(|other| other.name)
     }
 
     /// Whether another account has the same home directory, and `account` is not the first one with the owner's user ID.

@@ -27,10 +27,8 @@ pub(super) enum UserError {
     Lookup { name: BString, why: String },
     #[error("refusing to lock or remove an account with user ID 0")]
     Superuser,
-    #[error("refusing to delete {home}: it contains the home directory of {other}; remove deletehome=")]
-    SharedHome { home: BString, other: BString },
-    #[error("refusing to delete {home}: a file system is mounted at {mount}; unmount it, or remove deletehome=")]
-    MountInHome { home: BString, mount: BString },
+    #[error("refusing to delete {home}: {why}; change that, or remove deletehome=")]
+    HomeRemoval { home: BString, why: String },
     #[error("conflicts with the rule at {place}: {why}; merge the rules, or give them classes that exclude each other")]
     Conflict { place: String, why: String },
     #[error("cannot ask sshd where it reads keys: {0}; check 'sshd -T'")]

@@ -4,12 +4,14 @@ use bstr::{BString, ByteSlice};
 use jiff::Zoned;
 use jiff::tz::TimeZone;
 
+use dsau_base::digest;
+
 /// No message quotes the line, which may be a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum KeyError {
     #[error("invalid public key: expected '[OPTIONS] TYPE KEY [COMMENT]' on one line")]
     Syntax,
-    #[error("invalid public key: the key data is truncated or does not match the key type")]
+    #[error("invalid public key: the key data is damaged, truncated or does not match the key type")]
     Data,
     #[error("invalid public key: unknown option, invalid time, or a value without double quotes; see sshd(8)")]
     Options,
@@ -37,7 +39,7 @@ impl Key {
         let (Some(kind), Some(coded)) = (fields.next().filter(|kind| is_type(kind)), fields.next()) else {
             return Err(KeyError::Syntax);
         };
-        let data = dsau_base::digest::from_base64(coded).filter(|data| is_complete(kind, data));
+        let data = digest::from_base64(coded).filter(|data| is_complete(kind, data));
         Ok(Key {
             line: line.into(),
             data: data.ok_or(KeyError::Data)?,
@@ -58,6 +60,9 @@ impl Key {
             .any(|word| word.starts_with(b"AAAA") && word.len() >= 68)
         {
             return Err(KeyError::Joined);
+        }
+        if super::keygen::is_damaged(&key) {
+            return Err(KeyError::Data);
         }
         Ok(key)
     }
@@ -97,6 +102,16 @@ impl Key {
         let parts = self.data.split_first_chunk();
         let kind = parts.and_then(|(length, rest)| rest.get(..u32::from_be_bytes(*length) as usize));
         kind.unwrap_or_default()
+    }
+
+    /// Type and data alone.
+    pub fn bare(&self) -> BString {
+        format!("{} {}", self.kind().as_bstr(), digest::base64(&self.data, true)).into()
+    }
+
+    /// As `ssh-keygen -l` prints it.
+    pub fn fingerprint(&self) -> BString {
+        format!("SHA256:{}", digest::base64(&digest::sha256(&self.data), false)).into()
     }
 
     pub fn is_same(&self, other: &Key) -> bool {

@@ -8,6 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{Account, Database, Login};
 use super::key::Key;
+use super::keygen;
 use super::sshd::{self, Settings};
 use super::sshd_config::Identity;
 use crate::BytesPath;
@@ -144,11 +145,15 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     refuse_if(account.uid != 0 && Path::new("/etc/nologin").exists(), || {
         "/etc/nologin exists; remove it".into()
     })?;
-    // Only a list in text form is read. sshd refuses all keys if it cannot read the file.
     let revoked = settings.fixed("revokedkeys").first().filter(|file| *file != "none");
-    let Some(file) = revoked else { return Ok(()) };
+    revoked.map_or(Ok(()), |file| check_revocations(file, keys))
+}
+
+/// Only a list in text form is read. sshd refuses all keys if it cannot read the file, or one of its lines.
+fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
+    let refuse = |is_blocked| refuse_if(is_blocked, || "sshd refuses it; see RevokedKeys in sshd_config".into());
     let text = fs::read(file.as_path());
-    refuse("RevokedKeys", text.is_err())?;
+    refuse(text.is_err())?;
     let text = text
         .ok()
         .filter(|text| !text.starts_with(b"SSHKRL"))
@@ -158,14 +163,17 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
         fields.next().is_some_and(|kind| kind.contains_str("-cert-"))
             && fields.next().and_then(dsau_base::digest::from_base64).is_some()
     };
+    let mut count = 0;
     // For sshd, a line with only a carriage return is not empty.
     for (at, line) in text.split_str("\n").enumerate() {
         let line = line.trim_start_with(|c| c == ' ' || c == '\t');
-        if line.is_empty() || line.starts_with(b"#") || is_certificate(line) {
+        if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
+        count += 1;
         match Key::parse(line) {
-            Ok(listed) if !listed.has_options() => refuse("RevokedKeys", keys.iter().any(|key| key.is_same(&listed)))?,
+            _ if is_certificate(line) => {}
+            Ok(listed) if !listed.has_options() => refuse(keys.iter().any(|key| key.is_same(&listed)))?,
             _ => {
                 return Err(format!(
                     "{file}:{}: not a key without options, so sshd refuses all keys",
@@ -174,7 +182,15 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
             }
         }
     }
-    Ok(())
+    let Some(listed) = (count > 0).then(|| keygen::fingerprints(file)).flatten() else {
+        return Ok(());
+    };
+    refuse_if(listed.len() < count, || {
+        format!(
+            "{file} has a damaged or unsupported key, so sshd refuses all keys; remove those that 'ssh-keygen -lf' omits"
+        )
+    })?;
+    refuse(keys.iter().any(|key| listed.contains(&key.fingerprint())))
 }
 
 /// sshd reads the file as the user. With `StrictModes` it checks the path up to the home directory.

@@ -1,5 +1,5 @@
 //! The files that decide who can log in. The revert of a service leaves them alone: it could bring back a revoked key.
-//! If a later rule changes one, the account rules are repeated.
+//! If a later rule changes one, or an account, the account rules are repeated.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use super::database::Database;
 use crate::run::FileVersion;
 use crate::undo::Scope;
 use crate::{BytesPath, Job, Query, Run};
@@ -14,10 +15,25 @@ use dsau_policy::Section;
 use dsau_transfer::state::Store;
 
 /// In the state directory: the key files that a service watches. The run that reverts may be another than the one that wrote.
-const FILE: &str = "watched-key-files";
+const KEY_FILES: &str = "watched-key-files";
+/// Likewise sshd's lists of revoked keys. The configuration that is reverted may have lost their names.
+const REVOCATIONS: &str = "watched-revocations";
 
 /// To be called for each key file of a rule, before it is changed.
 pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
+    record(run, KEY_FILES, path);
+}
+
+pub(super) fn note_revocations(run: &mut Run<'_>, lists: Vec<PathBuf>) {
+    for path in lists {
+        if !run.effects.dry {
+            record(run, REVOCATIONS, &path);
+        }
+        run.effects.accounts.revocations.insert(path);
+    }
+}
+
+fn record(run: &mut Run<'_>, list: &str, path: &Path) {
     if !run.effects.state.undo().is_watched(path) {
         return;
     }
@@ -25,10 +41,10 @@ pub(super) fn note_key_file(run: &mut Run<'_>, path: &Path) {
         .effects
         .state
         .store()
-        .filter(|store| !recorded(store).contains(path))
+        .filter(|store| !recorded(store, list).contains(path))
     {
         // A full disk must not prevent a revocation.
-        let _ = store.update(FILE, |files: &mut BTreeSet<PathBuf>| files.extend([path.into()]));
+        let _ = store.update(list, |files: &mut BTreeSet<PathBuf>| files.extend([path.into()]));
     }
 }
 
@@ -53,9 +69,29 @@ pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
     consulted.entry(path.into()).or_insert_with(|| version(path));
 }
 
-/// Sets `is_outdated` if a file has changed since it was recorded. Records the current versions.
+/// Records an account as a rule has left it. An earlier rule for it is outdated by a change.
+pub(super) fn note_account(run: &mut Run<'_>, name: &BString) {
+    let accounts = &mut run.effects.accounts;
+    let database = Database::read(run.query.paths).ok();
+    if let Some(current) = database.and_then(|database| database.version_of(name)) {
+        let seen = accounts.entries.insert(name.clone(), Some(current));
+        accounts.is_outdated |= seen.is_some_and(|seen| seen != Some(current));
+    } else {
+        accounts.entries.remove(name);
+    }
+}
+
+/// Sets `is_outdated` if a file or an account has changed since it was recorded. Records the current versions.
 pub(super) fn note_changes(run: &mut Run<'_>) {
     let accounts = &mut run.effects.accounts;
+    if !accounts.entries.is_empty()
+        && let Ok(database) = Database::read(run.query.paths)
+    {
+        for (name, seen) in &mut accounts.entries {
+            let current = database.version_of(name);
+            accounts.is_outdated |= std::mem::replace(seen, current) != current;
+        }
+    }
     let read = accounts.sources.iter_mut().chain(&mut accounts.consulted);
     for (path, seen) in accounts.key_files.iter_mut().chain(read) {
         let current = version(path);
@@ -86,18 +122,20 @@ fn named_files(query: &Query<'_>, job: &Job, attribute: &str) -> Vec<PathBuf> {
     query.values(job, attribute).iter().map(path_of).collect()
 }
 
-fn recorded(store: &Store) -> BTreeSet<PathBuf> {
-    Store::peek(&store.dir().join(FILE)).ok().flatten().unwrap_or_default()
+fn recorded(store: &Store, list: &str) -> BTreeSet<PathBuf> {
+    Store::peek(&store.dir().join(list)).ok().flatten().unwrap_or_default()
 }
 
 /// The key files of accounts, sshd's lists of revoked keys, and the files from which rules take keys and passwords.
 pub fn managed_files(run: &Run<'_>) -> Scope {
     let query = &run.query;
-    let mut files = run.effects.state.store().map(recorded).unwrap_or_default();
+    let read = |list| run.effects.state.store().map(|store| recorded(store, list));
+    let mut files = read(KEY_FILES).unwrap_or_default();
     let accounts = &run.effects.accounts;
     files.extend(accounts.key_files.keys().chain(accounts.sources.keys()).cloned());
     // Without its list, sshd refuses all keys.
-    files.extend(accounts.revocations.iter().filter(|path| path.exists()).cloned());
+    let lists = &read(REVOCATIONS).unwrap_or_default() | &accounts.revocations;
+    files.extend(lists.into_iter().filter(|path| path.exists()));
     for rule in query.rules(Section::Users) {
         for object in query.iterate(rule.promiser.as_bstr()) {
             let job = Job {

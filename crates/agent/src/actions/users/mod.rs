@@ -2,10 +2,10 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `rule`, `authorized_keys`, `key` | what a rule asks for |
+//! | `rule`, `authorized_keys`, `key`, `keygen` | what a rule asks for |
 //! | `conflict` | other rules for the same account |
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
-//! | `account` | changing them |
+//! | `account`, `home`, `home_removal` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
 //! | `sshd_daemon`, `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
@@ -19,10 +19,12 @@ mod database;
 mod directory;
 mod error;
 mod home;
+mod home_removal;
 mod key;
 mod key_file;
 mod key_labels;
 mod key_sources;
+mod keygen;
 mod login;
 mod managed_files;
 mod rule;
@@ -142,7 +144,8 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
 /// Records the settings that sshd has read, before a rule changes its files.
 pub fn note_sshd(run: &mut Run<'_>) {
     if !run.query.rules(Section::Users).is_empty() {
-        run.effects.accounts.revocations = sshd::Sshd::new(run).revocations();
+        let lists = sshd::Sshd::new(run).revocations();
+        managed_files::note_revocations(run, lists);
     }
 }
 
@@ -211,6 +214,7 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
         user.attempt(revoked);
     }
     let User { differs, errors, .. } = user;
+    managed_files::note_account(run, &job.object);
     let change = (job.object.clone(), Rc::as_ptr(&job.rule).addr());
     let has_changed = run.effects.accounts.changed.contains(&change);
     if differs && !warns && !run.effects.dry {

@@ -1,0 +1,103 @@
+//! Whether `deletehome=` may delete a home directory: everything in it must be the account's alone.
+
+use std::collections::HashSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use bstr::BString;
+
+use super::database::{self, Account, Database};
+use super::rule::State;
+use super::{User, UserError};
+use crate::{BytesPath, Job};
+use dsau_base::sys::mount_table::{Mount, Mounts};
+
+impl User<'_, '_> {
+    pub(super) fn check_home_removal(&self, database: &Database, account: &Account) -> Result<(), UserError> {
+        let paths = self.run.query.paths;
+        let refuse = |why: String| {
+            let home = account.home.clone();
+            Err(UserError::HomeRemoval { home, why })
+        };
+        let home = account.home_below(paths);
+        let resolved = home.canonicalize().map_err(UserError::file(&home))?;
+        // userdel(8) crosses mount points.
+        let mounts = Mounts::read().map_err(UserError::file(Path::new("/proc/self/mountinfo")))?;
+        let is_inside = |mount: &&Mount| mount.target.as_path().starts_with(&resolved);
+        if let Some(mount) = mounts.0.iter().find(is_inside) {
+            return refuse(format!("a file system is mounted at {}", mount.target));
+        }
+        if let Some(mount) = mount_of_part(&mounts, &resolved) {
+            return refuse(format!("its files are also mounted at {}", mount.target));
+        }
+        let mut others: Vec<Account> = database.others(account).collect();
+        for uid in directory_owners(&resolved) {
+            others.extend(database.directory_account(uid)?);
+        }
+        let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
+        for (path, other) in homes.chain(self.homes_of_other_rules(database)?) {
+            if path.canonicalize().unwrap_or(path).starts_with(&resolved) {
+                return refuse(format!("it contains the home directory of {other}"));
+            }
+        }
+        // userdel(8) would remove the account and leave these, and no later run would know of them.
+        let meta = fs::symlink_metadata(home.components().as_path()).map_err(UserError::file(&home))?;
+        if meta.is_symlink() {
+            refuse("it is a symbolic link".into())
+        } else if meta.uid() != account.uid {
+            refuse("it belongs to another user".into())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The home directories that other accounts have or get, by rules that may still apply in this run.
+    fn homes_of_other_rules(&self, database: &Database) -> Result<Vec<(PathBuf, BString)>, UserError> {
+        let query = &self.run.query;
+        let mut homes = Vec::new();
+        for (name, rules) in self.shared.rules.iter().filter(|(name, _)| **name != self.job.object) {
+            for rule in rules.iter().filter(|rule| query.could_hold(&rule.class)) {
+                let job = Job {
+                    rule: rule.clone(),
+                    object: name.clone(),
+                    ..self.job.clone()
+                };
+                if matches!(State::of(query, &job), Ok(Some(State::Absent))) {
+                    continue;
+                }
+                let home = match query.value(&job, "home") {
+                    Some(home) => home,
+                    None => database
+                        .account(name)?
+                        .map_or_else(|| database::default_home(name), |other| other.home),
+                };
+                homes.push((database::below(query.paths, &home), name.clone()));
+            }
+        }
+        Ok(homes)
+    }
+}
+
+/// A bind mount of the directory, or of something in it.
+fn mount_of_part<'a>(mounts: &'a Mounts, directory: &Path) -> Option<&'a Mount> {
+    let own = mounts.holding(directory)?;
+    let source = own
+        .root
+        .as_path()
+        .join(directory.strip_prefix(own.target.as_path()).ok()?);
+    let shows_part = |mount: &&Mount| mount.device == own.device && mount.root.as_path().starts_with(&source);
+    mounts.0.iter().find(shows_part)
+}
+
+/// A directory service may not list its accounts, so those with a home in the tree are found by its owner.
+fn directory_owners(top: &Path) -> HashSet<u32> {
+    let (mut owners, mut pending) = (HashSet::new(), vec![top.to_path_buf()]);
+    while let Some(directory) = pending.pop() {
+        owners.extend(fs::symlink_metadata(&directory).map(|meta| meta.uid()));
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        pending.extend(directories.map(|entry| entry.path()));
+    }
+    owners
+}

@@ -1,0 +1,45 @@
+//! `deletehome=` deletes a whole home that is the account's alone, or nothing.
+
+use super::{agent, host, logins, prepare};
+
+/// Account, what is done to it, and another rule. `$H/kept` must stay.
+#[rustfmt::skip]
+const CASES: &[(&str, &str, &str)] = &[
+    ("mount", "mkdir /srv/www $H/www; mount --bind /srv/www $H/www", ""),
+    ("exported", "mkdir /srv/upload $H/upload; mount --bind $H/upload /srv/upload", ""),
+    ("local", "useradd -m -d $H/inner inner", ""),
+    ("remote", "install -d -o 5000 $H/dora", ""),
+    ("named", "", "carl home=/home/named shell=/bin/sh"),
+    ("former", "usermod -m -d /home/heir $U; ln -s heir $H", "heir shell=/bin/sh"),
+    ("later", "", "gone:: successor home=/home/later shell=/bin/sh\nany::"),
+    ("link", "mv $H /srv/link; ln -s /srv/link $H", ""),
+    ("jail", "chown root $H", ""),
+];
+
+#[test]
+fn home_that_others_use_stays() {
+    let Some(lab) = host("") else { return };
+    lab.ok(
+        "host",
+        r#"mkdir /etc/userdb && cd /etc/userdb && ln -s dora.user 5000.user
+        echo '{"userName":"dora","uid":5000,"gid":100,"homeDirectory":"/home/remote/dora"}' >dora.user
+        sed -i 's/^passwd:.*/passwd: files systemd/' /etc/nsswitch.conf && id dora"#,
+    );
+    prepare(&lab, "alone", "install -d -o 5000 $H/unpacked");
+    let mut rules = String::new();
+    for (user, commands, other) in CASES {
+        prepare(&lab, user, &format!("touch $H/kept; {commands}"));
+        rules += &format!("{user} state=absent deletehome=true\n{other}\n");
+    }
+    let ran = agent(
+        &lab,
+        "",
+        &format!("{rules}alone state=absent deletehome=true define=gone"),
+    );
+    for (user, ..) in CASES {
+        lab.ok("host", &format!("id {user} && ls /home/{user}/kept"));
+        assert!(ran.all().contains(&format!("user {user}: refusing")), "{}", ran.all());
+        assert_eq!(logins(&lab, user), "", "{user}");
+    }
+    lab.ok("host", "! id alone && test ! -e /home/alone");
+}
