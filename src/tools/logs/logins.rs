@@ -69,10 +69,13 @@ impl Logins {
         hosts
     }
 
-    /// Stores the users that were named for these hosts.
+    /// Stores the users that have worked on these hosts. csync_wizard may forget its own.
     fn remember<'a>(&self, reached: impl Iterator<Item = &'a str>) -> io::Result<()> {
         let (named, mut stored) = (self.named.borrow(), self.stored.borrow_mut());
-        let mut new: Vec<&Host> = reached.filter_map(|name| find(&named, name)).collect();
+        let of_csync = |name| find(&self.of_csync, name).filter(|_| find(&stored, name).is_none());
+        let mut new: Vec<&Host> = reached
+            .filter_map(|name| find(&named, name).or_else(|| of_csync(name)))
+            .collect();
         new.retain(|login| !stored.contains(login));
         if new.is_empty() {
             return Ok(());

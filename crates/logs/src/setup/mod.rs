@@ -260,16 +260,10 @@ impl Wizard<'_> {
         let mut present = self
             .host_keys(&Vec::from_iter(removed.iter().map(host::of_entry)))
             .into_iter();
-        let may_be_mistyped = |name: &str, error: &HostError| match error {
-            HostError::Remote(RemoteError::Unreachable(failure)) => {
-                failure.cause == Cause::Auth && self.remote.user(name).is_some_and(|user| user != "root")
-            }
-            _ => matches!(error, HostError::Remote(RemoteError::Sudo(_))),
-        };
         let mut going = Vec::new();
         for entry in removed {
             match present.next() {
-                Some(Err(source)) if may_be_mistyped(&entry.name, &source) => {
+                Some(Err(source)) if self.may_be_mistyped(&entry.name, &source) => {
                     let host = entry.name.clone();
                     self.failures.push(SetupError::Host { host, source });
                     list.push(entry);
@@ -290,6 +284,16 @@ impl Wizard<'_> {
             }
         }
         self.revoke(&store, &revoked)
+    }
+
+    /// Whether a host has refused a user or a password, so that another try can succeed.
+    fn may_be_mistyped(&self, name: &str, error: &HostError) -> bool {
+        match error {
+            HostError::Remote(RemoteError::Unreachable(failure)) => {
+                failure.cause == Cause::Auth && self.remote.user(name).is_some_and(|user| user != "root")
+            }
+            _ => matches!(error, HostError::Remote(RemoteError::Sudo(_))),
+        }
     }
 
     fn revoke(&mut self, store: &Store, entries: &[HostEntry]) -> Result<(), SetupError> {
@@ -317,8 +321,16 @@ impl Wizard<'_> {
         let is_package = self.has_package()?;
         match self.store() {
             Ok(store) => {
+                let list = store.hosts()?;
+                let answers = self.host_keys(&Vec::from_iter(list.iter().map(host::of_entry)));
+                for (entry, answer) in list.iter().zip(answers) {
+                    if let Some(source) = answer.err().filter(|error| self.may_be_mistyped(&entry.name, error)) {
+                        let host = entry.name.clone();
+                        return Err(SetupError::Host { host, source });
+                    }
+                }
                 // The list goes last, so that an interrupted run can be repeated.
-                self.revoke(&store, &store.hosts()?)?;
+                self.revoke(&store, &list)?;
                 store.save_hosts(&[])?;
             }
             Err(SetupError::NotServer) => {}
