@@ -124,3 +124,22 @@ fn demo_of_the_cluster_holds() {
     );
     assert!(output.status.success(), "{said}\n{errors}");
 }
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn takeover_of_a_deleted_package_keeps_revocations_and_logins() {
+    let Some(lab) = cluster() else { return };
+    crate::install::cloud_image(&lab, "client2", "NOPASSWD:");
+    lab.write("n1", "/root/answers", ANSWERS);
+    lab.ok("n1", "csync_wizard -f /root/answers && csync_wizard admin@client2");
+    lab.kill("client1");
+    lab.ok("n1", "csync_wizard --remove client1");
+    lab.ok("n1", "cmhaltpkg csync && cmdeleteconf -f -p csync");
+    lab.ok("n2", "echo ACTION=master >answers && csync_wizard -f answers");
+    let keys = lab.ok("n2", "ls /var/opt/dsau/cfengine/ppkeys");
+    assert!(
+        !keys.contains("client1") && !keys.contains(&lab.address("client1")),
+        "{keys}"
+    );
+    lab.ok("client2", "cfagent --exit-status --no-splay --no-lock");
+}

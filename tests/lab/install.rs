@@ -310,8 +310,30 @@ fn client_that_runs_no_command_is_not_removed() {
     let Some(lab) = site(3) else { return };
     lab.ok("master", "csync_wizard --enable files client1");
     lab.ok("client1", "echo 'exec sh' >/root/.bashrc");
-    assert_ne!(lab.sh("master", "csync_wizard --remove client1").code, 0);
-    assert!(fetches(&lab, "client1"));
+    cloud_image(&lab, "client2", "NOPASSWD:");
+    lab.ok("master", "csync_wizard admin@client2");
+    lab.ok("client2", "usermod -s /bin/true admin");
+    lab.ok("master", "cexec --mux-exit; :");
+    for client in ["client1", "client2"] {
+        assert_ne!(lab.sh("master", &format!("csync_wizard --remove {client}")).code, 0);
+        assert!(fetches(&lab, client));
+    }
+}
+
+#[test]
+fn removal_spares_a_client_that_has_moved_to_another_master() {
+    let Some(lab) = site(3) else { return };
+    lab.ok("master", "csync_wizard --enable files client1");
+    lab.install_askpass("client2");
+    lab.ok(
+        "client2",
+        "SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys client1 && csync_wizard client1",
+    );
+    lab.ok(
+        "master",
+        &format!("csync_wizard --remove client1 && ! grep ^client1 {INPUTS}/cfrun.hosts"),
+    );
+    lab.ok("client2", "cfrun --exit-status");
 }
 
 #[test]

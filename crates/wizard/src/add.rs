@@ -114,6 +114,14 @@ impl Wizard<'_> {
         ))
     }
 
+    /// After the rollback of a removal. The policy is left to a push, because the clients may never have had it.
+    pub(super) fn add_again(&mut self, names: &[String]) -> Result<Exit, WizardError> {
+        let no_run = std::mem::replace(&mut self.options.no_run, true);
+        let added = self.add(names);
+        self.options.no_run = no_run;
+        added
+    }
+
     /// Records answers that lead to the current configuration.
     pub(super) fn record(&self, master: &ResolvedHost) -> Result<(), WizardError> {
         let mut clients = CurrentConfig::read(self.paths)?.clients;
@@ -128,11 +136,15 @@ impl Wizard<'_> {
     }
 
     /// Writes an answer file, with the login of each client.
-    pub(super) fn store_answers(&self, mut answers: Answers, file: &Path) -> Result<(), WizardError> {
+    pub(super) fn store_answers(&self, answers: Answers, file: &Path) -> Result<(), WizardError> {
+        let failed = WizardError::io(format!("cannot write {}", file.display()));
+        self.with_logins(answers).store(file).map_err(failed)
+    }
+
+    pub(super) fn with_logins(&self, mut answers: Answers) -> Answers {
         for client in &mut answers.clients {
             *client = self.with_login(client);
         }
-        let failed = WizardError::io(format!("cannot write {}", file.display()));
-        answers.store(file).map_err(failed)
+        answers
     }
 }

@@ -241,6 +241,11 @@ pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
     })
 }
 
+/// The keys of every system.
+pub(super) const KEYS: &str = "/var/opt/dsau/cfengine/ppkeys";
+/// The file that names the master of a client.
+pub(super) const UPDATE_CONF: &str = "/var/opt/dsau/cfengine/inputs/update.conf";
+
 /// Replaces a file atomically.
 pub(super) fn write_file(host: &str, path: &str, mode: u32, bytes: &[u8]) -> ClientStep<()> {
     let args = vec![path.to_string(), format!("{mode:o}"), bytes.len().to_string()];

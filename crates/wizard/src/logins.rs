@@ -87,11 +87,13 @@ pub(super) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
 }
 
 impl Wizard<'_> {
-    /// Uses the logins in cfrun.hosts from now on.
+    /// Uses the logins in cfrun.hosts from now on, where no other user or port is in use yet.
     pub(super) fn load_logins(&self) {
-        remembered_logins(self.paths)
-            .iter()
-            .for_each(|host| self.use_login(host));
+        for mut host in remembered_logins(self.paths) {
+            host.user = self.remote.user(&host.name).or(host.user);
+            host.port = self.remote.port(&host.name).or(host.port);
+            self.use_login(&host);
+        }
     }
 
     /// Returns the name in `[USER@]HOST[:PORT]`, and uses user and port from now on. Anything else is returned whole, and fails as a

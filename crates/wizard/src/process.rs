@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -24,6 +24,7 @@ pub fn run_with_input(command: &mut Command, stdin: &[u8]) -> io::Result<ScriptO
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+    let started = SystemTime::now();
     let mut child = sys::spawn_group(command)?;
     let (input, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     thread::scope(|scope| {
@@ -40,7 +41,7 @@ pub fn run_with_input(command: &mut Command, stdin: &[u8]) -> io::Result<ScriptO
             stdout: out.join().unwrap_or_default(),
             stderr: err.join().unwrap_or_default(),
             status: status?,
-            first_output: None,
+            first_output: Some(started),
         })
     })
 }

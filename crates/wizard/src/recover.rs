@@ -67,6 +67,9 @@ impl<'w> Wizard<'w> {
                 self.restore_policy(run, &saved, &place)?;
             } else if !run.is_copy || saved.name.starts_with(KEY_PREFIX) {
                 restore_local(&saved).map_err(WizardError::io(TAKE_BACK))?;
+                if saved.name.starts_with(KEY_PREFIX) {
+                    self.restore_key_at(&place, &saved)?;
+                }
             }
         }
         Ok(())
@@ -173,7 +176,7 @@ impl<'w> Wizard<'w> {
                 // Clients that were being removed are in the files again and need their configuration.
                 let leaving = answers.as_ref().is_none_or(|answers| answers.action == Action::Remove);
                 if leaving && !journal.touched.is_empty() {
-                    exit = self.add(&journal.touched)?;
+                    exit = self.add_again(&journal.touched)?;
                 }
             }
         }

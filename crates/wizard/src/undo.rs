@@ -109,7 +109,7 @@ impl Wizard<'_> {
         hold.release();
         if let Err(error) = done {
             if matches!(error, WizardError::RolledBack(_)) && !left.is_empty() {
-                let _ = self.add(&left);
+                let _ = self.add_again(&left);
             }
             return Err(error);
         }
@@ -155,11 +155,7 @@ impl Wizard<'_> {
     ) -> Result<(), WizardError> {
         if let Some(policy_host) = site.policy_host.as_deref().filter(|_| !fleet.members.is_empty()) {
             let master = self.master(Some(policy_host))?;
-            fleet.each(
-                |member| Ok(client::forget(&member.host.name, &master)),
-                |member, rc| member.rc = rc,
-            );
-            fleet.each(|member| client::disable(&member.host.name, &member.rc), |_, ()| {});
+            self.unconfigure(&master, fleet)?;
         }
         let (mut trust, was_roaming) = (Trust::read(self.paths), trust::is_roaming(self.paths));
         let own = self.names.interfaces();

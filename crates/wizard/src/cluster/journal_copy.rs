@@ -200,6 +200,7 @@ impl Wizard<'_> {
     /// Has the wizard on another member do what the answers say, and shows its output.
     pub(crate) fn execute_on(&mut self, node: &str, answers: &Answers) -> Result<Exit, WizardError> {
         self.note(&format!("The package csync is running on {node}: continuing there."));
+        let answers = self.with_logins(answers.clone());
         let done = client::replay(node, answers.to_text().as_bytes(), self.options.no_run).run(self.remote);
         let (said, exit) = done.map_err(|source| ClusterError::node(node, source))?;
         self.dialog.say(&said)?;

@@ -6,6 +6,7 @@ use std::io;
 use bstr::ByteSlice;
 
 use crate::WizardError;
+use crate::backup::SavedFile;
 use crate::client;
 use crate::files;
 use crate::local;
@@ -74,17 +75,27 @@ impl Wizard<'_> {
         match (place, bytes) {
             (PolicyPlace::Here, Some(bytes)) => local::write(&path, bytes, files::MODE),
             (PolicyPlace::Here, None) => local::remove(&path),
-            (PolicyPlace::Node(node), bytes) => {
-                let file = format!("{INPUTS}/{name}");
-                let step = match bytes {
-                    Some(bytes) => client::write_file(node, &file, files::MODE, bytes),
-                    None => client::remove_file(node, &file),
-                };
-                Ok(step
-                    .run(self.remote)
-                    .map_err(|source| ClusterError::node(node, source))?)
-            }
+            (PolicyPlace::Node(node), bytes) => self.write_on(node, &format!("{INPUTS}/{name}"), files::MODE, bytes),
         }
+    }
+
+    /// The member that runs the package decides which keys are trusted.
+    pub(crate) fn restore_key_at(&self, place: &PolicyPlace, saved: &SavedFile) -> Result<(), WizardError> {
+        let (PolicyPlace::Node(node), Some(name)) = (place, saved.path.file_name()) else {
+            return Ok(());
+        };
+        let bytes = saved.content.as_ref().map(|(_, bytes)| bytes.as_slice());
+        self.write_on(node, &format!("{}/{}", client::KEYS, name.display()), 0o600, bytes)
+    }
+
+    fn write_on(&self, node: &str, file: &str, mode: u32, bytes: Option<&[u8]>) -> Result<(), WizardError> {
+        let step = match bytes {
+            Some(bytes) => client::write_file(node, file, mode, bytes),
+            None => client::remove_file(node, file),
+        };
+        Ok(step
+            .run(self.remote)
+            .map_err(|source| ClusterError::node(node, source))?)
     }
 }
 

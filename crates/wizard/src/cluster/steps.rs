@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::WizardError;
 use crate::client::{self, CONFIGURED, ClientError};
+use crate::csync::TrustedKeys;
 use crate::files;
 use crate::fleet::Fleet;
 use crate::local;
@@ -320,8 +321,11 @@ impl Wizard<'_> {
             Ok(mounted) => {
                 copy_records(&on_package(paths, &package), &Master::single(paths))?;
                 self.take_over_retries(&master_place(paths, &package))?;
+                let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).take_over();
+                keys.map_err(WizardError::io("cannot take over the trusted keys"))?;
                 // Last: once the tree is here, the takeover is not repeated.
                 local::replace_tree(paths, &master_place(paths, &package), &master)?;
+                self.load_logins();
                 mounted.end()
             }
             Err(error) => {

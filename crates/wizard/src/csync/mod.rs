@@ -11,3 +11,4 @@ mod trusted_keys;
 
 pub use members::{MemberError, Members};
 pub use service::{MasterService, ServiceError};
+pub(crate) use trusted_keys::TrustedKeys;

@@ -87,7 +87,7 @@ impl<'a> MasterService<'a> {
             address,
             mount: mount.to_path_buf(),
             files: mount.join("dsau/cfengine_master"),
-            keys: TrustedKeys::new(paths.ppkeys(), mount.join("dsau/ppkeys")),
+            keys: TrustedKeys::on_package(paths, mount),
         }
     }
 

@@ -19,7 +19,7 @@ const REMOVED: &str = ".removed";
 const MAX_KEY_FILE: u64 = 64 * 1024;
 
 /// The copy, and the directory that it is a copy of.
-pub(super) struct TrustedKeys {
+pub(crate) struct TrustedKeys {
     local: PathBuf,
     shared: PathBuf,
     /// When the local directory was last changed before the last [`TrustedKeys::publish`].
@@ -33,7 +33,12 @@ struct KeyFile {
 }
 
 impl TrustedKeys {
-    pub fn new(local: PathBuf, shared: PathBuf) -> Self {
+    /// `mount`: where the package's file system is mounted.
+    pub fn on_package(paths: &sys::Paths, mount: &Path) -> Self {
+        TrustedKeys::new(paths.ppkeys(), mount.join("dsau/ppkeys"))
+    }
+
+    fn new(local: PathBuf, shared: PathBuf) -> Self {
         TrustedKeys {
             local,
             shared,
@@ -50,7 +55,8 @@ impl TrustedKeys {
         }
     }
 
-    /// Brings the local keys up to date with the copy. Of two different keys of one host the newer file counts.
+    /// Brings the local keys up to date with the copy. Of two different keys of one host the newer file counts, and a removal
+    /// applies to any older key of the host.
     pub fn take_over(&self) -> io::Result<()> {
         private_dir(&self.shared)?;
         let local = keys(&self.local)?;
@@ -63,7 +69,7 @@ impl TrustedKeys {
         }
         for (name, own) in &local {
             let removed = read(&self.shared.join(format!("{name}{REMOVED}")))?;
-            if removed.is_some_and(|removed| removed.bytes == own.bytes && removed.modified >= own.modified) {
+            if removed.is_some_and(|removed| removed.modified >= own.modified) {
                 fs::remove_file(self.local.join(name))?;
             }
         }
@@ -157,9 +163,13 @@ mod tests {
         let mut keys = TrustedKeys::new(first.clone(), shared.clone());
         keys.take_over().unwrap();
         keys.publish().unwrap();
-        // Both while the next master is down.
+        // All while the next master is down.
+        fs::write(first.join("root-10.0.0.1.pub"), "reinstalled").unwrap();
+        keys.published = None;
+        keys.publish().unwrap();
         fs::write(first.join("root-10.0.0.2.pub"), "two").unwrap();
         fs::remove_file(first.join("root-10.0.0.1.pub")).unwrap();
+        keys.published = None;
         keys.publish().unwrap();
         // The next master has a key of its own that was never published.
         fs::write(next.join("root-10.0.0.3.pub"), "three").unwrap();

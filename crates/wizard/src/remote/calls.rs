@@ -69,11 +69,11 @@ pub(super) fn fan_out(calls: &[SshCall<'_>], on_done: &dyn Fn(usize)) -> Vec<Res
             .map(|((report, output), (call, started))| {
                 let mut output = into_result(report.state, output)?;
                 if call.host.user.is_some() {
-                    return sudo::result(output);
+                    output = sudo::result(output)?;
                 }
                 if !started && output.status == 0 {
                     output.status = 1;
-                    output.stderr = b"root's login shell does not run commands; check its start-up files\n".to_vec();
+                    output.stderr = b"the login shell does not run commands; check its start-up files\n".to_vec();
                 }
                 Ok(output)
             })
