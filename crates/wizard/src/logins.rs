@@ -131,7 +131,15 @@ impl Wizard<'_> {
 
     /// `[USER@]HOST[:PORT]`, for an answer file.
     pub(super) fn with_login(&self, name: &str) -> String {
-        self.remote.login(name).to_string()
+        let mut login = self.remote.login(name);
+        // A journal has the logins under the full names.
+        if login.user.is_none()
+            && login.port.is_none()
+            && let Ok(full) = names::find(self.names, name, false)
+        {
+            (login.user, login.port) = (self.remote.user(&full.name), self.remote.port(&full.name));
+        }
+        login.to_string()
     }
 
     /// The text of cfrun.hosts with the logins of these clients, which have worked.
