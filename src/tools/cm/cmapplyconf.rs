@@ -29,7 +29,7 @@ struct Options {
     /// Do not ask before the configuration is changed
     #[arg(short)]
     force: bool,
-    /// Confirm that NODE, which does not answer, is powered off; needed only while the cluster is halted
+    /// Confirm that NODE, which does not answer, is powered off and will not run the cluster with its old configuration
     #[arg(long, value_name = "NODE")]
     down: Vec<String>,
     /// Allow packages on nodes that cannot be fenced; two nodes may then write to the same disk

@@ -67,7 +67,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         super::record(&TOOL, args, &names, &nodes.members);
     }
     if options.detach {
-        detach_cluster(&nodes, &say)?;
+        detach_cluster(&nodes, &site.cluster, &say)?;
     } else {
         halt_cluster(&nodes, options.force, &say)?;
     }

@@ -66,6 +66,7 @@ impl View {
         let unasked: Vec<&EngineNode> = control::unrecorded(state).filter(is_unasked).collect();
         if !unasked.is_empty() && !engine.is_formed()? {
             status.mark_down_as_unknown();
+            unasked.iter().for_each(|node| status.mark_unasked(&node.name));
             troubles.extend(unasked.iter().filter(|node| !node.unclean).map(|node| {
                 let error = ControlError::Unaccounted(node.name.clone());
                 let (what, hint) = (error.to_string(), error.hint().unwrap_or_default());

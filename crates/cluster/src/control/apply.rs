@@ -142,6 +142,22 @@ impl Change {
         }
     }
 
+    /// Checks that the members that miss a change of the node list are too few for a quorum under their old files. They account
+    /// only for the nodes that they know, and a cluster that has removed them does not account for them.
+    pub fn check_outdated(&self, nodes: &ClusterNodes, down: &[String]) -> Result<(), ControlError> {
+        let is_resized = !self.added().is_empty() || !self.removed().is_empty();
+        let Some((_, before)) = self.before.as_ref().filter(|_| is_resized) else {
+            return Ok(());
+        };
+        let mut silent = Change::names(before);
+        silent.retain(|name| !down.iter().any(|one| one == name) && nodes.members.iter().all(|one| one.name != *name));
+        // Half of the nodes have a quorum if there are two, or with a quorum server.
+        if silent.len() * 2 < before.cluster.nodes.len() {
+            return Ok(());
+        }
+        Err(ControlError::MayFormCluster(silent.join(", ")))
+    }
+
     /// The packages that the change would halt and start. Empty if the cluster does not run.
     pub fn preview(&self, nodes: &ClusterNodes, paths: &Paths) -> Result<Vec<Step>, ControlError> {
         let Some((member, _)) = nodes.running().filter(|(_, state)| !state.package_names().is_empty()) else {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::{Absent, ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
 use crate::engine::{Detached, Engine, EngineError, EngineState, Mode, attributes};
-use crate::model::PackageConfig;
+use crate::model::{ClusterConfig, PackageConfig};
 use crate::node::Member;
-use crate::node::protocol::{NodeInfo, Request};
+use crate::node::protocol::{NodeInfo, Reply, Request};
 use dsau_base::sys::Paths;
 
 /// How long the cluster may take to finish what it is doing.
@@ -102,7 +102,7 @@ pub fn detach_node(
 }
 
 /// Halts the cluster and leaves its packages running. The next start finds them where they are.
-pub fn detach_cluster(nodes: &ClusterNodes, say: Progress<'_>) -> Result<(), ControlError> {
+pub fn detach_cluster(nodes: &ClusterNodes, cluster: &ClusterConfig, say: Progress<'_>) -> Result<(), ControlError> {
     if let Some((member, state)) = nodes.running() {
         let engine = Engine::new(member);
         let packages = state.packages_on(None);
@@ -120,7 +120,15 @@ pub fn detach_cluster(nodes: &ClusterNodes, say: Progress<'_>) -> Result<(), Con
     }
     say("Halting the cluster on all nodes.");
     nodes.tell_all(&Request::StopPacemaker)?;
-    Ok(nodes.tell_all(&Request::StopCorosync)?)
+    let stop = |member: &Member| {
+        // sbd ends with Corosync, but fencing through the lock device would still be reported as done.
+        let has_lock = cluster.node(&member.name).is_some_and(|node| node.lock_lun.is_some());
+        if has_lock && !matches!(member.ask(&Request::Probe)?, Reply::Node(info) if info.packages.is_empty()) {
+            return Ok(());
+        }
+        member.ask(&Request::StopCorosync).map(drop)
+    };
+    Ok(nodes.for_each(stop).into_iter().collect::<Result<(), _>>()?)
 }
 
 /// Returns the detached packages of a node that has joined to the cluster.

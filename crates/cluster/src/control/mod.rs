@@ -80,6 +80,11 @@ pub enum ControlError {
     /// No node that answers runs the cluster, and nothing says that this one is off.
     #[error("cannot change the configuration: node {0} does not answer and may be running the cluster")]
     MayBeRunning(String),
+    /// They would keep the old list of nodes.
+    #[error(
+        "cannot add or remove nodes while {0} cannot be reached: the old configuration there could start a second cluster"
+    )]
+    MayFormCluster(String),
     /// What is set for a node ends with its membership.
     #[error("node {0} is not running in the cluster; a package can be disabled on it only after it has joined")]
     NotJoined(String),
@@ -285,6 +290,10 @@ impl ControlError {
             )),
             ControlError::MayBeRunning(node) => Some(format!(
                 "start the cluster first; or, if you are certain that {node} is powered off, use --down {node} with cmapplyconf or cmdeleteconf"
+            )),
+            ControlError::MayFormCluster(nodes) => Some(format!(
+                "switch it on; or, if it will not boot with its old configuration while it can reach the shared disks, use --down {}",
+                nodes.replace(", ", " --down ")
             )),
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),
             ControlError::Deleted { node, .. } => {

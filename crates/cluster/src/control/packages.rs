@@ -273,7 +273,11 @@ impl Packages<'_> {
     pub fn halt(&self, package: &PackageConfig, nodes: &[String]) -> Result<(), ControlError> {
         let (engine, name) = (&self.engine, package.name.as_str());
         let maintenance = self.maintenance_mode(package)?;
-        let owners = running_on(&engine.state()?, name);
+        let state = engine.state()?;
+        let owners = running_on(&state, name);
+        if let Some(node) = super::unrecorded(&state).find(|_| owners.is_empty() && !state.quorate) {
+            return Err(ControlError::Unaccounted(node.name.clone()));
+        }
         let missing = nodes.iter().find(|node| !owners.contains(node));
         if owners.is_empty() || missing.is_some() {
             return Err(ControlError::PackageHalted {

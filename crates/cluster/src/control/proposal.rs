@@ -287,6 +287,7 @@ impl Proposal {
             let now = newest(&infos?, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
                 self.change.check_halted(&self.nodes, &self.texts.down, &self.paths)?;
+                self.change.check_outdated(&self.nodes, &self.texts.down)?;
                 apply::apply(&self.nodes, &self.change, say)?;
                 return self.finish(say);
             }

@@ -12,8 +12,8 @@ use super::{ClusterNodes, ControlError, Progress, detach, formation};
 use crate::configuration::Configuration;
 use crate::engine::{Detached, Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
-use crate::node::Member;
 use crate::node::protocol::{Reply, Request};
+use crate::node::{Member, MemberError};
 use dsau_base::sys::Paths;
 
 /// How long a node may take to join a running cluster.
@@ -105,7 +105,7 @@ impl Patience {
 
 /// Starts the daemons again on nodes where Pacemaker or Corosync has terminated. Pacemaker does not restart after a fatal error, such as
 /// being fenced without a reset, and no package starts on any node while a member of Corosync has no Pacemaker.
-fn restart_ended(nodes: &ClusterNodes, late: &[&str], start: &Request) {
+fn restart_ended(nodes: &ClusterNodes, late: &[&str], start: &Request) -> Result<(), MemberError> {
     for member in nodes
         .members
         .iter()
@@ -117,9 +117,13 @@ fn restart_ended(nodes: &ClusterNodes, late: &[&str], start: &Request) {
             Err(error) => matches!(error, EngineError::NotRunning),
         };
         if ended && let Err(error) = member.ask(start) {
+            if error.is_halted_meanwhile() {
+                return Err(error);
+            }
             log::warn!("cannot restart {}: {error}", member.name);
         }
     }
+    Ok(())
 }
 
 /// Any of the nodes that start together may provide the first CIB, so each must know all detached packages.
@@ -189,7 +193,7 @@ fn form(
             return Err(ControlError::NotFormed { seconds, why, present });
         }
         if !late.is_empty() && started.elapsed() >= RESTART {
-            restart_ended(nodes, &late, &start);
+            restart_ended(nodes, &late, &start)?;
             started = Instant::now();
         }
         if why != told {

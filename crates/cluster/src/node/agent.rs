@@ -21,11 +21,15 @@ use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{DISCONNECTED, Detached, LocalRunner, Runner, ToolOutput};
 use crate::history::{History, Recorder};
+use crate::node::protocol::HALTED_MEANWHILE;
+use crate::unit::guard;
 use crate::{package, plan};
 use dsau_base::sys::Paths;
 
 /// How long a command waits for another one that changes the configuration of this node.
 const LOCK: Duration = Duration::from_secs(30);
+/// Exists from a halt of the node to the next command that starts it.
+const HALT_MARK: &str = "/run/dsau/halted";
 
 /// The state of one session.
 pub struct NodeAgent {
@@ -34,6 +38,8 @@ pub struct NodeAgent {
     change: Change,
     /// The node was in no cluster before this session.
     taken_over: bool,
+    /// A further start in this session repeats one after a crash.
+    has_started: bool,
 }
 
 impl NodeAgent {
@@ -44,6 +50,7 @@ impl NodeAgent {
             lock: None,
             change: Change::default(),
             taken_over: false,
+            has_started: false,
         }
     }
 
@@ -144,7 +151,7 @@ impl NodeAgent {
             }
             Request::RollBack => self.roll_back(),
             Request::Start { detached } => self.start(detached.clone()),
-            Request::StopPacemaker => daemons::stop_pacemaker(),
+            Request::StopPacemaker => self.halt(),
             Request::StopCorosync => daemons::stop_corosync(),
             Request::Forget => self.forget(),
             Request::Dispatch { event, host } => self.dispatch(*event, host),
@@ -222,7 +229,13 @@ impl NodeAgent {
     }
 
     /// Starts the daemons. Pacemaker begins with the applied configuration, so that it is the same on all nodes.
-    fn start(&self, mut detached: Detached) -> Result<(), String> {
+    fn start(&mut self, mut detached: Detached) -> Result<(), String> {
+        let mark = self.paths.at(HALT_MARK);
+        if std::mem::replace(&mut self.has_started, true) && mark.exists() {
+            return Err(HALTED_MEANWHILE.to_string());
+        }
+        // If it stays, a crash during the start is not repaired.
+        let _ = fs::remove_file(mark);
         let path = ConfigKind::Applied.path(&self.paths);
         let applied = Applied::read(&path).map_err(|error| error.to_string())?;
         let applied = applied.ok_or("it is not configured in a cluster")?;
@@ -239,6 +252,15 @@ impl NodeAgent {
         }
         let cib = plan::cib_with_detached(&configuration.cluster, &configuration.packages, &applied, &detached);
         daemons::start(&self.paths, &cib)
+    }
+
+    fn halt(&mut self) -> Result<(), String> {
+        self.has_started = false;
+        // A full /run must not prevent the halt.
+        if let Err(error) = guard::permit(&self.paths.at(HALT_MARK)) {
+            log::warn!("cannot create {HALT_MARK}: {error}");
+        }
+        daemons::stop_pacemaker()
     }
 
     /// Lets users do what the applied files allow them, and reserves units for their packages.

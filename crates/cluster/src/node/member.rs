@@ -81,6 +81,11 @@ impl MemberError {
         matches!(self, MemberError::Refused { why, .. } if why.starts_with("the request is not understood"))
     }
 
+    /// Whether the node has refused to start again, because another command has halted it.
+    pub fn is_halted_meanwhile(&self) -> bool {
+        matches!(self, MemberError::Refused { why, .. } if why == super::protocol::HALTED_MEANWHILE)
+    }
+
     /// What an administrator can do about it.
     pub fn hint(&self) -> Option<String> {
         match self {

@@ -17,6 +17,9 @@ pub const VERSION: u32 = 1;
 /// The longest line in bytes: the configuration of the largest cluster several times over.
 pub const MAX_LINE: u64 = 64 << 20;
 
+/// Why an agent does not repeat a [`Request::Start`].
+pub(super) const HALTED_MEANWHILE: &str = "another command has halted it during the start";
+
 /// What an agent is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "request", rename_all = "snake_case")]

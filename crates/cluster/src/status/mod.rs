@@ -56,6 +56,15 @@ impl ClusterStatus {
         halted.for_each(|package| (package.status, package.state) = ("unknown", "unknown"));
     }
 
+    /// Shows that a node which seems halted has not been asked.
+    pub fn mark_unasked(&mut self, name: &str) {
+        let halted = self
+            .nodes
+            .iter_mut()
+            .filter(|node| node.name == name && node.state == "halted");
+        halted.for_each(|node| node.state = "unknown");
+    }
+
     /// Shows that a package runs on a halted node.
     pub fn mark_detached(&mut self, name: &str, node: &str) {
         for package in self.packages.iter_mut().filter(|package| package.name == name) {

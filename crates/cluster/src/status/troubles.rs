@@ -165,9 +165,10 @@ fn fencing(state: &EngineState) -> Vec<Trouble> {
                     None => "fencing has been requested".to_string(),
                 },
             };
+            let fate = if node.expected_up || state.quorate { "failed" } else { "has not joined" };
             Trouble {
                 what: format!(
-                    "node {name} failed and is not fenced: {why}; until it is, its packages cannot start elsewhere"
+                    "node {name} {fate} and is not fenced: {why}; until it is, its packages cannot start elsewhere"
                 ),
                 hint: format!(
                     "if you are certain that {name} is powered off, confirm it from a running node: 'stonith_admin --confirm {name}'"
