@@ -1,4 +1,4 @@
-//! `deletehome=` deletes a whole home that is the account's alone, or nothing.
+//! Removal of accounts. `deletehome=` deletes a whole home that is the account's alone, or nothing.
 
 use super::{agent, host, logins, prepare};
 
@@ -9,6 +9,8 @@ const CASES: &[(&str, &str, &str)] = &[
     ("exported", "mkdir /srv/upload $H/upload; mount --bind $H/upload /srv/upload", ""),
     ("local", "useradd -m -d $H/inner inner", ""),
     ("remote", "install -d -o 5000 $H/dora", ""),
+    ("migrated", "usermod -u 5001 $U", ""),
+    ("aliased", "mkdir /srv/homes; mount --bind /home /srv/homes; useradd -m -d /srv/homes/$U/upload upload", ""),
     ("named", "", "carl home=/home/named shell=/bin/sh"),
     ("former", "usermod -m -d /home/heir $U; ln -s heir $H", "heir shell=/bin/sh"),
     ("later", "", "gone:: successor home=/home/later shell=/bin/sh\nany::"),
@@ -31,6 +33,11 @@ fn home_that_others_use_stays() {
         prepare(&lab, user, &format!("touch $H/kept; {commands}"));
         rules += &format!("{user} state=absent deletehome=true\n{other}\n");
     }
+    lab.ok(
+        "host",
+        r#"cd /etc/userdb && ln -s john.user 5001.user
+        echo '{"userName":"john","uid":5001,"gid":100,"homeDirectory":"/home/migrated"}' >john.user"#,
+    );
     let ran = agent(
         &lab,
         "",
@@ -42,4 +49,22 @@ fn home_that_others_use_stays() {
         assert_eq!(logins(&lab, user), "", "{user}");
     }
     lab.ok("host", "! id alone && test ! -e /home/alone");
+}
+
+#[test]
+fn removed_account_does_not_resolve_after_a_kept_rule() {
+    let Some(lab) = host("") else { return };
+    for user in ["anna", "bert"] {
+        prepare(&lab, user, "");
+    }
+    let rules = "anna state=absent
+        shellcommands: \"/usr/sbin/useradd anna\"
+        control: actionsequence = ( shellcommands )";
+    assert_eq!(agent(&lab, "", rules).code, 0);
+    lab.ok(
+        "host",
+        r#"! id anna && mkdir /etc/userdb && sed -i 's/^passwd:.*/passwd: files systemd/' /etc/nsswitch.conf &&
+        echo '{"userName":"bert","uid":5000,"gid":100}' >/etc/userdb/bert.user"#,
+    );
+    assert_eq!(agent(&lab, "", "bert state=absent").code, 1);
 }

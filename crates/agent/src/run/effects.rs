@@ -1,6 +1,6 @@
 //! [`Effects`]: what an action does to this machine, and what it reports.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,7 @@ use crate::planned::Planned;
 use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, PendingChange, Undo};
+use dsau_base::digest::Digest;
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, Backup, BackupsMade, Dir, Place, Sync};
 
@@ -86,9 +87,9 @@ pub(crate) struct AccountPasses {
     /// The other files from which sshd takes keys or revocations.
     pub consulted: HashMap<PathBuf, Option<FileVersion>>,
     /// The lists of revoked keys that sshd's configuration has named during the run.
-    pub revocations: std::collections::BTreeSet<PathBuf>,
-    /// The local accounts, as their rules have left them.
-    pub entries: HashMap<BString, Option<dsau_base::digest::Digest>>,
+    pub revocations: BTreeSet<PathBuf>,
+    /// The accounts, as their rules have left them.
+    pub entries: HashMap<BString, Digest>,
     /// A recorded file has changed between two passes.
     pub is_outdated: bool,
     /// The next pass repeats the rules, whatever their locks say.

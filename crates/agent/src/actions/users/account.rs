@@ -100,15 +100,12 @@ impl User<'_, '_> {
             }
         }
         let removed = self.apply("userdel", REMOVE, &edit)?;
-        if removed
-            && self
-                .database()?
-                .account(&self.job.object)?
-                .is_some_and(|account| account.is_local())
-        {
-            return Err(UserError::NotApplied);
+        match self.database()?.account(&self.job.object)?.filter(|_| removed) {
+            Some(account) if account.is_local() => Err(UserError::NotApplied),
+            // The local account has hidden this one.
+            Some(_) => Err(UserError::NotLocal),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Returns the new account, unless nothing is changed.

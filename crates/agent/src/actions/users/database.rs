@@ -189,13 +189,13 @@ impl Database {
         Ok(user.map(Account::of_directory))
     }
 
-    /// A digest of all that the files say of a local account.
-    pub fn version_of(&self, name: &BString) -> Option<Digest> {
-        let mut fields = named(&self.passwd, name).next()?;
-        fields.extend(named(self.shadow.as_deref().unwrap_or_default(), name).flatten());
+    /// A digest of all that the local files say of an account, which may not exist.
+    pub fn version_of(&self, name: &BString) -> Digest {
+        let files = [&self.passwd[..], self.shadow.as_deref().unwrap_or_default()];
+        let mut fields: Vec<&[u8]> = files.iter().flat_map(|file| named(file, name)).flatten().collect();
         let groups = self.groups_of(name);
         fields.extend(groups.iter().map(|group| group.as_slice()));
-        Some(digest::blake3(&bstr::join(":", fields)))
+        digest::blake3(&bstr::join(":", fields))
     }
 
     fn local_account(&self, fields: &[&[u8]]) -> Option<Account> {

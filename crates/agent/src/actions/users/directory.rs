@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use super::UserError;
-use super::database::{self, Database};
+use super::database::{self, Account, Database};
+use super::{UserError, sshd};
 use crate::Run;
+use dsau_base::sys::process::{Argv, Command};
 
 /// In the state directory: the names that a directory has provided, as lines `passwd NAME` and `group NAME`.
 const FILE: &str = "directory-names";
@@ -83,6 +84,28 @@ impl Directory {
             .iter()
             .filter(|(name, file, _)| sources.contains(name) && Path::new(file).exists());
         used.map(|(name, _, socket)| (*name, *socket)).collect()
+    }
+
+    /// The names and home directories of the accounts that a local one hides, by its name or its user ID.
+    pub fn hidden_by(&self, account: &Account) -> Result<Vec<(BString, BString)>, UserError> {
+        let mut hidden = Vec::new();
+        for source in self.sources("passwd").into_iter().filter(|source| *source != "compat") {
+            let mut words = ["/usr/bin/getent", "-s", source, "passwd"].map(BString::from).to_vec();
+            words.extend([account.name.clone(), account.uid.to_string().into()]);
+            let mut command = Command::new(Argv::Direct(words));
+            command.timeout = Some(sshd::TIMEOUT);
+            let name = account.name.clone();
+            let (_, lines) = sshd::output(&command).map_err(|why| UserError::Lookup { name, why })?;
+            for line in lines {
+                // SSSD can serve the local accounts too, and gives only those this password field.
+                if let [name, password, _, _, _, home, _] = line.split_str(":").collect::<Vec<_>>()[..]
+                    && !(source == "sss" && password == b"x" && name == account.name)
+                {
+                    hidden.push((name.into(), home.into()));
+                }
+            }
+        }
+        Ok(hidden)
     }
 
     pub fn remember(&mut self, run: &Run<'_>, entry: Entry<'_>) -> Result<(), UserError> {

@@ -36,8 +36,10 @@ impl User<'_, '_> {
             others.extend(database.directory_account(uid)?);
         }
         let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
-        for (path, other) in homes.chain(self.homes_of_other_rules(database)?) {
-            if path.canonicalize().unwrap_or(path).starts_with(&resolved) {
+        let hidden = self.shared.directory.hidden_by(account)?.into_iter();
+        let hidden = hidden.map(|(name, home)| (database::below(paths, &home), name));
+        for (path, other) in homes.chain(hidden).chain(self.homes_of_other_rules(database)?) {
+            if is_within(&path, &resolved) {
                 return refuse(format!("it contains the home directory of {other}"));
             }
         }
@@ -77,6 +79,13 @@ impl User<'_, '_> {
         }
         Ok(homes)
     }
+}
+
+/// Also by way of links, or of a bind mount above the directory.
+fn is_within(path: &Path, directory: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
+    let (path, wanted) = (path.canonicalize().unwrap_or_else(|_| path.into()), identity(directory));
+    path.ancestors().any(|above| identity(above) == wanted)
 }
 
 /// A bind mount of the directory, or of something in it.

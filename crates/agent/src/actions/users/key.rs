@@ -104,9 +104,16 @@ impl Key {
         kind.unwrap_or_default()
     }
 
-    /// Type and data alone.
-    pub fn bare(&self) -> BString {
-        format!("{} {}", self.kind().as_bstr(), digest::base64(&self.data, true)).into()
+    /// The point of an ECDSA key, also of one on a security key, as a plain key. Older versions of OpenSSH know only those.
+    pub fn plain_ecdsa(&self) -> Option<BString> {
+        let strings = strings(&self.data).filter(|_| self.kind().contains_str("ecdsa-sha2-"))?;
+        let [_, curve, point, ..] = strings[..] else {
+            return None;
+        };
+        let kind = [b"ecdsa-sha2-", curve].concat();
+        let framed = [&kind[..], curve, point].map(|string| [&(string.len() as u32).to_be_bytes(), string].concat());
+        let line = format!("{} {}", kind.as_bstr(), digest::base64(&framed.concat(), true));
+        (!self.kind().contains_str("-cert-")).then(|| line.into())
     }
 
     /// As `ssh-keygen -l` prints it.

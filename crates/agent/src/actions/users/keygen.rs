@@ -17,9 +17,10 @@ pub(super) fn fingerprints(file: &BString) -> Option<Vec<BString>> {
 
 /// Whether the data of an ECDSA key is not a point on its curve. Damage to a key of another type gives another valid key.
 pub(super) fn is_damaged(key: &Key) -> bool {
-    let script = || format!("printf '%s\\n' \"$1\" | {PROGRAM} -lEsha256 -f -");
-    let words = || vec!["/bin/sh".into(), "-c".into(), script().into(), "sh".into(), key.bare()];
-    key.kind().starts_with(b"ecdsa-") && ask(words()).is_some_and(|found| found.is_empty())
+    let Some(line) = key.plain_ecdsa() else { return false };
+    let script = format!("printf '%s\\n' \"$1\" | {PROGRAM} -lEsha256 -f -");
+    let words = vec!["/bin/sh".into(), "-c".into(), script.into(), "sh".into(), line];
+    ask(words).is_some_and(|found| found.is_empty())
 }
 
 fn ask(words: Vec<BString>) -> Option<Vec<BString>> {

@@ -170,8 +170,11 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
-        count += 1;
-        match Key::parse(line) {
+        let parsed = Key::parse(line);
+        // sshd skips short RSA keys, which ssh-keygen omits.
+        let bits = parsed.as_ref().ok().and_then(Key::rsa_bits);
+        count += usize::from(bits.is_none_or(|bits| bits >= 1024));
+        match parsed {
             _ if is_certificate(line) => {}
             Ok(listed) if !listed.has_options() => refuse(keys.iter().any(|key| key.is_same(&listed)))?,
             _ => {

@@ -55,8 +55,11 @@ pub(super) fn note_version(run: &mut Run<'_>, path: &Path) {
 
 /// Records the files that a rule is about to read, unless an earlier rule relies on them.
 pub(super) fn note_sources(run: &mut Run<'_>, job: &Job) {
-    let passwords = named_files(&run.query, job, "passwordfile");
-    run.effects.accounts.passwords.extend(passwords);
+    let passwords = named_files(&run.query, job, "passwordfile").into_iter();
+    run.effects
+        .accounts
+        .passwords
+        .extend(passwords.filter(|path| path.exists()));
     for path in sources(&run.query, job) {
         let seen = version(&path);
         run.effects.accounts.sources.entry(path).or_insert(seen);
@@ -72,12 +75,10 @@ pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
 /// Records an account as a rule has left it. An earlier rule for it is outdated by a change.
 pub(super) fn note_account(run: &mut Run<'_>, name: &BString) {
     let accounts = &mut run.effects.accounts;
-    let database = Database::read(run.query.paths).ok();
-    if let Some(current) = database.and_then(|database| database.version_of(name)) {
-        let seen = accounts.entries.insert(name.clone(), Some(current));
-        accounts.is_outdated |= seen.is_some_and(|seen| seen != Some(current));
-    } else {
-        accounts.entries.remove(name);
+    if let Ok(database) = Database::read(run.query.paths) {
+        let current = database.version_of(name);
+        let seen = accounts.entries.insert(name.clone(), current);
+        accounts.is_outdated |= seen.is_some_and(|seen| seen != current);
     }
 }
 
