@@ -142,4 +142,14 @@ fn takeover_of_a_deleted_package_keeps_revocations_and_logins() {
         "{keys}"
     );
     lab.ok("client2", "cfagent --exit-status --no-splay --no-lock");
+
+    // The disk still has the key of this client.
+    lab.kill("client2");
+    lab.write(
+        "n2",
+        "/root/answers",
+        ANSWERS.replace("MANAGE_CLIENTS=y\nCLIENT=client1\n", ""),
+    );
+    lab.ok("n2", "csync_wizard --remove client2 && csync_wizard -f /root/answers");
+    lab.ok("n2", "! ls /var/opt/dsau/cfengine/ppkeys | grep client");
 }

@@ -334,6 +334,10 @@ fn removal_spares_a_client_that_has_moved_to_another_master() {
         &format!("csync_wizard --remove client1 && ! grep ^client1 {INPUTS}/cfrun.hosts"),
     );
     lab.ok("client2", "cfrun --exit-status");
+    lab.ok(
+        "client1",
+        &format!("test ! -e {WORK}/ppkeys/root-{}.pub", lab.address("master")),
+    );
 }
 
 #[test]

@@ -114,14 +114,6 @@ impl Wizard<'_> {
         ))
     }
 
-    /// After the rollback of a removal. The policy is left to a push, because the clients may never have had it.
-    pub(super) fn add_again(&mut self, names: &[String]) -> Result<Exit, WizardError> {
-        let no_run = std::mem::replace(&mut self.options.no_run, true);
-        let added = self.add(names);
-        self.options.no_run = no_run;
-        added
-    }
-
     /// Records answers that lead to the current configuration.
     pub(super) fn record(&self, master: &ResolvedHost) -> Result<(), WizardError> {
         let mut clients = CurrentConfig::read(self.paths)?.clients;

@@ -241,11 +241,6 @@ pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
     })
 }
 
-/// The keys of every system.
-pub(super) const KEYS: &str = "/var/opt/dsau/cfengine/ppkeys";
-/// The file that names the master of a client.
-pub(super) const UPDATE_CONF: &str = "/var/opt/dsau/cfengine/inputs/update.conf";
-
 /// Replaces a file atomically.
 pub(super) fn write_file(host: &str, path: &str, mode: u32, bytes: &[u8]) -> ClientStep<()> {
     let args = vec![path.to_string(), format!("{mode:o}"), bytes.len().to_string()];
@@ -355,6 +350,39 @@ fn rc_with(host: &str, old: &[u8], value: &str) -> Result<Vec<u8>, ClientError> 
 pub(super) fn start(host: &str) -> ClientStep<()> {
     let call = call(host, scripts::START, Vec::new(), b"");
     simple_step("starting cfservd", call, |_| Ok(()))
+}
+
+/// Whose client a system is.
+pub(super) enum Standing {
+    /// That of this other master.
+    Follows(String),
+    Own {
+        has_run: bool,
+    },
+}
+
+/// Also returns its key. A client of another master stops trusting this one. `master_key` is in PEM.
+pub(super) fn standing(
+    host: &str,
+    master: &ResolvedHost,
+    master_key: &str,
+) -> ClientStep<(Standing, Option<PublicKey>)> {
+    let call = call(
+        host,
+        scripts::STANDING,
+        vec![master.name.clone()],
+        master_key.as_bytes(),
+    );
+    simple_step("reading its configuration", call, |output| {
+        let text = String::from_utf8_lossy(&output.stdout);
+        let standing = match text.lines().find_map(|line| line.strip_prefix("other ")) {
+            Some(other) => Standing::Follows(dsau_base::log::clean(other)),
+            None => Standing::Own {
+                has_run: text.lines().any(|line| line == "applied"),
+            },
+        };
+        Ok((standing, PublicKey::from_pem(&output.stdout)))
+    })
 }
 
 /// Ends management of this client, except for its start-up file, which is returned for [`disable`].

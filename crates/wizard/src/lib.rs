@@ -42,6 +42,7 @@ pub mod client;
 mod cluster;
 pub mod csync;
 mod current_config;
+mod departure;
 mod dialog;
 mod error;
 mod examples;

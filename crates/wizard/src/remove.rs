@@ -1,18 +1,16 @@
 //! Choice 3 of the menu: remove clients.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
-use dsau_base::text::same_host;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
-use dsau_transfer::keys::PublicKey;
 
 use super::answers::{Action, Answers};
 use super::client::{self, ClientError};
-use super::current_config::{self, CurrentConfig};
+use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::journal::Journal;
@@ -222,51 +220,6 @@ impl Wizard<'_> {
                 let retired = archive.retire(name);
                 retired.map_err(WizardError::io(format!("cannot remove the reports of {name}")))?;
             }
-        }
-        Ok(())
-    }
-
-    /// Ends management on the clients, except on systems that are now managed by another master or under another name.
-    pub(super) fn unconfigure(&mut self, master: &ResolvedHost, fleet: &mut Fleet<'_>) -> Result<(), WizardError> {
-        let (site, trust) = (CurrentConfig::read(self.paths)?, Trust::read(self.paths));
-        let mut spared = BTreeMap::new();
-        fleet.each(
-            |member| Ok(client::read_file(&member.host.name, client::UPDATE_CONF)),
-            |member, text| {
-                let followed = text.and_then(|text| current_config::value(&text, "policyhost"));
-                let is_other =
-                    |name: &String| !same_host(name, &master.name) && Some(name) != site.policy_host.as_ref();
-                if let Some(other) = followed.filter(is_other) {
-                    spared.insert(member.host.name.clone(), format!("a client of {other}"));
-                }
-            },
-        );
-        let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
-        let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
-        let own_key = format!("{}/localhost.pub", client::KEYS);
-        fleet.each(
-            |member| Ok(client::read_file(&member.host.name, &own_key)),
-            |member, pem| {
-                let key = pem.and_then(|pem| PublicKey::from_pem(&pem));
-                if let Some(other) = key
-                    .and_then(|key| trust.other_owner(&member.host.name, &key))
-                    .filter(stays)
-                {
-                    spared.insert(member.host.name.clone(), format!("the client {other}"));
-                }
-            },
-        );
-        let is_ours = |member: &Member| !spared.contains_key(&member.host.name);
-        fleet.some(
-            |member| Ok(is_ours(member).then(|| client::forget(&member.host.name, master))),
-            |member, rc| member.rc = rc,
-        );
-        let disable = |member: &Member| is_ours(member).then(|| client::disable(&member.host.name, &member.rc));
-        fleet.some(|member| disable(member).transpose(), |_, ()| {});
-        for (name, role) in &spared {
-            self.note(&format!(
-                "The system {name} is now {role}, and has been left unchanged."
-            ));
         }
         Ok(())
     }

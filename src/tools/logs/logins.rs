@@ -12,13 +12,20 @@ use dsau_wizard::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote
 
 /// Has a line `USER@HOST` for each host that was reached as a named user.
 const FILE: &str = "/var/opt/dsau/clog_wizard.logins";
+/// Likewise for the users of csync_wizard, which forgets them with its clients.
+const COPIES: &str = "/var/opt/dsau/clog_wizard.logins.csync";
 
 pub(super) struct Logins {
     remote: SshRemote,
-    file: PathBuf,
     named: RefCell<Vec<Host>>,
-    stored: RefCell<Vec<Host>>,
+    stored: LoginFile,
     of_csync: Vec<Host>,
+    copies: LoginFile,
+}
+
+struct LoginFile {
+    path: PathBuf,
+    logins: RefCell<Vec<Host>>,
 }
 
 fn find<'a>(hosts: &'a [Host], name: &str) -> Option<&'a Host> {
@@ -44,16 +51,40 @@ fn warn(action: &str, file: &Path, error: &io::Error) {
     ));
 }
 
+impl LoginFile {
+    fn read(path: PathBuf) -> LoginFile {
+        let logins = read_file(&path).inspect_err(|error| warn("read", &path, error));
+        LoginFile {
+            logins: RefCell::new(logins.unwrap_or_default()),
+            path,
+        }
+    }
+
+    fn add(&self, mut new: Vec<&Host>) -> io::Result<()> {
+        let mut stored = self.logins.borrow_mut();
+        new.retain(|login| !stored.contains(login));
+        if new.is_empty() {
+            return Ok(());
+        }
+        // Another run may have added logins, and a file that cannot be read must not be replaced.
+        *stored = read_file(&self.path)?;
+        for login in new {
+            stored.retain(|old| !same_name(&old.name, &login.name));
+            stored.push(login.clone());
+        }
+        let text: String = stored.iter().map(|login| login.to_string() + "\n").collect();
+        sys::replace(&self.path, text.as_bytes(), 0o600)
+    }
+}
+
 impl Logins {
     pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
-        let file = paths.at(FILE);
-        let stored = read_file(&file).inspect_err(|error| warn("read", &file, error));
         Logins {
             remote,
-            file,
             named: RefCell::default(),
-            stored: RefCell::new(stored.unwrap_or_default()),
+            stored: LoginFile::read(paths.at(FILE)),
             of_csync: remembered_logins(paths),
+            copies: LoginFile::read(paths.at(COPIES)),
         }
     }
 
@@ -69,25 +100,13 @@ impl Logins {
         hosts
     }
 
-    /// Stores the users that have worked on these hosts. csync_wizard may forget its own.
-    fn remember<'a>(&self, reached: impl Iterator<Item = &'a str>) -> io::Result<()> {
-        let (named, mut stored) = (self.named.borrow(), self.stored.borrow_mut());
-        let of_csync = |name| find(&self.of_csync, name).filter(|_| find(&stored, name).is_none());
-        let mut new: Vec<&Host> = reached
-            .filter_map(|name| find(&named, name).or_else(|| of_csync(name)))
-            .collect();
-        new.retain(|login| !stored.contains(login));
-        if new.is_empty() {
-            return Ok(());
+    /// Stores the users of these hosts.
+    fn remember(&self, reached: &[&str]) {
+        for (file, known) in [(&self.stored, &self.named.borrow()[..]), (&self.copies, &self.of_csync)] {
+            if let Err(error) = file.add(reached.iter().filter_map(|name| find(known, name)).collect()) {
+                warn("update", &file.path, &error);
+            }
         }
-        // Another run may have added logins, and a file that cannot be read must not be replaced.
-        *stored = read_file(&self.file)?;
-        for login in new {
-            stored.retain(|old| !same_name(&old.name, &login.name));
-            stored.push(login.clone());
-        }
-        let text: String = stored.iter().map(|login| login.to_string() + "\n").collect();
-        sys::replace(&self.file, text.as_bytes(), 0o600)
     }
 }
 
@@ -99,17 +118,15 @@ impl ScriptRunner for Logins {
 
     fn run_all(&self, calls: &[ScriptCall]) -> Vec<Result<ScriptOutput, RemoteError>> {
         for call in calls {
-            let (named, stored) = (self.named.borrow(), self.stored.borrow());
-            let lists = [&named[..], &stored, &self.of_csync];
+            let (stored, copies) = (self.stored.logins.borrow(), self.copies.logins.borrow());
+            let lists = [&self.named.borrow()[..], &stored, &self.of_csync, &copies];
             if let Some(user) = lists.iter().find_map(|hosts| find(hosts, &call.host)?.user.clone()) {
                 self.remote.set_user(&call.host, &user);
             }
         }
         let results = self.remote.run_all(calls);
         let reached = calls.iter().zip(&results).filter(|(_, result)| result.is_ok());
-        if let Err(error) = self.remember(reached.map(|(call, _)| call.host.as_str())) {
-            warn("update", &self.file, &error);
-        }
+        self.remember(&Vec::from_iter(reached.map(|(call, _)| call.host.as_str())));
         results
     }
 

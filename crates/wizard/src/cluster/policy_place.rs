@@ -17,6 +17,7 @@ use super::membership::PackageState;
 
 /// The master's policy files on every system that has them.
 const INPUTS: &str = "/var/opt/dsau/cfengine_master/inputs";
+const KEYS: &str = "/var/opt/dsau/cfengine/ppkeys";
 
 pub(crate) enum PolicyPlace {
     /// On this system.
@@ -85,7 +86,7 @@ impl Wizard<'_> {
             return Ok(());
         };
         let bytes = saved.content.as_ref().map(|(_, bytes)| bytes.as_slice());
-        self.write_on(node, &format!("{}/{}", client::KEYS, name.display()), 0o600, bytes)
+        self.write_on(node, &format!("{KEYS}/{}", name.display()), 0o600, bytes)
     }
 
     fn write_on(&self, node: &str, file: &str, mode: u32, bytes: Option<&[u8]>) -> Result<(), WizardError> {

@@ -136,6 +136,9 @@ pub(crate) fn fill_file_system(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Re
     if run.site.policy_host.is_some() {
         local::replace_tree(paths, &paths.master(), &place)?;
         copy_records(&Master::single(paths), &on_package(paths, package))?;
+        // An earlier package may have left the keys of clients that were removed since.
+        let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).publish();
+        keys.map_err(WizardError::io("cannot copy the trusted keys"))?;
     }
     let inputs = place.join("inputs");
     for dir in [&inputs, &place.join("master_files")] {

@@ -82,6 +82,7 @@ impl TrustedKeys {
         if changed == self.published {
             return Ok(());
         }
+        private_dir(&self.shared)?;
         let (local, shared) = (keys(&self.local)?, keys(&self.shared)?);
         for (name, own) in &local {
             if shared.get(name).is_none_or(|copy| copy.bytes != own.bytes) {

@@ -46,6 +46,7 @@ pub const WRITE_FILE: &str = include_str!("write_file.sh");
 pub const SET_UP: &str = concat!(include_str!("set_up.sh"), include_str!("first_run.sh"));
 pub const START: &str = include_str!("start.sh");
 pub const FORGET: &str = concat!(include_str!("stop_schedule.sh"), include_str!("forget.sh"));
+pub const STANDING: &str = include_str!("standing.sh");
 pub const MEMBER_KEY: &str = include_str!("member_key.sh");
 pub const READ_FILE: &str = include_str!("read_file.sh");
 pub const REMOVE_FILE: &str = include_str!("remove_file.sh");
