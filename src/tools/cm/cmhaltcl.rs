@@ -55,9 +55,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
     let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);
-    let is_whole = running
-        .as_ref()
-        .is_some_and(|(member, state)| state.quorate && is_formed(member));
+    let is_whole = running.as_ref().is_some_and(|(member, state)| {
+        state.quorate && state.nodes.iter().all(|node| !node.unclean) && is_formed(member)
+    });
     if let Some((member, state)) = running {
         nodes.require_online(&state, |_| true)?;
         if !options.detach {
@@ -71,7 +71,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     } else {
         halt_cluster(&nodes, options.force, &say)?;
     }
-    // Until the cluster has formed, the nodes that do not answer may be a cluster of their own.
+    // Until the cluster has formed and fenced them, the nodes that do not answer may be a cluster of their own.
     let is_silent = |node: &&Node| !is_whole && nodes.members.iter().all(|member| member.name != *node.name);
     let mut silent = presence(
         &site.cluster.nodes.iter().filter(is_silent).collect::<Vec<_>>(),

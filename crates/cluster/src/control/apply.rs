@@ -142,17 +142,23 @@ impl Change {
         }
     }
 
-    /// Checks that the members that miss a change of the node list are too few for a quorum under their old files. They account
-    /// only for the nodes that they know, and a cluster that has removed them does not account for them.
+    /// The silent members whose old files could start a second cluster: they do not account for an added node, and the others do
+    /// not account for them once they are removed.
+    pub fn outdated(&self, nodes: &ClusterNodes) -> Vec<&str> {
+        let (has_added, removed) = (!self.added().is_empty(), self.removed());
+        let mut silent = Vec::from_iter(self.before.iter().flat_map(|(_, before)| Change::names(before)));
+        silent
+            .retain(|name| (has_added || removed.contains(name)) && nodes.members.iter().all(|one| one.name != *name));
+        silent
+    }
+
+    /// Allows such members only if they are removed and too few for a quorum, or in `down`.
     pub fn check_outdated(&self, nodes: &ClusterNodes, down: &[String]) -> Result<(), ControlError> {
-        let is_resized = !self.added().is_empty() || !self.removed().is_empty();
-        let Some((_, before)) = self.before.as_ref().filter(|_| is_resized) else {
-            return Ok(());
-        };
-        let mut silent = Change::names(before);
-        silent.retain(|name| !down.iter().any(|one| one == name) && nodes.members.iter().all(|one| one.name != *name));
+        let size = self.before.as_ref().map_or(0, |(_, before)| before.cluster.nodes.len());
+        let (mut silent, removed) = (self.outdated(nodes), self.removed());
+        silent.retain(|name| !down.iter().any(|one| one == name));
         // Half of the nodes have a quorum if there are two, or with a quorum server.
-        if silent.len() * 2 < before.cluster.nodes.len() {
+        if silent.is_empty() || silent.len() * 2 < size && silent.iter().all(|name| removed.contains(name)) {
             return Ok(());
         }
         Err(ControlError::MayFormCluster(silent.join(", ")))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Absent, ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
-use crate::engine::{Detached, Engine, EngineError, EngineState, Mode, attributes};
+use crate::engine::{Detached, Engine, EngineError, EngineNode, EngineState, Mode, attributes};
 use crate::model::{ClusterConfig, PackageConfig};
 use crate::node::Member;
 use crate::node::protocol::{NodeInfo, Reply, Request};
@@ -37,15 +37,26 @@ fn check_detachable(engine: &Engine<'_>, packages: &[String], state: &EngineStat
 }
 
 /// Call it after the CIB update that detaches the packages, which returns only once the membership is settled. Nodes that have
-/// missed the update rely on the watchdog of this node, which a halt would disarm.
-fn require_quorum(engine: &Engine<'_>, node: &str, packages: &[String]) -> Result<(), ControlError> {
-    match packages.first() {
-        Some(package) if !engine.votes().is_ok_and(|votes| votes.quorate) => Err(ControlError::NotDetachable {
-            package: package.clone(),
-            why: format!("node {node} has no quorum"),
-        }),
-        _ => Ok(()),
-    }
+/// missed the update rely on the watchdog of this node, which a halt would disarm. In a cluster of two, they have a quorum too.
+fn require_quorum(
+    engine: &Engine<'_>,
+    state: &EngineState,
+    node: &str,
+    packages: &[String],
+) -> Result<(), ControlError> {
+    let Some(package) = packages.first().cloned() else {
+        return Ok(());
+    };
+    let reachable = engine.reachable_nodes();
+    let is_lost = |other: &&EngineNode| (other.online || other.unclean) && !reachable.contains(&other.id);
+    let why = if !engine.votes().is_ok_and(|votes| votes.quorate) {
+        format!("node {node} has no quorum")
+    } else if let Some(other) = state.nodes.iter().find(is_lost) {
+        format!("node {} is lost and not fenced", other.name)
+    } else {
+        return Ok(());
+    };
+    Err(ControlError::NotDetachable { package, why })
 }
 
 pub(super) fn mark_detached(engine: &Engine<'_>, package: &str, node: &str) -> Result<(), EngineError> {
@@ -90,7 +101,7 @@ pub fn detach_node(
         say(&format!("Detaching package {package}."));
         mark_detached(&engine, package, node)?;
     }
-    if let Err(error) = require_quorum(&engine, node, &here) {
+    if let Err(error) = require_quorum(&engine, &state, node, &here) {
         here.iter()
             .try_for_each(|package| engine.set_mode(package, before.get(package)))?;
         return Err(error);
@@ -112,7 +123,7 @@ pub fn detach_cluster(nodes: &ClusterNodes, cluster: &ClusterConfig, say: Progre
         say("Detaching all packages.");
         // The next start resets this, because it begins with the applied configuration.
         engine.set_cluster_maintenance(true)?;
-        if is_formed && let Err(error) = require_quorum(&engine, &member.name, &packages) {
+        if is_formed && let Err(error) = require_quorum(&engine, &state, &member.name, &packages) {
             engine.set_cluster_maintenance(false)?;
             return Err(error);
         }

@@ -275,7 +275,9 @@ impl Packages<'_> {
         let maintenance = self.maintenance_mode(package)?;
         let state = engine.state()?;
         let owners = running_on(&state, name);
-        if let Some(node) = super::unrecorded(&state).find(|_| owners.is_empty() && !state.quorate) {
+        if let Some(node) = super::unrecorded(&state).find(|_| owners.is_empty())
+            && !(state.quorate && engine.is_formed()?)
+        {
             return Err(ControlError::Unaccounted(node.name.clone()));
         }
         let missing = nodes.iter().find(|node| !owners.contains(node));

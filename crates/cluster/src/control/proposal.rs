@@ -240,6 +240,11 @@ impl Proposal {
             return Err(ProposalError::Node { pos: Some(pos), error });
         }
         change.check_running(&nodes)?;
+        for node in change.outdated(&nodes) {
+            warn(&format!(
+                "{node} keeps the old list of nodes, and could start a second cluster: boot it only beside a running node that it knows"
+            ));
+        }
         let is_concerned = |package: &PackageConfig, node: &str| {
             texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
         };
@@ -286,8 +291,9 @@ impl Proposal {
             let before = self.change.before.as_ref().map(|(applied, _)| applied);
             let now = newest(&infos?, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
-                self.change.check_halted(&self.nodes, &self.texts.down, &self.paths)?;
+                // This comes first: its hint says more of what --down confirms.
                 self.change.check_outdated(&self.nodes, &self.texts.down)?;
+                self.change.check_halted(&self.nodes, &self.texts.down, &self.paths)?;
                 apply::apply(&self.nodes, &self.change, say)?;
                 return self.finish(say);
             }

@@ -28,8 +28,12 @@ use dsau_base::sys::Paths;
 
 /// How long a command waits for another one that changes the configuration of this node.
 const LOCK: Duration = Duration::from_secs(30);
-/// Exists from a halt of the node to the next command that starts it.
-const HALT_MARK: &str = "/run/dsau/halted";
+/// Its content changes with each halt of the node.
+const LAST_HALT: &str = "/run/dsau/last-halt";
+
+fn last_halt(paths: &Paths) -> Option<String> {
+    fs::read_to_string(paths.at(LAST_HALT)).ok()
+}
 
 /// The state of one session.
 pub struct NodeAgent {
@@ -38,19 +42,19 @@ pub struct NodeAgent {
     change: Change,
     /// The node was in no cluster before this session.
     taken_over: bool,
-    /// A further start in this session repeats one after a crash.
-    has_started: bool,
+    /// The last halt that this session knows of. A start must not undo a later one.
+    last_halt: Option<String>,
 }
 
 impl NodeAgent {
     /// Nothing locked, nothing staged.
     pub fn new(paths: Paths) -> Self {
         NodeAgent {
+            last_halt: last_halt(&paths),
             paths,
             lock: None,
             change: Change::default(),
             taken_over: false,
-            has_started: false,
         }
     }
 
@@ -229,13 +233,10 @@ impl NodeAgent {
     }
 
     /// Starts the daemons. Pacemaker begins with the applied configuration, so that it is the same on all nodes.
-    fn start(&mut self, mut detached: Detached) -> Result<(), String> {
-        let mark = self.paths.at(HALT_MARK);
-        if std::mem::replace(&mut self.has_started, true) && mark.exists() {
+    fn start(&self, mut detached: Detached) -> Result<(), String> {
+        if last_halt(&self.paths) != self.last_halt {
             return Err(HALTED_MEANWHILE.to_string());
         }
-        // If it stays, a crash during the start is not repaired.
-        let _ = fs::remove_file(mark);
         let path = ConfigKind::Applied.path(&self.paths);
         let applied = Applied::read(&path).map_err(|error| error.to_string())?;
         let applied = applied.ok_or("it is not configured in a cluster")?;
@@ -255,11 +256,13 @@ impl NodeAgent {
     }
 
     fn halt(&mut self) -> Result<(), String> {
-        self.has_started = false;
+        let mark = self.paths.at(LAST_HALT);
+        let text = format!("{:?} {}\n", SystemTime::now(), std::process::id());
         // A full /run must not prevent the halt.
-        if let Err(error) = guard::permit(&self.paths.at(HALT_MARK)) {
-            log::warn!("cannot create {HALT_MARK}: {error}");
+        if let Err(error) = guard::permit(&mark).and_then(|()| fs::write(&mark, text)) {
+            log::warn!("cannot write {LAST_HALT}: {error}");
         }
+        self.last_halt = last_halt(&self.paths);
         daemons::stop_pacemaker()
     }
 

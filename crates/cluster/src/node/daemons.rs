@@ -188,6 +188,9 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     lock.lock()
         .map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
     boot_units::take_over(paths)?;
+    if runs("corosync") && !runs("pacemakerd") && super::loaded_conf::is_outdated(paths) {
+        stop_corosync()?;
+    }
     boot_units::permit_daemons(paths)?;
     boot_units::guard_packages(paths);
     let deadline = Instant::now() + START;

@@ -10,6 +10,7 @@ mod connection;
 mod daemons;
 mod fencing;
 mod halted;
+mod loaded_conf;
 mod lock_device;
 mod lock_file;
 mod member;

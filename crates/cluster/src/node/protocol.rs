@@ -17,7 +17,7 @@ pub const VERSION: u32 = 1;
 /// The longest line in bytes: the configuration of the largest cluster several times over.
 pub const MAX_LINE: u64 = 64 << 20;
 
-/// Why an agent does not repeat a [`Request::Start`].
+/// Why an agent refuses a [`Request::Start`].
 pub(super) const HALTED_MEANWHILE: &str = "another command has halted it during the start";
 
 /// What an agent is asked.

@@ -1,0 +1,35 @@
+//! Whether a running Corosync has the settings of its file. That of a halted node keeps running, and no cluster reloads it.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::{Command, Stdio};
+
+use super::protocol::ConfigKind;
+use dsau_base::sys::Paths;
+
+/// Votes are left out, because they change at run time.
+fn is_compared(key: &str) -> bool {
+    matches!(key, "cluster_name" | "token" | "host") || key.starts_with("ring") && key.ends_with("_addr")
+}
+
+/// `conf` is corosync.conf(5), and `cmap` the output of corosync-cmapctl(8).
+fn differs(conf: &str, cmap: &str) -> bool {
+    let written = conf.lines().filter_map(|line| line.trim().split_once(": "));
+    let loaded = cmap.lines().filter_map(|line| {
+        let (path, value) = (line.split_once(" (")?.0, line.split_once(") = ")?.1);
+        let (section, key) = (path.split_once('.')?.0, path.rsplit_once('.')?.1);
+        matches!(section, "totem" | "nodelist" | "quorum").then_some((key, value))
+    });
+    let is_kept = |(key, _): &(&str, &str)| is_compared(key);
+    written.filter(is_kept).collect::<BTreeSet<_>>() != loaded.filter(is_kept).collect()
+}
+
+/// False if Corosync does not answer.
+pub(super) fn is_outdated(paths: &Paths) -> bool {
+    let conf = fs::read_to_string(ConfigKind::Corosync.path(paths));
+    let cmap = Command::new("corosync-cmapctl").stdin(Stdio::null()).output();
+    match (conf, cmap) {
+        (Ok(conf), Ok(cmap)) => cmap.status.success() && differs(&conf, &String::from_utf8_lossy(&cmap.stdout)),
+        _ => false,
+    }
+}
