@@ -47,9 +47,10 @@ fn require_quorum(
     let Some(package) = packages.first().cloned() else {
         return Ok(());
     };
-    let reachable = engine.reachable_nodes();
-    let is_lost = |other: &&EngineNode| (other.online || other.unclean) && !reachable.contains(&other.id);
-    let why = if !engine.votes().is_ok_and(|votes| votes.quorate) {
+    let votes = engine.votes().unwrap_or_default();
+    let is_member = |other: &EngineNode| votes.members.iter().any(|(id, _)| *id == other.id);
+    let is_lost = |other: &&EngineNode| (other.online || other.unclean) && !is_member(other);
+    let why = if !votes.quorate {
         format!("node {node} has no quorum")
     } else if let Some(other) = state.nodes.iter().find(is_lost) {
         format!("node {} is lost and not fenced", other.name)
