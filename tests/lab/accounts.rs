@@ -534,10 +534,11 @@ fn password_hash_logs_in_and_is_not_shown() {
     );
     assert_eq!(agent(&lab, "", &rules).all(), "");
     let once = "carl passwordfile=/root/once
-        shellcommands: \"/bin/sh -c 'rm /root/once; chage -d 0 carl'\"
+        shellcommands: \"/bin/sh -c 'rm /root/once; usermod -p x carl'\"
         control: actionsequence = ( shellcommands )";
     lab.ok("host", "cp /root/anna.hash /root/once");
     assert_eq!(agent(&lab, "", once).code, 0);
+    lab.ok("host", &format!("{ssh} carl@127.0.0.1 true"));
     lab.ok("host", "usermod -p '!$6$a$b' anna");
     agent(&lab, "", &rules);
     lab.ok("host", &format!("grep -F 'anna:!{HASH}:' /etc/shadow"));

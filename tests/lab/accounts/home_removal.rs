@@ -49,6 +49,10 @@ fn home_that_others_use_stays() {
         assert_eq!(logins(&lab, user), "", "{user}");
     }
     lab.ok("host", "! id alone && test ! -e /home/alone");
+    // An outage of the directory.
+    lab.ok("host", "rm -r /etc/userdb");
+    assert_eq!(agent(&lab, "", "migrated state=absent deletehome=true").code, 1);
+    lab.ok("host", "ls /home/migrated/kept");
 }
 
 #[test]

@@ -84,6 +84,8 @@ pub(crate) struct AccountPasses {
     pub sources: HashMap<PathBuf, Option<FileVersion>>,
     /// Those of the sources that have a password.
     pub passwords: HashSet<PathBuf>,
+    /// The password of each account, for a repeat after its file was removed.
+    pub hashes: HashMap<BString, BString>,
     /// The other files from which sshd takes keys or revocations.
     pub consulted: HashMap<PathBuf, Option<FileVersion>>,
     /// The lists of revoked keys that sshd's configuration has named during the run.

@@ -100,11 +100,14 @@ impl User<'_, '_> {
             }
         }
         let removed = self.apply("userdel", REMOVE, &edit)?;
-        match self.database()?.account(&self.job.object)?.filter(|_| removed) {
+        if !removed {
+            return Ok(());
+        }
+        match self.database()?.account(&self.job.object)? {
             Some(account) if account.is_local() => Err(UserError::NotApplied),
             // The local account has hidden this one.
             Some(_) => Err(UserError::NotLocal),
-            None => Ok(()),
+            None => self.shared.directory.confirm_missing(("passwd", &self.job.object)),
         }
     }
 

@@ -15,8 +15,10 @@ use super::{UserError, sshd};
 use crate::Run;
 use dsau_base::sys::process::{Argv, Command};
 
-/// In the state directory: the names that a directory has provided, as lines `passwd NAME` and `group NAME`.
+/// In the state directory: the names that a directory has provided, as lines `passwd NAME` and `group NAME`. A line
+/// `shared NAME` stands for a local account whose home one of its accounts has used.
 const FILE: &str = "directory-names";
+pub(super) const SHARED: &str = "shared";
 /// The sockets of the services behind nss-systemd(8).
 const USERDB: &str = "/run/systemd/userdb";
 /// A source of nsswitch.conf(5), the file that shows that it is set up, and the socket of its daemon.
@@ -87,9 +89,15 @@ impl Directory {
     }
 
     /// The names and home directories of the accounts that a local one hides, by its name or its user ID.
-    pub fn hidden_by(&self, account: &Account) -> Result<Vec<(BString, BString)>, UserError> {
+    /// Fails if the directory is known to be down, or has had such an account.
+    pub fn hidden_by(&self, database: &Database, account: &Account) -> Result<Vec<(BString, BString)>, UserError> {
+        let mut sources = self.sources("passwd");
+        if sources.contains(&"compat") && database.has_compat_lines() {
+            let behind = self.sources("passwd_compat");
+            sources.extend(if behind.is_empty() { vec!["nis"] } else { behind });
+        }
         let mut hidden = Vec::new();
-        for source in self.sources("passwd").into_iter().filter(|source| *source != "compat") {
+        for source in sources.into_iter().filter(|source| *source != "compat") {
             let mut words = ["/usr/bin/getent", "-s", source, "passwd"].map(BString::from).to_vec();
             words.extend([account.name.clone(), account.uid.to_string().into()]);
             let mut command = Command::new(Argv::Direct(words));
@@ -104,6 +112,17 @@ impl Directory {
                     hidden.push((name.into(), home.into()));
                 }
             }
+        }
+        if hidden.is_empty() {
+            if self.known.contains(&line((SHARED, &account.name))) {
+                let file = self.path.display();
+                let why = "the directory service had an account that uses its home, and does not answer for it";
+                doubt(
+                    &account.name,
+                    format!("{why}; if it was deleted there, remove the line '{SHARED}' from {file}"),
+                )?;
+            }
+            self.confirm_missing(("passwd", &account.name))?;
         }
         Ok(hidden)
     }

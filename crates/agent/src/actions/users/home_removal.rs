@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use bstr::BString;
 
 use super::database::{self, Account, Database};
+use super::directory::SHARED;
 use super::rule::State;
 use super::{User, UserError};
 use crate::{BytesPath, Job};
 use dsau_base::sys::mount_table::{Mount, Mounts};
 
 impl User<'_, '_> {
-    pub(super) fn check_home_removal(&self, database: &Database, account: &Account) -> Result<(), UserError> {
+    pub(super) fn check_home_removal(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
         let paths = self.run.query.paths;
         let refuse = |why: String| {
             let home = account.home.clone();
@@ -36,9 +37,16 @@ impl User<'_, '_> {
             others.extend(database.directory_account(uid)?);
         }
         let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
-        let hidden = self.shared.directory.hidden_by(account)?.into_iter();
-        let hidden = hidden.map(|(name, home)| (database::below(paths, &home), name));
-        for (path, other) in homes.chain(hidden).chain(self.homes_of_other_rules(database)?) {
+        // userdel(8) also deletes the mailbox of this name.
+        let mut hidden = self.shared.directory.hidden_by(database, account)?;
+        hidden.retain(|(name, home)| *name == account.name || is_within(&database::below(paths, home), &resolved));
+        if let Some((other, _)) = hidden.first() {
+            self.shared.directory.remember(self.run, (SHARED, &account.name))?;
+            return refuse(format!(
+                "the account {other} of the directory service uses it or its mailbox"
+            ));
+        }
+        for (path, other) in homes.chain(self.homes_of_other_rules(database)?) {
             if is_within(&path, &resolved) {
                 return refuse(format!("it contains the home directory of {other}"));
             }

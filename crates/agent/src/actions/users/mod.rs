@@ -302,6 +302,7 @@ impl User<'_, '_> {
             None => self.create(&wanted, state)?,
         };
         if let Some(hash) = &wanted.password {
+            self.run.effects.accounts.hashes.insert(name.clone(), hash.clone());
             let set = self.set_password(account.as_ref(), hash);
             self.attempt(set);
         }

@@ -90,13 +90,17 @@ fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
         }
         (Some(name), None) => {
             let path = name.as_path();
-            let is_used = |path| run.effects.accounts.is_repeated && run.effects.accounts.passwords.contains(path);
+            let accounts = &run.effects.accounts;
+            let used = accounts
+                .hashes
+                .get(&job.object)
+                .filter(|_| accounts.passwords.contains(path));
             let content = match run.effects.planned_content(path) {
                 Some(content) => content,
                 // A dry run does not know the hash.
                 None if run.effects.is_planned(path) && !path.exists() => return Ok(None),
                 // The file may be removed after its use.
-                None if is_used(path) && !path.exists() => return Ok(None),
+                None if used.is_some() && !path.exists() => return Ok(used.cloned()),
                 None => at::open_plain(path)
                     .and_then(key_file::read)
                     .map_err(UserError::file(path))?,
