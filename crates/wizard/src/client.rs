@@ -357,7 +357,7 @@ pub(super) enum Standing {
     /// That of this other master.
     Follows(String),
     Own {
-        has_run: bool,
+        was_scheduled: bool,
     },
 }
 
@@ -370,7 +370,7 @@ pub(super) fn standing(
     let call = call(
         host,
         scripts::STANDING,
-        vec![master.name.clone()],
+        [vec![master.name.clone()], to_words(&master.addresses)].concat(),
         master_key.as_bytes(),
     );
     simple_step("reading its configuration", call, |output| {
@@ -378,7 +378,7 @@ pub(super) fn standing(
         let standing = match text.lines().find_map(|line| line.strip_prefix("other ")) {
             Some(other) => Standing::Follows(dsau_base::log::clean(other)),
             None => Standing::Own {
-                has_run: text.lines().any(|line| line == "applied"),
+                was_scheduled: text.lines().any(|line| line == "scheduled"),
             },
         };
         Ok((standing, PublicKey::from_pem(&output.stdout)))

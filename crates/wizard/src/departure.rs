@@ -27,7 +27,7 @@ impl Wizard<'_> {
         Ok(())
     }
 
-    /// A client that has never run the policy does not run it now.
+    /// Only a client whose schedule was stopped runs the policy, which starts it again. Others may be waiting for a push.
     pub(super) fn add_again(&mut self, names: &[String]) -> Result<Exit, WizardError> {
         let (_, master) = self.managed()?;
         let mut fleet = self.named(names);
@@ -35,14 +35,14 @@ impl Wizard<'_> {
         // The addition reports them, and records them for a retry.
         own.extend(fleet.failed().map(|(member, _)| (member.host.name.clone(), false)));
         let (no_run, mut exit) = (self.options.no_run, Ok(Exit::Done));
-        for has_run in [true, false] {
+        for was_scheduled in [true, false] {
             let names = own
                 .iter()
-                .filter(|(_, its)| **its == has_run)
+                .filter(|(_, its)| **its == was_scheduled)
                 .map(|(name, _)| name.clone());
             let names: Vec<String> = names.collect();
             if let (Ok(before), false) = (&exit, names.is_empty()) {
-                self.options.no_run = no_run || !has_run;
+                self.options.no_run = no_run || !was_scheduled;
                 exit = self.add(&names).map(|added| worst_exit(added, *before));
             }
         }
@@ -50,7 +50,7 @@ impl Wizard<'_> {
         exit
     }
 
-    /// The members that are still these clients, each with whether it has run the policy. The others are named.
+    /// The members that are still these clients, each with whether its removal has stopped a schedule. The others are named.
     fn own_clients(
         &mut self,
         master: &ResolvedHost,
@@ -59,11 +59,13 @@ impl Wizard<'_> {
         let (site, trust) = (CurrentConfig::read(self.paths)?, Trust::read(self.paths));
         let master_key = KeyStore::at(self.paths.ppkeys()).load_local().ok();
         let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
+        let mut master = master.clone();
+        master.addresses.extend(self.names.interfaces());
         let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
         let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
         let (mut own, mut notes) = (BTreeMap::new(), Vec::new());
         fleet.each(
-            |member| Ok(client::standing(&member.host.name, master, &master_key)),
+            |member| Ok(client::standing(&member.host.name, &master, &master_key)),
             |member, (standing, key)| {
                 let name = &member.host.name;
                 match (
@@ -76,7 +78,7 @@ impl Wizard<'_> {
                     (_, Some(other)) => {
                         notes.push(format!("The system {name} is now the client {other}, and stays one."))
                     }
-                    (Standing::Own { has_run }, None) => drop(own.insert(name.clone(), has_run)),
+                    (Standing::Own { was_scheduled }, None) => drop(own.insert(name.clone(), was_scheduled)),
                 }
             },
         );

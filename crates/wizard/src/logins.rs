@@ -67,16 +67,13 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Host>) -> Vec<u8> {
     out
 }
 
-/// The clients in cfrun.hosts that have a user or a port.
+/// The clients in cfrun.hosts, with their users and ports.
 pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
     let text = fs::read(paths.master().join("inputs/cfrun.hosts"));
     // A standby has a copy, which it needs to recover a run.
     let text = text.or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")));
     let text = text.unwrap_or_default();
-    let hosts = text.lines().filter_map(parse_line).map(|(_, host)| host);
-    hosts
-        .filter(|host| host.user.is_some() || host.port.is_some())
-        .collect()
+    text.lines().filter_map(parse_line).map(|(_, host)| host).collect()
 }
 
 /// For a client that is named by an address: the other one from which it has last connected, unless that may be a copy's.
@@ -89,7 +86,8 @@ pub(super) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
 impl Wizard<'_> {
     /// Uses the logins in cfrun.hosts from now on, where no other user or port is in use yet.
     pub(super) fn load_logins(&self) {
-        for mut host in remembered_logins(self.paths) {
+        let hosts = remembered_logins(self.paths).into_iter();
+        for mut host in hosts.filter(|host| host.user.is_some() || host.port.is_some()) {
             host.user = self.remote.user(&host.name).or(host.user);
             host.port = self.remote.port(&host.name).or(host.port);
             self.use_login(&host);

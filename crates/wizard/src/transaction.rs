@@ -162,6 +162,7 @@ impl Wizard<'_> {
         };
         match stopped.and_then(|()| change(self)) {
             Ok(value) => {
+                self.remove_keys_on_members(&run);
                 self.end_run(&run)?;
                 Ok(value)
             }

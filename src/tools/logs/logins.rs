@@ -79,12 +79,21 @@ impl LoginFile {
 
 impl Logins {
     pub fn read(paths: &Paths, remote: SshRemote) -> Logins {
+        let (copies, mut of_csync) = (LoginFile::read(paths.at(COPIES)), remembered_logins(paths));
+        // csync_wizard has gone back to root for these.
+        for host in of_csync
+            .iter_mut()
+            .filter(|host| find(&copies.logins.borrow(), &host.name).is_some())
+        {
+            host.user.get_or_insert_with(|| "root".into());
+        }
+        of_csync.retain(|host| host.user.is_some());
         Logins {
             remote,
             named: RefCell::default(),
             stored: LoginFile::read(paths.at(FILE)),
-            of_csync: remembered_logins(paths),
-            copies: LoginFile::read(paths.at(COPIES)),
+            of_csync,
+            copies,
         }
     }
 

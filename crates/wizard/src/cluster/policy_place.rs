@@ -11,6 +11,8 @@ use crate::client;
 use crate::files;
 use crate::local;
 use crate::menu::Wizard;
+use crate::recover::Interrupted;
+use crate::transaction::KEY_PREFIX;
 
 use super::error::ClusterError;
 use super::membership::PackageState;
@@ -87,6 +89,24 @@ impl Wizard<'_> {
         };
         let bytes = saved.content.as_ref().map(|(_, bytes)| bytes.as_slice());
         self.write_on(node, &format!("{KEYS}/{}", name.display()), 0o600, bytes)
+    }
+
+    /// Removes on the other members the keys that the run has removed here. One that is down drops them when it takes over.
+    pub(crate) fn remove_keys_on_members(&self, run: &Interrupted) {
+        if run.journal.members.is_empty() {
+            return;
+        }
+        let saved = run.backups.read(None).unwrap_or_default();
+        let is_removed =
+            |saved: &&SavedFile| saved.name.starts_with(KEY_PREFIX) && saved.content.is_some() && !saved.path.exists();
+        let names = saved
+            .iter()
+            .filter(is_removed)
+            .filter_map(|saved| saved.path.file_name());
+        let mut nodes = self.named(&run.journal.members);
+        for name in names {
+            nodes.all(|node| client::remove_file(&node.host.name, &format!("{KEYS}/{}", name.display())));
+        }
     }
 
     fn write_on(&self, node: &str, file: &str, mode: u32, bytes: Option<&[u8]>) -> Result<(), WizardError> {

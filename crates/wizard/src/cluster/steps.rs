@@ -137,7 +137,7 @@ pub(crate) fn fill_file_system(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Re
         local::replace_tree(paths, &paths.master(), &place)?;
         copy_records(&Master::single(paths), &on_package(paths, package))?;
         // An earlier package may have left the keys of clients that were removed since.
-        let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).publish();
+        let keys = TrustedKeys::on_package(paths, &paths.at(&package.mount_point)).originate();
         keys.map_err(WizardError::io("cannot copy the trusted keys"))?;
     }
     let inputs = place.join("inputs");

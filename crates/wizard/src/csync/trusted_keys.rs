@@ -15,6 +15,8 @@ use dsau_base::sys;
 
 /// The end of the name of a key that was removed.
 const REMOVED: &str = ".removed";
+/// Written when the copy is made from a single master. An older key that the copy lacks is left over from an earlier package.
+const ORIGIN: &str = ".origin";
 /// Larger files are no keys.
 const MAX_KEY_FILE: u64 = 64 * 1024;
 
@@ -67,13 +69,21 @@ impl TrustedKeys {
                 _ => sys::replace(&path, &shared.bytes, 0o600)?,
             }
         }
+        let origin = modified(&self.shared.join(ORIGIN))?;
         for (name, own) in &local {
-            let removed = read(&self.shared.join(format!("{name}{REMOVED}")))?;
-            if removed.is_some_and(|removed| removed.modified >= own.modified) {
+            let removed = modified(&self.shared.join(format!("{name}{REMOVED}")))?;
+            let is_left_over = origin > Some(own.modified) && !self.shared.join(name).exists();
+            if removed >= Some(own.modified) || is_left_over {
                 fs::remove_file(self.local.join(name))?;
             }
         }
         Ok(())
+    }
+
+    /// Makes the local keys the only ones that any member trusts.
+    pub fn originate(&mut self) -> io::Result<()> {
+        self.publish()?;
+        sys::replace(&self.shared.join(ORIGIN), b"", 0o600)
     }
 
     /// Makes the copy equal to the local keys, if they have changed.
@@ -179,6 +189,20 @@ mod tests {
         assert_eq!(names(&next), ["root-10.0.0.2.pub", "root-10.0.0.3.pub"]);
         keys.publish().unwrap();
         assert_eq!(names(&shared), ["root-10.0.0.2.pub", "root-10.0.0.3.pub"]);
+    }
+
+    #[test]
+    fn key_of_an_earlier_package_is_dropped() {
+        let top = tempfile::tempdir().unwrap();
+        let (first, next, shared) = (top.path().join("a"), top.path().join("b"), top.path().join("s"));
+        for (dir, name) in [(&first, "root-10.0.0.1.pub"), (&next, "root-10.0.0.2.pub")] {
+            fs::create_dir(dir).unwrap();
+            let file = fs::File::create(dir.join(name)).unwrap();
+            file.set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+        }
+        TrustedKeys::new(first, shared.clone()).originate().unwrap();
+        TrustedKeys::new(next.clone(), shared).take_over().unwrap();
+        assert_eq!(names(&next), ["root-10.0.0.1.pub"]);
     }
 
     #[test]

@@ -8,11 +8,14 @@ rc=$R/etc/rc.config.d/cfservd
 said=$work/.stop.$$
 trap 'rm -f "$said"' EXIT
 "$R/sbin/init.d/cfservd" stop </dev/null >"$said" 2>&1 || { cat "$said" >&2; exit 1; }
+scheduled=
+! "$R/sbin/init.d/cfexecd" status </dev/null >/dev/null 2>&1 || scheduled=yes
 stop_schedule
 if [ -e "$work/inputs/update.conf" ]; then
     rm -rf "$work/inputs.removed"
     mv "$work/inputs" "$work/inputs.removed"
     mkdir "$work/inputs"
+    [ -z "$scheduled" ] || : >"$work/inputs.removed/.scheduled"
 fi
 for address in "$@"; do
     rm -f "$work/ppkeys/root-$address.pub"
@@ -23,5 +26,6 @@ for table in "$R/var/spool/cron/crontabs/root" "$R/var/spool/cron/tabs/root" "$R
     cp -a "$table" "$table.$$"
     grep -vF '/var/opt/dsau/cfengine/bin/cfexecd -F' "$table" >"$table.$$" || :
     mv -f "$table.$$" "$table"
+    [ ! -d "$work/inputs.removed" ] || : >"$work/inputs.removed/.scheduled"
 done
 [ ! -e "$rc" ] || cat "$rc"
