@@ -1,14 +1,19 @@
 //! Keeps the applied files of the running nodes and the CIB at one generation. A node can join without a command, as after a
 //! network fault or a boot, and its files may be older or newer than those of the cluster.
 
+use std::fs;
+
 use super::{ClusterNodes, ControlError, distribute};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineState, LocalRunner, attributes};
 use crate::node::protocol::ConfigKind;
-use crate::node::{connect, root_ssh, this_node};
+use crate::node::{connect, loaded_conf, root_ssh, this_node};
 use crate::plan;
 use dsau_base::sys::Paths;
+
+/// The corosync.conf that was last compared with the running Corosync.
+const CHECKED_CONF: &str = "/run/dsau/corosync.conf.checked";
 
 fn applied(paths: &Paths) -> Option<Applied> {
     Applied::read(&ConfigKind::Applied.path(paths)).ok()?
@@ -39,7 +44,25 @@ pub(super) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
     if is_behind && state.dc.as_ref() == Some(&here) {
         update_cib(paths, &engine, &here)?;
     }
-    fetched
+    fetched.and(load_corosync_conf(paths, &engine, &here))
+}
+
+/// With old timeouts a node could keep its packages after the others have taken them over. Each file is tried once, because a reload
+/// resets the votes.
+fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {
+    let (conf, checked) = (fs::read(ConfigKind::Corosync.path(paths)).ok(), paths.at(CHECKED_CONF));
+    if conf == fs::read(&checked).ok() {
+        return Ok(());
+    }
+    if loaded_conf::is_outdated(paths) {
+        let _lock = locked(paths, &[here])?;
+        if loaded_conf::is_outdated(paths) {
+            engine.reload_corosync()?;
+        }
+    }
+    // Without the copy, the check is repeated.
+    let _ = fs::write(checked, conf.unwrap_or_default());
+    Ok(())
 }
 
 /// Connects to those of these nodes that answer. With their locks, a change that was under way has been kept or rolled back.

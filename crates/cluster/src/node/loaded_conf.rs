@@ -1,4 +1,5 @@
-//! Whether a running Corosync has the settings of its file. That of a halted node keeps running, and no cluster reloads it.
+//! Whether a running Corosync has the settings of its file. A node can receive the file while no cluster reloads it: when it is
+//! halted, or waits for the others.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +10,8 @@ use dsau_base::sys::Paths;
 
 /// Votes are left out, because they change at run time.
 fn is_compared(key: &str) -> bool {
-    matches!(key, "cluster_name" | "token" | "host") || key.starts_with("ring") && key.ends_with("_addr")
+    matches!(key, "cluster_name" | "token" | "host" | "timeout" | "sync_timeout")
+        || key.starts_with("ring") && key.ends_with("_addr")
 }
 
 /// `conf` is corosync.conf(5), and `cmap` the output of corosync-cmapctl(8).
@@ -25,7 +27,7 @@ fn differs(conf: &str, cmap: &str) -> bool {
 }
 
 /// False if Corosync does not answer.
-pub(super) fn is_outdated(paths: &Paths) -> bool {
+pub(crate) fn is_outdated(paths: &Paths) -> bool {
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths));
     let cmap = Command::new("corosync-cmapctl").stdin(Stdio::null()).output();
     match (conf, cmap) {

@@ -10,7 +10,7 @@ mod connection;
 mod daemons;
 mod fencing;
 mod halted;
-mod loaded_conf;
+pub(crate) mod loaded_conf;
 mod lock_device;
 mod lock_file;
 mod member;

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::daemons::{STOP, run, runs, systemd, wait_until};
+use super::loaded_conf;
 use super::protocol::ConfigKind;
 use crate::engine::{Engine, LocalRunner, Votes};
 use dsau_base::sys::Paths;
@@ -13,6 +14,8 @@ use dsau_base::sys::Paths;
 pub(super) const DAEMON: &str = "corosync-qdevic";
 /// How long a node that answers Corosync may take to become a member.
 const JOIN: Duration = Duration::from_secs(30);
+/// The timeouts with which it was started.
+const STARTED_WITH: &str = "/run/dsau/qdevice-timeouts";
 
 /// The quorum server in corosync.conf.
 fn quorum_server(conf: &str) -> Option<String> {
@@ -39,7 +42,10 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
             .and_then(|host| host.trim().rsplit_once(':'))
             .map(|(host, _)| host);
         // While corosync-qdevice is starting, it does not report the host.
-        if server.is_some() && (connected.is_none() || connected == server.as_deref()) {
+        if server.is_some()
+            && (connected.is_none() || connected == server.as_deref())
+            && !has_old_timeouts(paths, &conf)
+        {
             return Ok(());
         }
         stop()?;
@@ -51,12 +57,27 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
         return Ok(());
     }
     wait_for_members(&conf);
+    // Without the record, new timeouts wait for the next start.
+    let _ = fs::write(paths.at(STARTED_WITH), timeouts(&conf));
     if systemd() {
         return run("systemctl", &["start", "corosync-qdevice.service"]);
     }
     let directory = "/run/corosync-qdevice";
     fs::create_dir_all(directory).map_err(|error| format!("cannot create {directory}: {error}"))?;
     run("corosync-qdevice", &[])
+}
+
+fn timeouts(conf: &str) -> String {
+    format!("{:?} {:?}\n", numbers(conf, "timeout:"), numbers(conf, "sync_timeout:"))
+}
+
+/// corosync-qdevice reads them from Corosync when it starts. It is restarted only while the nodes have a quorum without it.
+fn has_old_timeouts(paths: &Paths, conf: &str) -> bool {
+    fs::read_to_string(paths.at(STARTED_WITH)).is_ok_and(|old| old != timeouts(conf))
+        && !loaded_conf::is_outdated(paths)
+        && Engine::new(&LocalRunner)
+            .votes()
+            .is_ok_and(|votes| votes.members.len() * 2 > numbers(conf, "nodeid:").len())
 }
 
 /// Waits until the nodes that start together are members of Corosync. Its version 3.1.7 aborts on a joining node that receives the
