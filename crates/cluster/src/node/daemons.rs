@@ -187,7 +187,6 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     let lock = super::lock_file::open(paths, "start.lock")?;
     lock.lock()
         .map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
-    fs::create_dir_all(paths.at("/run/dsau")).map_err(|error| format!("cannot create /run/dsau: {error}"))?;
     boot_units::take_over(paths)?;
     if runs("corosync") && !runs("pacemakerd") && super::loaded_conf::is_outdated(paths) {
         stop_corosync()?;
