@@ -51,8 +51,10 @@ fn home_that_others_use_stays() {
     lab.ok("host", "! id alone && test ! -e /home/alone");
     // An outage of the directory.
     lab.ok("host", "rm -r /etc/userdb");
-    assert_eq!(agent(&lab, "", "migrated state=absent deletehome=true").code, 1);
-    lab.ok("host", "ls /home/migrated/kept");
+    for user in ["migrated", "remote"] {
+        assert_eq!(agent(&lab, "", &format!("{user} state=absent deletehome=true")).code, 1);
+        lab.ok("host", &format!("ls /home/{user}/kept"));
+    }
 }
 
 #[test]

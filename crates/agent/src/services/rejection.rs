@@ -213,11 +213,9 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    let mut queue: BTreeSet<PathBuf> = spec
-        .watch
-        .iter()
-        .chain(environment)
-        .map(|path| path.canonicalize().unwrap_or_else(|_| path.clone()))
+    let mut queue: BTreeSet<PathBuf> = super::links::with_links(&spec.watch)
+        .chain(environment.iter().cloned())
+        .map(|path| path.canonicalize().unwrap_or(path))
         .collect();
     for _ in 0..MAX_BASELINE {
         let Some(path) = queue.pop_first() else { break };

@@ -282,11 +282,6 @@ impl Database {
         accounts.filter(|other| other.name != account.name)
     }
 
-    /// Whether passwd(5) includes accounts of a directory, for the source `compat`.
-    pub fn has_compat_lines(&self) -> bool {
-        self.passwd.lines().any(|line| line.starts_with(b"+"))
-    }
-
     fn uids(&self) -> impl Iterator<Item = u32> {
         entries(&self.passwd).filter_map(|fields| number(fields.get(2)?))
     }

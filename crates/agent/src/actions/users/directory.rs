@@ -68,6 +68,16 @@ impl Directory {
 
     /// The sources of a database besides the local file.
     fn sources(&self, database: &str) -> Vec<&str> {
+        let mut sources = self.listed(database);
+        let includes = |text: Vec<u8>| text.lines().any(|line| line.starts_with(b"+"));
+        if sources.contains(&"compat") && fs::read(Path::new("/etc").join(database)).is_ok_and(includes) {
+            let behind = self.listed(&format!("{database}_compat"));
+            sources.extend(if behind.is_empty() { vec!["nis"] } else { behind });
+        }
+        sources
+    }
+
+    fn listed(&self, database: &str) -> Vec<&str> {
         let lines = self
             .nsswitch
             .lines()
@@ -90,14 +100,9 @@ impl Directory {
 
     /// The names and home directories of the accounts that a local one hides, by its name or its user ID.
     /// Fails if the directory is known to be down, or has had such an account.
-    pub fn hidden_by(&self, database: &Database, account: &Account) -> Result<Vec<(BString, BString)>, UserError> {
-        let mut sources = self.sources("passwd");
-        if sources.contains(&"compat") && database.has_compat_lines() {
-            let behind = self.sources("passwd_compat");
-            sources.extend(if behind.is_empty() { vec!["nis"] } else { behind });
-        }
+    pub fn hidden_by(&self, account: &Account) -> Result<Vec<(BString, BString)>, UserError> {
         let mut hidden = Vec::new();
-        for source in sources.into_iter().filter(|source| *source != "compat") {
+        for source in self.sources("passwd").into_iter().filter(|source| *source != "compat") {
             let mut words = ["/usr/bin/getent", "-s", source, "passwd"].map(BString::from).to_vec();
             words.extend([account.name.clone(), account.uid.to_string().into()]);
             let mut command = Command::new(Argv::Direct(words));
@@ -119,7 +124,10 @@ impl Directory {
                 let why = "the directory service had an account that uses its home, and does not answer for it";
                 doubt(
                     &account.name,
-                    format!("{why}; if it was deleted there, remove the line '{SHARED}' from {file}"),
+                    format!(
+                        "{why}; if it was deleted there, remove the line '{SHARED} {}' from {file}",
+                        account.name
+                    ),
                 )?;
             }
             self.confirm_missing(("passwd", &account.name))?;

@@ -38,7 +38,7 @@ impl User<'_, '_> {
         }
         let homes = others.into_iter().map(|other| (other.home_below(paths), other.name));
         // userdel(8) also deletes the mailbox of this name.
-        let mut hidden = self.shared.directory.hidden_by(database, account)?;
+        let mut hidden = self.shared.directory.hidden_by(account)?;
         hidden.retain(|(name, home)| *name == account.name || is_within(&database::below(paths, home), &resolved));
         if let Some((other, _)) = hidden.first() {
             self.shared.directory.remember(self.run, (SHARED, &account.name))?;
@@ -48,6 +48,9 @@ impl User<'_, '_> {
         }
         for (path, other) in homes.chain(self.homes_of_other_rules(database)?) {
             if is_within(&path, &resolved) {
+                if database.account(&other)?.is_some_and(|other| !other.is_local()) {
+                    self.shared.directory.remember(self.run, (SHARED, &account.name))?;
+                }
                 return refuse(format!("it contains the home directory of {other}"));
             }
         }
