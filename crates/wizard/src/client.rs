@@ -361,18 +361,10 @@ pub(super) enum Standing {
     },
 }
 
-/// Also returns its key. A client of another master stops trusting this one. `master_key` is in PEM.
-pub(super) fn standing(
-    host: &str,
-    master: &ResolvedHost,
-    master_key: &str,
-) -> ClientStep<(Standing, Option<PublicKey>)> {
-    let call = call(
-        host,
-        scripts::STANDING,
-        [vec![master.name.clone()], to_words(&master.addresses)].concat(),
-        master_key.as_bytes(),
-    );
+/// Also returns its key. A client of another master stops trusting this one.
+pub(super) fn standing(host: &str, master: &ResolvedHost) -> ClientStep<(Standing, Option<PublicKey>)> {
+    let args = [vec![master.name.clone()], to_words(&master.addresses)].concat();
+    let call = call(host, scripts::STANDING, args, b"");
     simple_step("reading its configuration", call, |output| {
         let text = String::from_utf8_lossy(&output.stdout);
         let standing = match text.lines().find_map(|line| line.strip_prefix("other ")) {

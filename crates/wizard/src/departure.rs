@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use dsau_base::diag::Exit;
-use dsau_transfer::keys::KeyStore;
 
 use super::client::{self, Standing};
 use super::current_config::CurrentConfig;
@@ -23,7 +22,10 @@ impl Wizard<'_> {
             |member, rc| member.rc = rc,
         );
         let disable = |member: &Member| is_own(member).then(|| client::disable(&member.host.name, &member.rc));
-        fleet.some(|member| disable(member).transpose(), |_, ()| {});
+        fleet.some(
+            |member| disable(member).transpose(),
+            |member, ()| member.is_unconfigured = true,
+        );
         Ok(())
     }
 
@@ -57,15 +59,18 @@ impl Wizard<'_> {
         fleet: &mut Fleet<'_>,
     ) -> Result<BTreeMap<String, bool>, WizardError> {
         let (site, trust) = (CurrentConfig::read(self.paths)?, Trust::read(self.paths));
-        let master_key = KeyStore::at(self.paths.ppkeys()).load_local().ok();
-        let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
         let mut master = master.clone();
-        master.addresses.extend(self.names.interfaces());
+        master.addresses.extend(
+            self.names
+                .interfaces()
+                .into_iter()
+                .filter(|address| !address.is_loopback()),
+        );
         let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
         let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
         let (mut own, mut notes) = (BTreeMap::new(), Vec::new());
         fleet.each(
-            |member| Ok(client::standing(&member.host.name, &master, &master_key)),
+            |member| Ok(client::standing(&member.host.name, &master)),
             |member, (standing, key)| {
                 let name = &member.host.name;
                 match (
@@ -73,7 +78,7 @@ impl Wizard<'_> {
                     key.and_then(|key| trust.other_owner(name, &key)).filter(stays),
                 ) {
                     (Standing::Follows(other), _) => {
-                        notes.push(format!("The system {name} is now a client of {other}, and stays one."));
+                        notes.push(format!("The system {name} fetches its policy from {other}, not from an address of this master. It keeps doing so."));
                     }
                     (_, Some(other)) => {
                         notes.push(format!("The system {name} is now the client {other}, and stays one."))

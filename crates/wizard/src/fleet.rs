@@ -22,6 +22,8 @@ pub(super) struct Member {
     /// Its first run of cfagent failed; it is still managed.
     pub warning: Option<ClientError>,
     pub first_run: FirstRun,
+    /// Its management was ended on it, not only on the master.
+    pub is_unconfigured: bool,
 }
 
 impl Member {
@@ -34,6 +36,7 @@ impl Member {
             fault: None,
             warning: None,
             first_run: FirstRun::default(),
+            is_unconfigured: false,
         }
     }
 }

@@ -176,7 +176,8 @@ impl Wizard<'_> {
         }
         for name in &gone {
             self.dialog.say(&text::removed(name))?;
-            for line in leftovers::report(self.paths, name, !alone.contains(name)) {
+            let is_unconfigured = |member: &Member| member.host.name == *name && member.is_unconfigured;
+            for line in leftovers::report(self.paths, name, fleet.members.iter().any(is_unconfigured)) {
                 self.dialog.line(&line)?;
             }
         }

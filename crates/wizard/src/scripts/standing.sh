@@ -1,13 +1,12 @@
 # shellcheck shell=sh
-# Prints whose client this system is, and then its public key. $1: name of the master; then its addresses. Standard input: its
-# public key.
+# Prints whose client this system is, and then its public key. $1: name of the master; then its addresses.
 #
-# "other NAME": it follows a master at another address, and no longer trusts this one.
+# "other NAME (ADDRESS)": it fetches from none of these addresses, and no longer trusts them. A key proves nothing here: a restored
+# master has the old one, and a rebuilt master a new one.
 # "scheduled": the end of its management has stopped scheduled runs. "own" otherwise.
 set -eu
 R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
-key=$(cat)
 name=$1
 shift
 standing=own
@@ -19,20 +18,13 @@ if [ -e "$work/inputs/update.conf" ]; then
 elif [ -e "$work/inputs.removed/.scheduled" ]; then
     standing=scheduled
 fi
+[ -z "$followed" ] || [ "$followed" = "$name" ] || standing="other $followed"
 for address in $addresses; do
-    case " $* " in *" $address "*) addresses='' ;; esac
+    case " $* " in *" $address "*) standing=own && break ;; esac
+    standing="other $followed ($address)"
 done
-for address in $addresses; do
-    file=$work/ppkeys/root-$address.pub
-    [ -f "$file" ] || continue
-    # With this key, it is either an earlier address of this master or a master that was restored from it.
-    if [ "$(cat "$file")" = "$key" ]; then
-        [ "$followed" != "$name" ] || continue
-        "$R/opt/dsau/sbin/cfagent" --update-only --dry-run --no-lock --no-splay --exit-status </dev/null >/dev/null 2>&1 || break
-    fi
-    standing="other $followed"
-    for own in "$@"; do rm -f "$work/ppkeys/root-$own.pub"; done
-    break
-done
+case $standing in
+other*) for address in "$@"; do rm -f "$work/ppkeys/root-$address.pub"; done ;;
+esac
 echo "$standing"
 [ ! -f "$work/ppkeys/localhost.pub" ] || cat "$work/ppkeys/localhost.pub"
