@@ -54,15 +54,16 @@ fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<
     if conf == fs::read(&checked).ok() {
         return Ok(());
     }
+    let mut reloaded = Ok(());
     if loaded_conf::is_outdated(paths) {
         let _lock = locked(paths, &[here])?;
         if loaded_conf::is_outdated(paths) {
-            engine.reload_corosync()?;
+            reloaded = engine.reload_corosync();
         }
     }
     // Without the copy, the check is repeated.
     let _ = fs::write(checked, conf.unwrap_or_default());
-    Ok(())
+    Ok(reloaded?)
 }
 
 /// Connects to those of these nodes that answer. With their locks, a change that was under way has been kept or rolled back.
@@ -121,6 +122,13 @@ pub(crate) fn ensure_current(paths: &Paths, package: &str) -> Result<(), Control
     let Ok(state) = engine.state() else { return Ok(()) };
     let running = engine.generation();
     fetch_newer(paths, &state, running)?;
+    // Corosync refuses the whole file if a link has another address.
+    if loaded_conf::has_longer_timeout(paths) {
+        let _ = load_corosync_conf(paths, &engine, &this_node());
+        if loaded_conf::has_longer_timeout(paths) {
+            return Err(ControlError::OutdatedCorosync);
+        }
+    }
     let is_deleted = |applied: Applied| {
         running.is_some_and(|running| running < applied.generation) && !applied.packages.contains_key(package)
     };

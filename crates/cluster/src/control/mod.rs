@@ -65,6 +65,9 @@ pub enum ControlError {
     /// The files of this node are older than those of the cluster.
     #[error("this node has an outdated configuration, and no node with the current one answers over ssh")]
     Outdated,
+    /// The others would take its packages over before it gives them up.
+    #[error("Corosync on this node still has an earlier MEMBER_TIMEOUT; run 'cmhaltnode' and 'cmrunnode' there")]
+    OutdatedCorosync,
     /// Pacemaker does not know it yet.
     #[error("package {0} has been deleted")]
     PackageDeleted(String),

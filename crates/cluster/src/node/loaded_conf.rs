@@ -35,3 +35,23 @@ pub(crate) fn is_outdated(paths: &Paths) -> bool {
         _ => false,
     }
 }
+
+/// Whether Corosync waits longer for a lost node than its file says. False if it does not answer.
+pub(crate) fn has_longer_timeout(paths: &Paths) -> bool {
+    let conf = fs::read_to_string(ConfigKind::Corosync.path(paths)).unwrap_or_default();
+    let written = conf
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("token: ")?.parse::<u64>().ok());
+    let mut command = Command::new("corosync-cmapctl");
+    let output = command.args(["-g", "totem.token"]).stdin(Stdio::null()).output().ok();
+    let loaded = output.and_then(|output| {
+        String::from_utf8(output.stdout)
+            .ok()?
+            .rsplit_once("= ")?
+            .1
+            .trim()
+            .parse()
+            .ok()
+    });
+    written.is_some() && loaded > written
+}
