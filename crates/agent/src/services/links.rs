@@ -12,14 +12,14 @@ pub(super) fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> 
 
 /// The targets of links at or below these paths or patterns, also those that do not exist yet. Links to directories are left out:
 /// some lead to logs or modules, such as those in `/etc/httpd`.
-fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
+pub fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
     let mut pending: Vec<PathBuf> = patterns.iter().flat_map(|pattern| expand(pattern)).collect();
-    let mut targets: Vec<PathBuf> = pending.iter().filter_map(|path| target_of(path)).collect();
+    let mut targets: Vec<PathBuf> = pending.iter().flat_map(|path| chain_of(path)).collect();
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             match entry.file_type() {
                 Ok(kind) if kind.is_dir() => pending.push(entry.path()),
-                Ok(kind) if kind.is_symlink() => targets.extend(target_of(&entry.path())),
+                Ok(kind) if kind.is_symlink() => targets.extend(chain_of(&entry.path())),
                 _ => {}
             }
         }
@@ -27,19 +27,29 @@ fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
     targets
 }
 
-fn target_of(link: &Path) -> Option<PathBuf> {
-    let named = link.parent()?.join(fs::read_link(link).ok()?);
-    match fs::canonicalize(&named) {
-        Ok(target) => target.is_file().then_some(target),
-        Err(_) => Some(named),
+/// The links that follow `link`, and the file at their end. Empty if that is no regular file.
+fn chain_of(link: &Path) -> Vec<PathBuf> {
+    const MAX_LINKS: usize = 40;
+    if fs::metadata(link).is_ok_and(|meta| !meta.is_file()) {
+        return Vec::new();
     }
+    let next = |link: &PathBuf| Some(with_real_parent(&link.parent()?.join(fs::read_link(link).ok()?)));
+    std::iter::successors(next(&link.into()), next)
+        .take(MAX_LINKS)
+        .collect()
+}
+
+/// Resolves as many of the directories as exist.
+fn with_real_parent(path: &Path) -> PathBuf {
+    let real = |above: &Path| Some(fs::canonicalize(above).ok()?.join(path.strip_prefix(above).ok()?));
+    path.ancestors().skip(1).find_map(real).unwrap_or_else(|| path.into())
 }
 
 fn expand(pattern: &Path) -> Vec<PathBuf> {
     let mut paths = vec![PathBuf::new()];
     for part in pattern {
         let matching = |parent: PathBuf| -> Vec<PathBuf> {
-            if parent.join(part).symlink_metadata().is_ok() {
+            if !part.as_bytes().iter().any(|byte| b"*?[".contains(byte)) {
                 return vec![parent.join(part)];
             }
             let entries = fs::read_dir(parent).into_iter().flatten().flatten();
@@ -64,14 +74,15 @@ mod tests {
             fs::create_dir_all(at(directory)).unwrap();
         }
         fs::write(at("site"), "").unwrap();
-        symlink("../../site", at("conf/enabled/site")).unwrap();
-        symlink(at("later"), at("conf/enabled/later")).unwrap();
+        symlink("site", at("alias")).unwrap();
+        symlink("../../alias", at("conf/enabled/site")).unwrap();
+        symlink("../../new/later", at("conf/enabled/later")).unwrap();
         symlink(at("logs"), at("conf/logs")).unwrap();
         symlink("/dev/null", at("conf/masked")).unwrap();
         for pattern in ["conf", "conf/enabled/*", "c*/e*"] {
             let mut found = linked_files(&[at(pattern)]);
             found.sort();
-            assert_eq!(found, [at("later"), at("site")], "{pattern}");
+            assert_eq!(found, [at("alias"), at("new/later"), at("site")], "{pattern}");
         }
     }
 }

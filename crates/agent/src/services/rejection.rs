@@ -213,7 +213,10 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    let mut queue: BTreeSet<PathBuf> = super::links::with_links(&spec.watch)
+    let mut queue: BTreeSet<PathBuf> = spec
+        .watch
+        .iter()
+        .cloned()
         .chain(environment.iter().cloned())
         .map(|path| path.canonicalize().unwrap_or(path))
         .collect();

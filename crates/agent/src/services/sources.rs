@@ -41,8 +41,9 @@ impl Sources {
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
         let scripts = spec.names().into_iter().filter(|_| is_generated);
         let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
+        let in_dirs: Vec<PathBuf> = in_dirs.collect();
         Sources {
-            units: in_dirs
+            units: super::links::with_links(&in_dirs)
                 .chain(scripts)
                 .chain(linked.filter(|path| path.is_absolute()))
                 .collect(),

@@ -211,6 +211,10 @@ impl Watch {
     ) -> io::Result<()> {
         let mut rejection = Rejection::of(failure, changed, self.journal.causes());
         rejection.environment = environment;
+        // The revert may remove a link, and the fault is then corrected in its target.
+        rejection
+            .environment
+            .extend(super::links::linked_files(&Vec::from_iter(changed.clone())));
         // They have changed only after the release.
         rejection.dependents = std::mem::take(&mut self.missed);
         if let Some(earlier) = self

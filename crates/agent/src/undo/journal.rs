@@ -118,7 +118,11 @@ impl Journal {
         Rc::clone(&self.0.scope.borrow())
     }
 
-    pub fn set_scope(&self, scope: Scope) {
+    /// Adds to the scope. A path that has dropped out, as the target of a removed link, may still have to be reverted.
+    pub fn widen_scope(&self, mut scope: Scope) {
+        if let (Scope::Below(new), Scope::Below(old)) = (&mut scope, &*self.scope()) {
+            *new = Vec::from_iter(BTreeSet::from_iter(new.iter().chain(old).cloned()));
+        }
         self.0.scope.replace(Rc::new(scope));
     }
 

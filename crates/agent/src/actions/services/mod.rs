@@ -35,7 +35,7 @@ pub fn watch(run: &mut Run<'_>) {
     for (key, spec) in rules::candidates(&run.query) {
         let state = &mut run.effects.state;
         let watch = state.services.by_key.remove(&key);
-        let watch = watch.inspect(|watch| watch.journal.set_scope(spec.scope(paths)));
+        let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
         let mut watch = watch.unwrap_or_else(|| {
             let watch = Watch::open(&paths.state(), &key, spec.scope(paths));
             state.undo().attach(&watch.journal);

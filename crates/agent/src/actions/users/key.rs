@@ -218,7 +218,7 @@ pub(super) mod tests {
     /// A key whose bytes are all `fill`.
     pub fn sample(fill: u8) -> String {
         let data = [b"\0\0\0\x0bssh-ed25519\0\0\0\x20".as_slice(), &[fill; 32]].concat();
-        format!("ssh-ed25519 {}", dsau_base::digest::base64(&data, true))
+        format!("ssh-ed25519 {}", digest::base64(&data, true))
     }
 
     #[test]
