@@ -361,10 +361,19 @@ pub(super) enum Standing {
     },
 }
 
-/// Also returns its key. A client of another master stops trusting this one.
-pub(super) fn standing(host: &str, master: &ResolvedHost) -> ClientStep<(Standing, Option<PublicKey>)> {
-    let args = [vec![master.name.clone()], to_words(&master.addresses)].concat();
-    let call = call(host, scripts::STANDING, args, b"");
+/// Also returns its key. A client of another master stops trusting this one. `master_key` is in PEM.
+pub(super) fn standing(
+    host: &str,
+    master: &ResolvedHost,
+    interfaces: &[IpAddr],
+    master_key: &str,
+) -> ClientStep<(Standing, Option<PublicKey>)> {
+    let args = [
+        vec![master.name.clone(), to_words(interfaces).join(" ")],
+        to_words(&master.addresses),
+    ]
+    .concat();
+    let call = call(host, scripts::STANDING, args, master_key.as_bytes());
     simple_step("reading its configuration", call, |output| {
         let text = String::from_utf8_lossy(&output.stdout);
         let standing = match text.lines().find_map(|line| line.strip_prefix("other ")) {

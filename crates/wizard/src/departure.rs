@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use dsau_base::diag::Exit;
+use dsau_transfer::keys::KeyStore;
 
 use super::client::{self, Standing};
 use super::current_config::CurrentConfig;
@@ -59,18 +60,15 @@ impl Wizard<'_> {
         fleet: &mut Fleet<'_>,
     ) -> Result<BTreeMap<String, bool>, WizardError> {
         let (site, trust) = (CurrentConfig::read(self.paths)?, Trust::read(self.paths));
-        let mut master = master.clone();
-        master.addresses.extend(
-            self.names
-                .interfaces()
-                .into_iter()
-                .filter(|address| !address.is_loopback()),
-        );
+        let mut interfaces = self.names.interfaces();
+        interfaces.retain(|address| !address.is_loopback());
+        let master_key = KeyStore::at(self.paths.ppkeys()).load_local().ok();
+        let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
         let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
         let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
         let (mut own, mut notes) = (BTreeMap::new(), Vec::new());
         fleet.each(
-            |member| Ok(client::standing(&member.host.name, &master)),
+            |member| Ok(client::standing(&member.host.name, master, &interfaces, &master_key)),
             |member, (standing, key)| {
                 let name = &member.host.name;
                 match (
@@ -78,7 +76,7 @@ impl Wizard<'_> {
                     key.and_then(|key| trust.other_owner(name, &key)).filter(stays),
                 ) {
                     (Standing::Follows(other), _) => {
-                        notes.push(format!("The system {name} fetches its policy from {other}, not from an address of this master. It keeps doing so."));
+                        notes.push(format!("The system {name} is set to fetch from {other}, which is not an address of this master. Its policy, cfservd and scheduled runs are left as they are."));
                     }
                     (_, Some(other)) => {
                         notes.push(format!("The system {name} is now the client {other}, and stays one."))

@@ -1,14 +1,19 @@
 # shellcheck shell=sh
-# Prints whose client this system is, and then its public key. $1: name of the master; then its addresses.
+# Prints whose client this system is, and then its public key. $1: name of the master; $2: the addresses of its interfaces; then
+# those of its name. Standard input: its public key.
 #
-# "other NAME (ADDRESS)": it fetches from none of these addresses, and no longer trusts them. A key proves nothing here: a restored
-# master has the old one, and a rebuilt master a new one.
+# "other NAME (ADDRESS)": it is set to fetch from elsewhere, and no longer trusts this master. An address that only the name has is
+# the master's behind NAT, or its successor's: there the key decides.
 # "scheduled": the end of its management has stopped scheduled runs. "own" otherwise.
 set -eu
 R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
-name=$1
-shift
+key=$(cat)
+name=$1 own=$2
+shift 2
+for address in "$@"; do
+    [ "$(cat "$work/ppkeys/root-$address.pub" 2>/dev/null)" != "$key" ] || own="$own $address"
+done
 standing=own
 followed='' addresses=''
 if [ -e "$work/inputs/update.conf" ]; then
@@ -20,11 +25,13 @@ elif [ -e "$work/inputs.removed/.scheduled" ]; then
 fi
 [ -z "$followed" ] || [ "$followed" = "$name" ] || standing="other $followed"
 for address in $addresses; do
-    case " $* " in *" $address "*) standing=own && break ;; esac
+    case " $own " in *" $address "*) standing=own && break ;; esac
+    # The master's /etc/hosts may have been copied here.
+    case $address in 127.* | ::1) [ -d "${work}_master/inputs" ] || continue ;; esac
     standing="other $followed ($address)"
 done
 case $standing in
-other*) for address in "$@"; do rm -f "$work/ppkeys/root-$address.pub"; done ;;
+other*) for address in $own; do rm -f "$work/ppkeys/root-$address.pub"; done ;;
 esac
 echo "$standing"
 [ ! -f "$work/ppkeys/localhost.pub" ] || cat "$work/ppkeys/localhost.pub"
