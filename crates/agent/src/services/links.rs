@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use dsau_transfer::fsx;
 
-pub(super) fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> {
+pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> {
     patterns.iter().cloned().chain(linked_files(patterns))
 }
 
@@ -45,7 +45,7 @@ fn with_real_parent(path: &Path) -> PathBuf {
     path.ancestors().skip(1).find_map(real).unwrap_or_else(|| path.into())
 }
 
-fn expand(pattern: &Path) -> Vec<PathBuf> {
+pub(super) fn expand(pattern: &Path) -> Vec<PathBuf> {
     let mut paths = vec![PathBuf::new()];
     for part in pattern {
         let matching = |parent: PathBuf| -> Vec<PathBuf> {

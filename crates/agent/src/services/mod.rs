@@ -18,7 +18,7 @@ mod activate;
 mod checks;
 mod family;
 mod history;
-mod links;
+pub mod links;
 mod manager;
 mod rejection;
 mod script;

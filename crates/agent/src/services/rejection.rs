@@ -13,6 +13,7 @@ use bstr::BStr;
 use serde::{Deserialize, Serialize};
 
 use super::activate::Failure;
+use super::links;
 use super::spec::Spec;
 use crate::undo::Perms;
 use dsau_transfer::fsx;
@@ -213,10 +214,11 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    let mut queue: BTreeSet<PathBuf> = spec
-        .watch
-        .iter()
-        .cloned()
+    // Logs and the like change by themselves, and each retry interrupts the service.
+    let is_stable = |path: &PathBuf| !["/var/log", "/run"].iter().any(|top| path.starts_with(top));
+    let watched = spec.watch.iter().flat_map(|pattern| links::expand(pattern));
+    let mut queue: BTreeSet<PathBuf> = watched
+        .chain(links::linked_files(&spec.watch).into_iter().filter(is_stable))
         .chain(environment.iter().cloned())
         .map(|path| path.canonicalize().unwrap_or(path))
         .collect();

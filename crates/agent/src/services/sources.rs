@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::family::Family;
+use super::links::with_links;
 use super::spec::Spec;
 use super::systemd;
 use super::unit::Unit;
@@ -41,13 +42,13 @@ impl Sources {
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
         let scripts = spec.names().into_iter().filter(|_| is_generated);
         let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
-        let in_dirs: Vec<PathBuf> = in_dirs.collect();
+        let units: Vec<PathBuf> = in_dirs.chain(scripts).collect();
+        let environment: Vec<PathBuf> = family.all().flat_map(Unit::environment_files).collect();
         Sources {
-            units: super::links::with_links(&in_dirs)
-                .chain(scripts)
+            units: with_links(&units)
                 .chain(linked.filter(|path| path.is_absolute()))
                 .collect(),
-            environment: family.all().flat_map(Unit::environment_files).collect(),
+            environment: with_links(&environment).collect(),
         }
     }
 }

@@ -9,6 +9,7 @@ use bstr::{BString, ByteSlice};
 
 use super::database::Database;
 use crate::run::FileVersion;
+use crate::services::links::with_links;
 use crate::undo::Scope;
 use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::Section;
@@ -148,5 +149,6 @@ pub fn managed_files(run: &Run<'_>) -> Scope {
             files.extend(sources(query, &job));
         }
     }
-    Scope::below(files.into_iter().filter(|path| path.is_absolute() && !path.is_dir()))
+    files.retain(|path| path.is_absolute() && !path.is_dir());
+    Scope::below(with_links(&Vec::from_iter(files)))
 }
