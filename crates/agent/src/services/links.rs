@@ -1,13 +1,17 @@
 //! The files that a service reads through links in its watched paths, as in nginx's `sites-enabled`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use crate::undo::Scope;
 use dsau_transfer::fsx;
 
 pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> {
-    patterns.iter().cloned().chain(linked_files(patterns))
+    let above = patterns.iter().flat_map(|pattern| links_above(pattern));
+    let links = BTreeSet::from_iter(above.chain(linked_files(patterns)));
+    patterns.iter().cloned().chain(links)
 }
 
 /// The targets of links at or below these paths or patterns, also those that do not exist yet. Links to directories are left out:
@@ -27,16 +31,34 @@ pub fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
     targets
 }
 
+/// The links to directories that lead to a path, as to `/srv/current/env`.
+fn links_above(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let links = path.ancestors().skip(1).filter(|above| above.is_symlink());
+    let chain = |link: &Path| hops(&with_real_parent(link)).filter(|hop| hop.is_symlink());
+    links.flat_map(chain).map(|link| Scope::only(&link))
+}
+
+/// A path, and what each link leads to in turn.
+fn hops(path: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    const MAX_LINKS: usize = 40;
+    let next = |link: &PathBuf| Some(with_real_parent(&named_by(link)?));
+    std::iter::successors(Some(path.into()), next).take(MAX_LINKS)
+}
+
+fn named_by(link: &Path) -> Option<PathBuf> {
+    Some(link.parent()?.join(fs::read_link(link).ok()?))
+}
+
 /// The links that follow `link`, and the file at their end. Empty if that is no regular file.
 fn chain_of(link: &Path) -> Vec<PathBuf> {
-    const MAX_LINKS: usize = 40;
     if fs::metadata(link).is_ok_and(|meta| !meta.is_file()) {
         return Vec::new();
     }
-    let next = |link: &PathBuf| Some(with_real_parent(&link.parent()?.join(fs::read_link(link).ok()?)));
-    std::iter::successors(next(&link.into()), next)
-        .take(MAX_LINKS)
-        .collect()
+    let mut chain: Vec<PathBuf> = hops(link).skip(1).collect();
+    for named in hops(link).filter_map(|hop| named_by(&hop)) {
+        chain.extend(links_above(&named));
+    }
+    chain
 }
 
 /// Resolves as many of the directories as exist.
@@ -65,6 +87,20 @@ pub(super) fn expand(pattern: &Path) -> Vec<PathBuf> {
 mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn link_to_a_directory_on_the_way_counts_alone() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |path: &str| top.path().canonicalize().unwrap().join(path);
+        fs::create_dir(at("release")).unwrap();
+        symlink("release", at("current")).unwrap();
+        symlink("current/env", at("env")).unwrap();
+        for named in ["env", "current/env"] {
+            let scope = Scope::below(with_links(&[at(named)]));
+            assert!(scope.contains(&at("current")) && scope.contains(&at("release/env")));
+            assert!(!scope.contains(&at("current/other")) && !scope.contains(&at("release")));
+        }
+    }
 
     #[test]
     fn links_to_files_are_followed() {

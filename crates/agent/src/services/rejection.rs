@@ -216,7 +216,10 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     hasher.update(rules.as_bytes());
     // Logs and the like change by themselves, and each retry interrupts the service.
     let is_stable = |path: &PathBuf| !["/var/log", "/run"].iter().any(|top| path.starts_with(top));
-    let watched = spec.watch.iter().flat_map(|pattern| links::expand(pattern));
+    let matches = spec.watch.iter().flat_map(|pattern| links::expand(pattern));
+    let watched = matches
+        .filter(|path| !path.is_symlink())
+        .chain(spec.watch.iter().cloned());
     let mut queue: BTreeSet<PathBuf> = watched
         .chain(links::linked_files(&spec.watch).into_iter().filter(is_stable))
         .chain(environment.iter().cloned())

@@ -34,10 +34,17 @@ impl Scope {
     pub fn below(paths: impl IntoIterator<Item = PathBuf>) -> Scope {
         let mut all = BTreeSet::new();
         for path in paths {
-            all.extend(std::fs::canonicalize(&path).ok().or_else(|| resolve_parent(&path)));
+            if !path.ends_with(NOTHING_BELOW) {
+                all.extend(std::fs::canonicalize(&path).ok().or_else(|| resolve_parent(&path)));
+            }
             all.insert(path.components().collect());
         }
         Scope::Below(all.into_iter().collect())
+    }
+
+    /// The pattern for a link to a directory, without what is behind it.
+    pub fn only(link: &Path) -> PathBuf {
+        link.join(NOTHING_BELOW)
     }
 
     pub fn contains(&self, path: &Path) -> bool {
@@ -52,11 +59,17 @@ impl Scope {
     }
 }
 
+/// No file can have this name.
+const NOTHING_BELOW: &str = "\0";
+
 fn resolve_parent(path: &Path) -> Option<PathBuf> {
     Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
 }
 
 fn begins_with(path: &Path, pattern: &Path) -> bool {
+    if pattern.ends_with(NOTHING_BELOW) {
+        return pattern.parent() == Some(path);
+    }
     let mut names = path.iter();
     pattern.iter().all(|wanted| {
         names
