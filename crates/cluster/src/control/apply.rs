@@ -152,13 +152,13 @@ impl Change {
         silent
     }
 
-    /// Allows such members only if they are removed and too few for a quorum, or in `down`.
+    /// Allows such members only if they are too few for a quorum, or in `down`.
     pub fn check_outdated(&self, nodes: &ClusterNodes, down: &[String]) -> Result<(), ControlError> {
         let size = self.before.as_ref().map_or(0, |(_, before)| before.cluster.nodes.len());
-        let (mut silent, removed) = (self.outdated(nodes), self.removed());
+        let mut silent = self.outdated(nodes);
         silent.retain(|name| !down.iter().any(|one| one == name));
         // Half of the nodes have a quorum if there are two, or with a quorum server.
-        if silent.is_empty() || silent.len() * 2 < size && silent.iter().all(|name| removed.contains(name)) {
+        if silent.is_empty() || silent.len() * 2 < size {
             return Ok(());
         }
         Err(ControlError::MayFormCluster(silent.join(", ")))
