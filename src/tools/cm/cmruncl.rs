@@ -9,6 +9,7 @@ use super::preview::Preview;
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_cluster::control::apply::may_miss_a_change;
 use dsau_cluster::control::{Absent, ClusterNodes, Presence, can_be_fenced, presence, refuse_detached, run_cluster};
 
 pub static TOOL: Tool = Tool {
@@ -43,9 +44,15 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
-    let site = Site::open(None)?;
+    let mut site = Site::open(None)?;
     let named = options.nodes;
     named.iter().try_for_each(|node| site.check_node(node))?;
+    if !named.is_empty() && !options.preview.test {
+        // A node that is left out may have newer files, with other nodes.
+        super::connect_current(&site, &site.node_names(), &[])?;
+        site = Site::open(None)?;
+        named.iter().try_for_each(|node| site.check_node(node))?;
+    }
     let all = site.node_names();
     let chosen: Vec<&str> = if named.is_empty() {
         all.clone()
@@ -59,10 +66,6 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         refuse_running(&site.connect(&site.node_names()).0)?;
         return super::preview::cold_start(&site, &chosen)?.print(&TOOL);
-    }
-    if !others.is_empty() {
-        // A node that is left out may have newer files.
-        super::connect_current(&site, &site.node_names(), &[])?;
     }
     let nodes = super::connect_current(&site, &chosen, &chosen).map_err(|fail| {
         if named.is_empty() {
@@ -107,6 +110,8 @@ fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     // The cluster would start them a second time.
     refuse_detached(&nodes, |_| true)
         .map_err(|error| super::fail(error).hint("include that node when starting the cluster"))?;
+    let size = site.cluster.nodes.len();
+    let may_be_outdated = may_miss_a_change(size - others.len() + nodes.members.len(), size);
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);
     let (mut silent, mut unfenced) = (Vec::new(), BTreeSet::new());
@@ -130,6 +135,19 @@ fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
             }
         }
         silent.push(name);
+    }
+    if may_be_outdated {
+        stderr_line(&format!(
+            "{}: warning: most nodes do not answer, so the list of nodes may be out of date\n  \
+             hint: if a node was added while this one was down, make sure that it is powered off",
+            TOOL.name
+        ));
+    }
+    if silent.is_empty() && may_be_outdated && !force {
+        super::confirm(
+            "If a node that was added since is running the cluster, two clusters will write to the same disks.\n\
+             Start the cluster",
+        )?;
     }
     if !silent.is_empty() && !force {
         let silent = silent.join(", ");

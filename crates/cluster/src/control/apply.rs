@@ -33,6 +33,12 @@ pub struct Change {
     pub auth_key: Vec<u8>,
 }
 
+/// Whether the list of `size` nodes can be changed while `count` of them are silent. Half of the nodes have a quorum if there are two,
+/// or with a quorum server.
+pub fn may_miss_a_change(count: usize, size: usize) -> bool {
+    count * 2 < size
+}
+
 impl Change {
     fn names(configuration: &Configuration) -> Vec<&str> {
         configuration
@@ -157,8 +163,7 @@ impl Change {
         let size = self.before.as_ref().map_or(0, |(_, before)| before.cluster.nodes.len());
         let mut silent = self.outdated(nodes);
         silent.retain(|name| !down.iter().any(|one| one == name));
-        // Half of the nodes have a quorum if there are two, or with a quorum server.
-        if silent.is_empty() || silent.len() * 2 < size {
+        if silent.is_empty() || may_miss_a_change(silent.len(), size) {
             return Ok(());
         }
         Err(ControlError::MayFormCluster(silent.join(", ")))
