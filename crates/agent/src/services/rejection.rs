@@ -21,6 +21,16 @@ use dsau_transfer::state::key_of;
 
 /// Objects below the watched paths that count for [`Rejection::baseline`].
 const MAX_BASELINE: usize = 100_000;
+/// Files there change by themselves, and each retry interrupts the service. So they do not count if only a link leads to them.
+const VOLATILE: &[&str] = &[
+    "/proc",
+    "/run",
+    "/sys",
+    "/var/cache",
+    "/var/lib",
+    "/var/log",
+    "/var/spool",
+];
 /// The state of a path without an object.
 const MISSING: &str = "none";
 
@@ -214,8 +224,7 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    // Logs and the like change by themselves, and each retry interrupts the service.
-    let is_stable = |path: &PathBuf| !["/var/log", "/run"].iter().any(|top| path.starts_with(top));
+    let is_stable = |path: &PathBuf| !VOLATILE.iter().any(|top| path.starts_with(top));
     let matches = spec.watch.iter().flat_map(|pattern| links::expand(pattern));
     let watched = matches
         .filter(|path| !path.is_symlink())
