@@ -6,16 +6,29 @@ use super::blocks::{MAX_DEPTH, Split, split};
 use super::{TemplateError, Values, partials};
 
 /// Of the thread that renders: enough for [`MAX_DEPTH`] in an unoptimized program too.
-const STACK_BYTES: usize = 256 << 20;
+pub(super) const STACK_BYTES: usize = 256 << 20;
 
 /// Tags times bytes of one part, beyond which the engine would take minutes.
 const MAX_WORK: usize = 20_000_000_000;
 
 /// Tags times bytes up to which the whole template is tried where a part alone is wrong: a second.
-const RETRY_WORK: usize = MAX_WORK / 20;
+pub(super) const RETRY_WORK: usize = MAX_WORK / 20;
 
 /// Renders a template; `file` is its name in messages.
 pub(super) fn render(file: &str, template: &[u8], values: &Values) -> Result<Vec<u8>, TemplateError> {
+    let (text, parts) = parts_of(file, template)?;
+    on_large_stack(file, || {
+        let context = Context::from(values.data().clone());
+        // A part alone can be wrong only where the template is, or where `split` misread it.
+        render_parts(file, &parts, &context).or_else(|e| match parts.len() {
+            2.. if work(text) <= RETRY_WORK => render_parts(file, &[text], &context),
+            _ => Err(e),
+        })
+    })
+}
+
+/// The text of a template, and the parts in which it is rendered.
+pub(super) fn parts_of<'t>(file: &str, template: &'t [u8]) -> Result<(&'t str, Vec<&'t str>), TemplateError> {
     let bad = |at: usize, what: String| {
         let above = &template[..at];
         let line_start = above.iter().rposition(|b| *b == b'\n').map_or(0, |end| end + 1);
@@ -48,54 +61,65 @@ pub(super) fn render(file: &str, template: &[u8], values: &Values) -> Result<Vec
             return Err(bad(at, "this block is too large; split the template".to_string()));
         }
     }
+    Ok((text, parts))
+}
+
+pub(super) fn on_large_stack<T: Send>(
+    file: &str,
+    work: impl FnOnce() -> Result<T, TemplateError> + Send,
+) -> Result<T, TemplateError> {
+    let bad = |what: String| error_at(file, 0, (None, None), what);
     std::thread::scope(|scope| {
-        let render = || {
-            let context = Context::from(values.data().clone());
-            // A part alone can be wrong only where the template is, or where `split` misread it.
-            render_parts(file, &parts, &context).or_else(|e| match parts.len() {
-                2.. if work(text) <= RETRY_WORK => render_parts(file, &[text], &context),
-                _ => Err(e),
-            })
-        };
-        let thread = std::thread::Builder::new()
-            .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, render);
-        let thread = thread.map_err(|e| bad(0, format!("cannot start a thread: {e}")))?;
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let thread = thread.map_err(|e| bad(format!("cannot start a thread: {e}")))?;
         thread
             .join()
-            .unwrap_or_else(|_| Err(bad(0, "the template cannot be rendered".to_string())))
+            .unwrap_or_else(|_| Err(bad("the template cannot be rendered".to_string())))
     })
 }
 
-fn work(part: &str) -> usize {
+pub(super) fn work(part: &str) -> usize {
     part.matches("{{").count().saturating_mul(part.len())
 }
 
-fn render_parts(file: &str, parts: &[&str], context: &Context) -> Result<Vec<u8>, TemplateError> {
+pub(super) fn engine() -> Handlebars<'static> {
     let mut engine = Handlebars::new();
     engine.set_strict_mode(true);
     engine.register_escape_fn(handlebars::no_escape);
+    engine
+}
+
+/// `lines` are those above the part that has the error.
+fn error_at(file: &str, lines: usize, (line, column): (Option<usize>, Option<usize>), what: String) -> TemplateError {
+    TemplateError::Bad {
+        file: file.to_string(),
+        line: lines + line.unwrap_or(1),
+        column: column.unwrap_or(1),
+        what,
+    }
+}
+
+pub(super) fn syntax_error(file: &str, lines: usize, error: &handlebars::TemplateError) -> TemplateError {
+    error_at(file, lines, error.pos().unzip(), error.reason().to_string())
+}
+
+pub(super) fn render_error(file: &str, lines: usize, error: &handlebars::RenderError) -> TemplateError {
+    let what = match error.reason() {
+        RenderErrorReason::MissingVariable(Some(name)) => format!("no value for {{{{{name}}}}}"),
+        reason => reason.to_string(),
+    };
+    error_at(file, lines, (error.line_no, error.column_no), what)
+}
+
+fn render_parts(file: &str, parts: &[&str], context: &Context) -> Result<Vec<u8>, TemplateError> {
+    let mut engine = engine();
     let (mut out, mut lines) = (String::new(), 0);
     for part in parts {
-        let bad = |line: Option<usize>, column: Option<usize>, what: String| TemplateError::Bad {
-            file: file.to_string(),
-            line: lines + line.unwrap_or(1),
-            column: column.unwrap_or(1),
-            what,
-        };
-        partials::register(&mut engine, file, part, STACK_BYTES).map_err(|e| {
-            let (line, column) = e.pos().unzip();
-            bad(line, column, e.reason().to_string())
-        })?;
-        let text = engine
-            .render_with_context(file, context)
-            .map_err(|e| match e.reason() {
-                RenderErrorReason::MissingVariable(Some(name)) => {
-                    bad(e.line_no, e.column_no, format!("no value for {{{{{name}}}}}"))
-                }
-                reason => bad(e.line_no, e.column_no, reason.to_string()),
-            })?;
-        out.push_str(&text);
+        partials::register(&mut engine, file, part, STACK_BYTES, &mut |_| {})
+            .map_err(|error| syntax_error(file, lines, &error))?;
+        partials::start();
+        let text = engine.render_with_context(file, context);
+        out.push_str(&text.map_err(|error| render_error(file, lines, &error))?);
         lines += part.matches('\n').count();
     }
     Ok(out.into_bytes())

@@ -6,16 +6,21 @@
 //! |---|---|
 //! | `blocks` | splits a handlebars template into parts, and counts how deep it is nested |
 //! | `handlebars` | renders handlebars |
+//! | `golden`, `typed` | the templates of golden files; their data and helpers |
 //! | `partials` | counts how deep handlebars partials include each other |
 //! | `scan` | splits a template into text and tokens |
 //! | `values` | the values of tokens |
 
 mod blocks;
+mod golden;
 mod handlebars;
 mod partials;
 mod scan;
+mod typed;
 mod values;
 
+pub use golden::GoldenTemplate;
+pub use typed::Data;
 pub use values::{Values, parse_json};
 
 use bstr::ByteSlice;
@@ -86,12 +91,7 @@ pub fn render(language: Language, file: &str, template: &[u8], values: &Values) 
         Language::Tokens => render_tokens(file, template, values),
         Language::Handlebars => handlebars::render(file, template, values),
     };
-    let bad = |e: TextError| TemplateError::Bad {
-        file: file.to_string(),
-        line: e.line(),
-        column: 1,
-        what: e.to_string(),
-    };
+    let bad = |error: TextError| golden::text_error(file, &error);
     match TextFormat::read(template).map_err(bad)? {
         (format, text) if format.is_utf16() => format.write(&render(&text)?.replace("\r\n", "\n")).map_err(bad),
         _ => render(template),

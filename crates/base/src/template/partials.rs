@@ -1,8 +1,7 @@
 //! Limits how deep inline partials include each other. The engine has no limit: two that name each other overflow the stack. A
 //! partial may include itself for each level of its data, so a cycle alone is no error, and the depth is counted while rendering.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::cell::Cell;
 
 use handlebars::template::{Parameter, TemplateElement};
 use handlebars::{
@@ -16,19 +15,35 @@ use super::blocks::MAX_DEPTH;
 const BEGIN: &str = "partial begins";
 const END: &str = "partial ends";
 
-/// Registers a template that is rendered by this thread, whose stack has `stack` bytes. Partials take at most half of it; the
-/// blocks of the innermost one have the rest.
-pub(super) fn register(engine: &mut Handlebars<'_>, name: &str, text: &str, stack: usize) -> Result<(), TemplateError> {
+thread_local! {
+    /// The partials that are being rendered, and the template itself.
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+    /// The address of the stack when the rendering began.
+    static START: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Must precede each rendering, in its thread.
+pub(super) fn start() {
+    DEPTH.set(0);
+    START.set(stack_address());
+}
+
+/// Registers a template for a thread whose stack has `stack` bytes. Partials take at most half of it; the blocks of the innermost
+/// one have the rest. `adapt` gets the template as it is written.
+pub(super) fn register(
+    engine: &mut Handlebars<'_>,
+    name: &str,
+    text: &str,
+    stack: usize,
+    adapt: &mut dyn FnMut(&mut Template),
+) -> Result<(), TemplateError> {
     let mut template = Template::compile_with_name(text, name.to_string())?;
+    adapt(&mut template);
     let calls = (call(BEGIN)?, call(END)?);
     count_inner(&mut template, &calls);
     count(&mut template, &calls);
     engine.register_template(name, template);
-    let counter = Counter {
-        depth: Arc::default(),
-        start: stack_address(),
-        most: stack / 2,
-    };
+    let counter = Counter { most: stack / 2 };
     engine.register_helper(BEGIN, Box::new(counter.clone()));
     engine.register_helper(END, Box::new(counter));
     Ok(())
@@ -36,9 +51,6 @@ pub(super) fn register(engine: &mut Handlebars<'_>, name: &str, text: &str, stac
 
 #[derive(Clone)]
 struct Counter {
-    /// The partials that are being rendered, and the template itself.
-    depth: Arc<AtomicUsize>,
-    start: usize,
     most: usize,
 }
 
@@ -51,8 +63,8 @@ impl HelperDef for Counter {
         _: &mut RenderContext<'reg, 'rc>,
     ) -> Result<ScopedJson<'rc>, RenderError> {
         if helper.name() == END {
-            self.depth.fetch_sub(1, Relaxed);
-        } else if self.depth.fetch_add(1, Relaxed) > MAX_DEPTH || self.start.abs_diff(stack_address()) > self.most {
+            DEPTH.set(DEPTH.get() - 1);
+        } else if DEPTH.replace(DEPTH.get() + 1) > MAX_DEPTH || START.get().abs_diff(stack_address()) > self.most {
             let what = format!("partials are nested more than {MAX_DEPTH} deep");
             return Err(RenderErrorReason::Other(what).into());
         }

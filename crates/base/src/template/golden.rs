@@ -1,0 +1,306 @@
+//! Templates of golden files: handlebars with the types and helpers of `typed`, compiled once for any number of hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use handlebars::template::{HelperTemplate, Parameter, Subexpression, TemplateElement};
+use handlebars::{Context, Handlebars, Path, PathSeg, Template};
+use serde_json::Value;
+
+use super::handlebars::{RETRY_WORK, STACK_BYTES, engine, on_large_stack, parts_of, render_error, work};
+use super::typed::{self, Budget, Data};
+use super::{TemplateError, partials};
+use crate::text::{TextError, TextFormat};
+
+/// The largest rendered file in bytes.
+const MAX_OUTPUT: usize = 64 << 20;
+/// Nesting that the stack of any thread holds.
+const SHALLOW: usize = 12;
+
+pub struct GoldenTemplate {
+    file: String,
+    engine: Handlebars<'static>,
+    /// The lines above each part. A part is registered under its index.
+    parts: Vec<usize>,
+    format: TextFormat,
+    uses: Uses,
+    budget: Budget,
+}
+
+#[derive(Default)]
+struct Uses {
+    names: BTreeSet<String>,
+    /// The first line of each.
+    conditions: BTreeMap<String, usize>,
+    depth: usize,
+}
+
+/// Where an element is.
+#[derive(Clone, Copy)]
+struct Place {
+    line: usize,
+    depth: usize,
+    /// Names are those of an element, not of the host.
+    is_nested: bool,
+    is_condition: bool,
+}
+
+impl GoldenTemplate {
+    /// `file` is its name in messages.
+    pub fn compile(file: &str, template: &[u8]) -> Result<Self, TemplateError> {
+        let (format, decoded) = TextFormat::read(template).map_err(|error| text_error(file, &error))?;
+        let (text, parts) = parts_of(file, if format.is_utf16() { &decoded } else { template })?;
+        on_large_stack(file, || {
+            Self::of_parts(file, &parts, format).or_else(|error| match parts.len() {
+                2.. if work(text) <= RETRY_WORK => Self::of_parts(file, &[text], format),
+                _ => Err(error),
+            })
+        })
+    }
+
+    fn of_parts(file: &str, parts: &[&str], format: TextFormat) -> Result<Self, TemplateError> {
+        let mut engine = engine();
+        let (budget, mut uses) = (typed::register(&mut engine), Uses::default());
+        let (mut starts, mut lines) = (Vec::new(), 0);
+        for (index, part) in parts.iter().enumerate() {
+            let place = Place {
+                line: lines,
+                depth: 0,
+                is_nested: false,
+                is_condition: false,
+            };
+            let mut adapt = |template: &mut Template| uses.template(template, lines, place);
+            partials::register(&mut engine, &index.to_string(), part, STACK_BYTES, &mut adapt)
+                .map_err(|error| super::handlebars::syntax_error(file, lines, &error))?;
+            starts.push(lines);
+            lines += part.matches('\n').count();
+        }
+        Ok(GoldenTemplate {
+            file: file.into(),
+            engine,
+            parts: starts,
+            format,
+            uses,
+            budget,
+        })
+    }
+
+    /// Every word that may name a value.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.uses.names.iter().map(String::as_str)
+    }
+
+    /// The names that conditions ask of the host, with their lines. One without a value is false.
+    pub fn conditions(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.uses.conditions.iter().map(|(name, line)| (name.as_str(), *line))
+    }
+
+    pub fn render(&self, data: &Data) -> Result<Vec<u8>, TemplateError> {
+        let render = || {
+            let (context, mut out) = (Context::from(data.to_json()), Limited(Vec::new()));
+            self.budget.reset();
+            partials::start();
+            for (index, lines) in self.parts.iter().enumerate() {
+                self.engine
+                    .render_with_context_to_write(&index.to_string(), &context, &mut out)
+                    .map_err(|error| render_error(&self.file, *lines, &error))?;
+            }
+            Ok(out.0)
+        };
+        let out = if self.uses.depth <= SHALLOW {
+            render()?
+        } else {
+            on_large_stack(&self.file, render)?
+        };
+        if !self.format.is_utf16() {
+            return Ok(out);
+        }
+        let out = bstr::ByteSlice::replace(out.as_slice(), "\r\n", "\n");
+        self.format.write(&out).map_err(|error| text_error(&self.file, &error))
+    }
+}
+
+pub(super) fn text_error(file: &str, error: &TextError) -> TemplateError {
+    TemplateError::Bad {
+        file: file.to_string(),
+        line: error.line(),
+        column: 1,
+        what: error.to_string(),
+    }
+}
+
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > MAX_OUTPUT {
+            return Err(io::Error::other(format!("the output exceeds {} MiB", MAX_OUTPUT >> 20)));
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Makes a parameter the argument of a helper.
+fn pass_through(parameter: &mut Parameter, helper: &str) {
+    let inner = std::mem::replace(parameter, Parameter::Literal(Value::Null));
+    let call = Subexpression::new(Parameter::Name(helper.into()), vec![inner], Default::default());
+    *parameter = Parameter::Subexpression(call);
+}
+
+/// Notes what a template uses, and passes each value through the helper that checks its type.
+impl Uses {
+    fn template(&mut self, template: &mut Template, lines: usize, outer: Place) {
+        for (index, element) in template.elements.iter_mut().enumerate() {
+            let line = template.mapping.get(index).map_or(outer.line, |at| lines + at.0);
+            let place = Place { line, ..outer };
+            match element {
+                TemplateElement::Expression(tag) | TemplateElement::HtmlExpression(tag) => self.printed(tag, place),
+                TemplateElement::HelperBlock(block) => {
+                    self.call(block, place);
+                    let depth = place.depth + 1;
+                    let is_nested = place.is_nested || matches!(block.name.as_name(), Some("each" | "with"));
+                    for (inner, is_nested) in [(&mut block.template, is_nested), (&mut block.inverse, place.is_nested)] {
+                        let place = Place { depth, is_nested, ..place };
+                        inner.iter_mut().for_each(|inner| self.template(inner, lines, place));
+                    }
+                }
+                TemplateElement::PartialExpression(tag)
+                | TemplateElement::PartialBlock(tag)
+                | TemplateElement::DecoratorExpression(tag)
+                | TemplateElement::DecoratorBlock(tag) => {
+                    // A partial may include itself.
+                    let (depth, is_nested) = (SHALLOW + 1, true);
+                    let place = Place { depth, is_nested, ..place };
+                    let parameters = tag.params.iter_mut().chain(tag.hash.values_mut());
+                    parameters.chain([&mut tag.name]).for_each(|parameter| self.parameter(parameter, place));
+                    tag.template.iter_mut().for_each(|inner| self.template(inner, lines, place));
+                }
+                _ => {}
+            }
+            self.depth = self.depth.max(place.depth);
+        }
+    }
+
+    fn printed(&mut self, tag: &mut HelperTemplate, place: Place) {
+        let mut value = std::mem::replace(&mut tag.name, Parameter::Name(typed::TEXT.into()));
+        if !tag.params.is_empty() || !tag.hash.is_empty() {
+            let (params, hash) = (std::mem::take(&mut tag.params), std::mem::take(&mut tag.hash));
+            value = Parameter::Subexpression(Subexpression::new(value, params, hash));
+        }
+        self.parameter(&mut value, place);
+        tag.params = vec![value];
+    }
+
+    fn call(&mut self, call: &mut HelperTemplate, place: Place) {
+        let check = match call.name.as_name().unwrap_or_default() {
+            "if" | "unless" if !call.hash.contains_key("includeZero") => Some((typed::TRUTH, 1)),
+            "not" | "and" | "or" => Some((typed::TRUTH, usize::MAX)),
+            "eq" | "ne" if place.is_condition => Some((typed::OPTIONAL_OPERAND, 2)),
+            "eq" | "ne" => Some((typed::OPERAND, 2)),
+            "each" if call.inverse.is_some() => Some((typed::OPTIONAL_ELEMENTS, 1)),
+            "each" => Some((typed::ELEMENTS, 1)),
+            _ => None,
+        };
+        let place = Place {
+            depth: place.depth + 1,
+            is_condition: place.is_condition || check.is_some_and(|(helper, _)| helper == typed::TRUTH),
+            ..place
+        };
+        for parameter in call.params.iter_mut().chain(call.hash.values_mut()) {
+            self.parameter(parameter, place);
+        }
+        if let Some((helper, count)) = check {
+            let checked = call.params.iter_mut().take(count);
+            checked.for_each(|parameter| pass_through(parameter, helper));
+        }
+    }
+
+    fn parameter(&mut self, parameter: &mut Parameter, place: Place) {
+        self.depth = self.depth.max(place.depth);
+        match parameter {
+            Parameter::Path(Path::Relative((segments, _))) => {
+                let names = segments.iter().filter_map(|segment| match segment {
+                    PathSeg::Named(name) => Some(name.clone()),
+                    _ => None,
+                });
+                if let Some(name) = names.clone().next().filter(|_| place.is_condition && !place.is_nested) {
+                    self.conditions.entry(name).or_insert(place.line);
+                }
+                self.names.extend(names);
+            }
+            // For `lookup`.
+            Parameter::Literal(Value::String(name)) => drop(self.names.insert(name.clone())),
+            Parameter::Subexpression(inner) => {
+                if let TemplateElement::Expression(call) = inner.element.as_mut() {
+                    self.call(call, place);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn render(text: &str) -> Result<String, String> {
+        let mut data = Data::default();
+        let values = json!({"port": 80, "tls": true, "word": "No", "names": ["a", "b"], "none": [], "text": "x\n\ny",
+            "sites": {"shop": {"name": "s", "aliases": ["w"]}}, "first": 1});
+        for (name, value) in values.as_object().unwrap() {
+            data.set(name, value.clone());
+        }
+        data.set_variable("servers", "p:q".into(), vec!["p".into(), "q".into()]);
+        data.set_variable("n", "10".into(), vec!["10".into()]);
+        data.set_unknown("ipv4");
+        let rendered = GoldenTemplate::compile("t", text.as_bytes()).and_then(|template| template.render(&data));
+        rendered.map(|out| String::from_utf8(out).unwrap()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn values_keep_their_types() {
+        for (text, expected) in [
+            ("{{#each servers}}{{this}},{{/each}} {{servers}} {{len servers}}", "p,q, p:q 2"),
+            ("{{#if word}}y{{else if (not word)}}n{{/if}}{{#if absent}}y{{/if}}", "n"),
+            ("{{eq n 10}} {{ne port \"80\"}} {{#if (eq absent 1)}}y{{/if}}", "true false "),
+            ("{{#each sites}}{{@key}} {{#each aliases}}{{this}}.{{../name}}:{{@root.port}}{{/each}}{{/each}}", "shop w.s:80"),
+            ("{{#each names as |name|}}{{name}}{{../port}}{{/each}}{{#each none}}{{else}}-{{/each}}", "a80b80-"),
+            ("{{default absent 1}} {{default port 1}} {{first names}} {{first}} {{join sites \",\"}}", "1 80 a 1 shop"),
+            ("{{join names}}|{{indent text 2}}|{{json names}}|{{join (default absent none)}}", "a b|x\n\n  y|[\"a\",\"b\"]|"),
+            ("  {{#each names}}\n  - {{this}}\n  {{/each}}\n{{ipv4.eth0}}", "  - a\n  - b\n<ipv4.eth0>"),
+        ] {
+            assert_eq!(render(text).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn wrong_type_is_an_error_with_its_place() {
+        for (text, expected) in [
+            ("\n {{names}}", "t:2:2: {{names}} is a list"),
+            ("{{lookup sites \"shop\"}}", "is a table"),
+            ("{{#each port}}{{/each}}", "{{port}} is a number, not a list"),
+            ("{{#each word}}{{else}}{{/each}}", "{{word}} is a string, not a list"),
+            ("{{#each absent}}{{/each}}", "no value for {{absent}}"),
+            ("{{#each sites}}{{#if tls}}{{/if}}{{/each}}", "@root.tls"),
+            ("{{#each sites}}{{default port 1}}{{/each}}", "@root.port"),
+            ("{{first none}}", "{{none}} is empty"),
+            ("{{json absent}}", "no value for {{absent}}"),
+            ("{{#if tls}}", "t:1:"),
+        ] {
+            let error = render(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn loops_are_limited() {
+        let text = "{{#each @root.names}}".repeat(40) + &"{{/each}}".repeat(40);
+        assert!(render(&text).unwrap_err().contains("loops"));
+    }
+}
