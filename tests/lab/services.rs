@@ -125,9 +125,10 @@ fn kinds_of_units_run_with_their_current_files() {
         "oneshot_part_*",
         "shared_file_*",
         "loaded_change_*",
+        "release_*",
     ];
     let ran = lab.sh("host", &format!("set -f; bash /root/service-cases {}", cases.join(" ")));
-    assert!(ran.code == 0 && ran.out.contains("13 cases"), "{}", ran.all());
+    assert!(ran.code == 0 && ran.out.contains("15 cases"), "{}", ran.all());
 }
 
 #[test]

@@ -1,77 +1,138 @@
 //! The files that a service reads through links in its watched paths, as in nginx's `sites-enabled`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use crate::undo::Scope;
 use dsau_transfer::fsx;
 
-pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> {
-    let above = patterns.iter().flat_map(|pattern| links_above(pattern));
-    let links = BTreeSet::from_iter(above.chain(linked_files(patterns)));
-    patterns.iter().cloned().chain(links)
+/// As in Linux.
+const MAX_LINKS: usize = 40;
+
+/// Where a path leads, and by which way. No path in it has a link above its last component.
+#[derive(Default)]
+pub struct Route {
+    pub links: Vec<PathBuf>,
+    /// The directories that do not exist yet. Each may become a link.
+    pub missing: Vec<PathBuf>,
+    pub end: PathBuf,
 }
 
-/// The targets of links at or below these paths or patterns, also those that do not exist yet. Links to directories are left out:
-/// some lead to logs or modules, such as those in `/etc/httpd`.
+impl Route {
+    pub fn of(path: &Path) -> Route {
+        Route::with(path, &BTreeMap::new())
+    }
+
+    /// As if these links had other targets; `None` stands for no link.
+    pub fn with(path: &Path, targets: &BTreeMap<PathBuf, Option<PathBuf>>) -> Route {
+        let (mut route, mut rest) = (Route::default(), path.to_path_buf());
+        'path: loop {
+            let mut components = rest.components();
+            while let Some(component) = components.next() {
+                if component == Component::ParentDir {
+                    route.end.pop();
+                    continue;
+                }
+                route.end.push(component);
+                let target = match (targets.get(&route.end), fs::read_link(&route.end)) {
+                    (Some(target), _) => target.clone(),
+                    (None, Err(error)) if error.kind() == std::io::ErrorKind::NotFound => {
+                        route
+                            .missing
+                            .extend(components.clone().next().map(|_| route.end.clone()));
+                        None
+                    }
+                    (None, read) => read.ok(),
+                };
+                if let Some(target) = target.filter(|_| route.links.len() < MAX_LINKS) {
+                    route.links.push(route.end.clone());
+                    route.end.pop();
+                    rest = target.join(components.as_path());
+                    continue 'path;
+                }
+            }
+            return route;
+        }
+    }
+}
+
+/// The patterns, and all that decides what they lead to.
+pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
+    scope_of(patterns, false)
+}
+
+/// As [`with_links`], also with the links that do not exist yet.
+pub fn with_future_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
+    scope_of(patterns, true)
+}
+
+fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item = PathBuf> + use<> {
+    let mut all = BTreeSet::from_iter(patterns.iter().cloned());
+    // The directory of a wildcard counts while nothing matches.
+    let fixed = |pattern: &PathBuf| {
+        pattern
+            .iter()
+            .take_while(|part| !is_wildcard(part.as_bytes()))
+            .collect()
+    };
+    let fixed: Vec<PathBuf> = patterns.iter().map(fixed).collect();
+    let above = fixed.iter().filter(|fixed| !patterns.contains(fixed));
+    let above = above.map(|fixed| (Route::of(&fixed.join("*")), false));
+    for (route, counts) in routes(patterns).into_iter().chain(above) {
+        all.extend(route.links.iter().map(|link| Scope::only(link)));
+        let missing = route.missing.iter().filter(|_| has_future_links);
+        all.extend(missing.map(|path| Scope::future_link(path)));
+        all.extend(counts.then_some(route.end));
+    }
+    all.into_iter()
+}
+
+/// The targets of links at or below these paths or patterns, also those that do not exist yet.
 pub fn linked_files(patterns: &[PathBuf]) -> Vec<PathBuf> {
+    let routes = routes(patterns).into_iter().map(|(route, _)| route);
+    let linked = routes.filter(|route| !route.links.is_empty() && leads_to_file(route));
+    linked.map(|route| route.end).collect()
+}
+
+fn leads_to_file(route: &Route) -> bool {
+    !fs::metadata(&route.end).is_ok_and(|meta| !meta.is_file())
+}
+
+/// The routes of the paths that match, and of the links to files below them, each with whether its end is watched. Links to
+/// directories are left out: some lead to logs or modules, such as those in `/etc/httpd`.
+fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
     let mut pending: Vec<PathBuf> = patterns.iter().flat_map(|pattern| expand(pattern)).collect();
-    let mut targets: Vec<PathBuf> = pending.iter().flat_map(|path| chain_of(path)).collect();
+    let of_match = |path: &PathBuf| {
+        let route = Route::of(path);
+        let counts = leads_to_file(&route) || !path.is_symlink();
+        (route, counts)
+    };
+    let mut routes: Vec<(Route, bool)> = pending.iter().map(of_match).collect();
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             match entry.file_type() {
                 Ok(kind) if kind.is_dir() => pending.push(entry.path()),
-                Ok(kind) if kind.is_symlink() => targets.extend(chain_of(&entry.path())),
+                Ok(kind) if kind.is_symlink() => {
+                    routes.extend(Some((Route::of(&entry.path()), true)).filter(|(route, _)| leads_to_file(route)));
+                }
                 _ => {}
             }
         }
     }
-    targets
+    routes
 }
 
-/// The links to directories that lead to a path, as to `/srv/current/env`.
-fn links_above(path: &Path) -> impl Iterator<Item = PathBuf> {
-    let links = path.ancestors().skip(1).filter(|above| above.is_symlink());
-    let chain = |link: &Path| hops(&with_real_parent(link)).filter(|hop| hop.is_symlink());
-    links.flat_map(chain).map(|link| Scope::only(&link))
-}
-
-/// A path, and what each link leads to in turn.
-fn hops(path: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    const MAX_LINKS: usize = 40;
-    let next = |link: &PathBuf| Some(with_real_parent(&named_by(link)?));
-    std::iter::successors(Some(path.into()), next).take(MAX_LINKS)
-}
-
-fn named_by(link: &Path) -> Option<PathBuf> {
-    Some(link.parent()?.join(fs::read_link(link).ok()?))
-}
-
-/// The links that follow `link`, and the file at their end. Empty if that is no regular file.
-fn chain_of(link: &Path) -> Vec<PathBuf> {
-    if fs::metadata(link).is_ok_and(|meta| !meta.is_file()) {
-        return Vec::new();
-    }
-    let mut chain: Vec<PathBuf> = hops(link).skip(1).collect();
-    for named in hops(link).filter_map(|hop| named_by(&hop)) {
-        chain.extend(links_above(&named));
-    }
-    chain
-}
-
-/// Resolves as many of the directories as exist.
-fn with_real_parent(path: &Path) -> PathBuf {
-    let real = |above: &Path| Some(fs::canonicalize(above).ok()?.join(path.strip_prefix(above).ok()?));
-    path.ancestors().skip(1).find_map(real).unwrap_or_else(|| path.into())
+fn is_wildcard(name: &[u8]) -> bool {
+    name.iter().any(|byte| b"*?[".contains(byte))
 }
 
 pub(super) fn expand(pattern: &Path) -> Vec<PathBuf> {
     let mut paths = vec![PathBuf::new()];
     for part in pattern {
         let matching = |parent: PathBuf| -> Vec<PathBuf> {
-            if !part.as_bytes().iter().any(|byte| b"*?[".contains(byte)) {
+            if !is_wildcard(part.as_bytes()) {
                 return vec![parent.join(part)];
             }
             let entries = fs::read_dir(parent).into_iter().flatten().flatten();
@@ -103,6 +164,31 @@ mod tests {
     }
 
     #[test]
+    fn every_link_on_the_way_is_watched() {
+        let top = tempfile::tempdir().unwrap();
+        let at = |path: &str| top.path().canonicalize().unwrap().join(path);
+        fs::create_dir_all(at("app/r1/conf")).unwrap();
+        symlink("r1", at("app/current")).unwrap();
+        symlink("app/current/conf", at("enabled")).unwrap();
+        for pattern in [
+            "enabled",
+            "enabled/*",
+            "enabled/site",
+            "a*/current/conf",
+            "app/r1/../current/x",
+        ] {
+            let scope = Scope::below(with_links(&[at(pattern)]));
+            assert!(
+                scope.contains(&at("app/current")) && !scope.contains(&at("app/r2")),
+                "{pattern}"
+            );
+        }
+        let scope = Scope::below(with_future_links(&[at("new/current/env")]));
+        assert!(scope.contains(&at("new/current")) && !scope.contains(&at("new/other")));
+        assert!(scope.awaits_link(&at("new")) && !scope.awaits_link(&at("new/current/env")));
+    }
+
+    #[test]
     fn links_to_files_are_followed() {
         let top = tempfile::tempdir().unwrap();
         let at = |path: &str| top.path().canonicalize().unwrap().join(path);
@@ -118,7 +204,7 @@ mod tests {
         for pattern in ["conf", "conf/enabled/*", "c*/e*"] {
             let mut found = linked_files(&[at(pattern)]);
             found.sort();
-            assert_eq!(found, [at("alias"), at("new/later"), at("site")], "{pattern}");
+            assert_eq!(found, [at("new/later"), at("site")], "{pattern}");
         }
     }
 }

@@ -219,12 +219,16 @@ fn state_of(path: &Path) -> String {
     file_state(Perms { mode, uid, gid }, &digest.unwrap_or_default())
 }
 
+#[allow(clippy::ptr_arg, reason = "for Iterator::filter")]
+pub(super) fn is_stable(path: &PathBuf) -> bool {
+    !VOLATILE.iter().any(|top| path.starts_with(top))
+}
+
 /// See [`Rejection::baseline`]. `rules` is a digest of the rules that change the watched files.
 pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> String {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    let is_stable = |path: &PathBuf| !VOLATILE.iter().any(|top| path.starts_with(top));
     let matches = spec.watch.iter().flat_map(|pattern| links::expand(pattern));
     let watched = matches
         .filter(|path| !path.is_symlink())

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::family::Family;
-use super::links::with_links;
+use super::links::{with_future_links, with_links};
 use super::spec::Spec;
 use super::systemd;
 use super::unit::Unit;
@@ -48,7 +48,7 @@ impl Sources {
             units: with_links(&units)
                 .chain(linked.filter(|path| path.is_absolute()))
                 .collect(),
-            environment: with_links(&environment).collect(),
+            environment: with_future_links(&environment).collect(),
         }
     }
 }

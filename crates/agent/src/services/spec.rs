@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::links::with_links;
+use super::links::with_future_links;
 use super::sources::Sources;
 use crate::undo::Scope;
 use dsau_base::sys::Paths;
@@ -128,7 +128,7 @@ impl Spec {
     /// Whether `onchange=restart` applies to one of the changed files.
     pub fn restarts_for(&self, changed: &BTreeSet<PathBuf>) -> bool {
         let [reload, restart] =
-            [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(with_links(tops)));
+            [&self.onchange.reload, &self.onchange.restart].map(|tops| Scope::below(with_future_links(tops)));
         self.restart
             && changed
                 .iter()
@@ -141,7 +141,7 @@ impl Spec {
 
     pub fn scope(&self, paths: &Paths) -> Scope {
         let Sources { units, environment } = Sources::of(self, paths);
-        Scope::below(with_links(&self.watch).chain(units).chain(environment))
+        Scope::below(with_future_links(&self.watch).chain(units).chain(environment))
     }
 
     /// Adds a later rule for the same service. Its state wins; paths and checks add up.

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::activate::{Change, Failure};
 use super::checks::Passed;
 use super::history::monotonic_now;
-use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, key_of_path};
+use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, is_stable, key_of_path};
 use super::spec::Spec;
 use crate::undo::{Journal, Scope, Undo};
+use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{self, Dir};
 use dsau_transfer::state::Store;
 
@@ -207,14 +208,16 @@ impl Watch {
         &mut self,
         failure: Failure,
         changed: &BTreeSet<PathBuf>,
-        environment: Vec<PathBuf>,
+        spec: &Spec,
+        paths: &Paths,
     ) -> io::Result<()> {
         let mut rejection = Rejection::of(failure, changed, self.journal.causes());
-        rejection.environment = environment;
-        // The revert may remove a link, and the fault is then corrected in its target.
-        rejection
-            .environment
-            .extend(super::links::linked_files(&Vec::from_iter(changed.clone())));
+        rejection.environment = spec.environment_files(paths);
+        // The revert may remove or repoint a link, and the fault is then corrected in its target.
+        let scope = spec.scope(paths);
+        let behind = changed.iter().flat_map(|link| scope.behind(link));
+        let linked = super::links::linked_files(&Vec::from_iter(changed.clone()));
+        rejection.environment.extend(behind.chain(linked).filter(is_stable));
         // They have changed only after the release.
         rejection.dependents = std::mem::take(&mut self.missed);
         if let Some(earlier) = self

@@ -2,7 +2,7 @@
 //! and stays over any number of runs until it is reverted or cleared. A change that it cannot record is refused.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bstr::BString;
 
-use super::{Restore, Restored, Undo, UndoStore, Verdict, path_of};
+use super::{ObjectState, Restore, Restored, Undo, UndoStore, Verdict, path_of};
 use dsau_base::sys::at;
 use dsau_transfer::fsx::{self, Dir};
 use dsau_transfer::state::Store;
@@ -34,7 +34,7 @@ impl Scope {
     pub fn below(paths: impl IntoIterator<Item = PathBuf>) -> Scope {
         let mut all = BTreeSet::new();
         for path in paths {
-            if !path.ends_with(NOTHING_BELOW) {
+            if !path.ends_with(NOTHING_BELOW) && !path.ends_with(FUTURE_LINK) {
                 all.extend(std::fs::canonicalize(&path).ok().or_else(|| resolve_parent(&path)));
             }
             all.insert(path.components().collect());
@@ -45,6 +45,27 @@ impl Scope {
     /// The pattern for a link to a directory, without what is behind it.
     pub fn only(link: &Path) -> PathBuf {
         link.join(NOTHING_BELOW)
+    }
+
+    /// The pattern for a missing directory, which counts only if it is created as a link.
+    pub fn future_link(path: &Path) -> PathBuf {
+        path.join(FUTURE_LINK)
+    }
+
+    /// Whether a path is in the scope only as a [`Scope::future_link`].
+    pub fn awaits_link(&self, path: &Path) -> bool {
+        let Scope::Below(tops) = self else { return false };
+        let certain = || Scope::Below(tops.iter().filter(|top| !top.ends_with(FUTURE_LINK)).cloned().collect());
+        let has = |path: &Path| tops.binary_search(&Scope::future_link(path)).is_ok();
+        (has(path) || resolve_parent(path).is_some_and(|path| has(&path))) && !certain().contains(path)
+    }
+
+    /// The paths and patterns that lie behind a link.
+    pub fn behind(&self, link: &Path) -> Vec<PathBuf> {
+        let (Scope::Below(tops), true, Ok(target)) = (self, link.is_symlink(), link.canonicalize()) else {
+            return Vec::new();
+        };
+        tops.iter().filter(|top| top.starts_with(&target)).cloned().collect()
     }
 
     pub fn contains(&self, path: &Path) -> bool {
@@ -59,15 +80,16 @@ impl Scope {
     }
 }
 
-/// No file can have this name.
+/// No file can have these names.
 const NOTHING_BELOW: &str = "\0";
+const FUTURE_LINK: &str = "\0link";
 
 fn resolve_parent(path: &Path) -> Option<PathBuf> {
     Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
 }
 
 fn begins_with(path: &Path, pattern: &Path) -> bool {
-    if pattern.ends_with(NOTHING_BELOW) {
+    if pattern.ends_with(NOTHING_BELOW) || pattern.ends_with(FUTURE_LINK) {
         return pattern.parent() == Some(path);
     }
     let mut names = path.iter();
@@ -297,16 +319,33 @@ impl Journal {
         for log in self.logs(&Undo::default())? {
             for change in log.changes() {
                 // An entry for mode and owner says nothing about the content, which a later log may have.
-                let is_first = !seen.contains(&change.path);
+                let is_first = !seen.contains(change.location());
                 if !change.rights {
-                    seen.insert(change.path.clone());
+                    seen.insert(change.location().clone());
                 }
                 if is_first && !matches!(log.look(change), Ok(Verdict::Already)) {
                     changed.insert(path_of(&change.path));
                 }
             }
         }
+        let scope = self.scope();
+        changed.retain(|path| path.is_symlink() || !scope.awaits_link(path));
         Ok(changed)
+    }
+
+    /// The targets that its links had before their first change; `None` where there was no link.
+    pub fn old_links(&self) -> BTreeMap<PathBuf, Option<PathBuf>> {
+        let mut links = BTreeMap::new();
+        for log in self.logs(&Undo::default()).unwrap_or_default() {
+            for change in log.changes().filter(|change| !change.rights) {
+                let target = match &change.was {
+                    ObjectState::Link { target, .. } => Some(path_of(&super::record::bytes(target))),
+                    _ => None,
+                };
+                links.entry(path_of(change.location())).or_insert(target);
+            }
+        }
+        links
     }
 
     /// Restores every path outside of `spared`. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
@@ -317,7 +356,7 @@ impl Journal {
         for log in logs.iter().rev() {
             for change in log.changes() {
                 let path = path_of(&change.path);
-                if spared.contains(&path) {
+                if spared.contains(&path_of(change.location())) {
                     continue;
                 }
                 reverted.failed.retain(|(failed, _)| *failed != path);

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -29,6 +29,8 @@ pub(super) struct OpenLog {
     most_bytes: u64,
     /// The log of a journal: synced, and without limits.
     is_durable: bool,
+    /// See [`super::ObjectChange::real`].
+    pub notes_real_paths: bool,
     /// Saved contents that are not synced yet.
     unsynced: Vec<BString>,
 }
@@ -54,6 +56,7 @@ impl OpenLog {
             bytes: 0,
             most_bytes: limits.bytes / 2,
             is_durable,
+            notes_real_paths: false,
             unsynced: Vec::new(),
         };
         open.line(&LogLine::Run(header.clone()));
@@ -80,8 +83,10 @@ impl OpenLog {
     ) -> u32 {
         let n = self.next;
         self.next += 1;
+        let real = self.notes_real_paths.then(|| real_path(path)).flatten();
         self.line(&LogLine::Was {
             n,
+            real: real.map(|real| key_of(real.as_os_str().as_encoded_bytes())),
             path: key_of(path.as_os_str().as_encoded_bytes()),
             rights,
             was,
@@ -161,6 +166,12 @@ impl OpenLog {
         self.log.write_all(&lines)?;
         self.log.sync_data()
     }
+}
+
+/// `None` if no link is above the path.
+fn real_path(path: &Path) -> Option<PathBuf> {
+    let parent = std::fs::read_link(fsx::Place::of(path).ok()?.dir.proc_path()).ok()?;
+    Some(parent.join(path.file_name()?)).filter(|real| real != path)
 }
 
 impl Drop for OpenLog {

@@ -196,7 +196,9 @@ impl Undo {
         if !inner.is_on() {
             return None;
         }
+        let is_for_service = inner.is_durable && !inner.is_for_revision;
         let result = inner.open().and_then(|open| {
+            open.notes_real_paths = is_for_service;
             let n = what(open)?;
             if at_once || open.is_buffer_full() {
                 open.flush()?;

@@ -97,6 +97,9 @@ pub(super) enum LogLine {
     Was {
         n: u32,
         path: String,
+        /// See [`ObjectChange::real`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        real: Option<String>,
         /// Only mode and owner change.
         rights: bool,
         was: ObjectState,
@@ -124,6 +127,8 @@ pub enum After {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectChange {
     pub path: BString,
+    /// In the journal of a service: the path without the links that were above it. They may lead elsewhere by now.
+    pub real: Option<BString>,
     /// Only mode and owner were changed.
     pub rights: bool,
     /// Before the run.
@@ -238,14 +243,15 @@ impl RunRecord {
                 LogLine::Was {
                     n,
                     path,
+                    real,
                     rights,
                     was,
                     keep,
                     will,
                 } => {
-                    let path = bytes(&path);
+                    let (path, real) = (bytes(&path), real.as_deref().map(bytes));
                     let next = record.changes.len();
-                    let at = *places.entry(path.clone()).or_insert(next);
+                    let at = *places.entry(real.as_ref().unwrap_or(&path).clone()).or_insert(next);
                     numbers.insert(n, at);
                     let after = will.map_or(After::Unknown, After::Expected);
                     match record.changes.get_mut(at) {
@@ -253,6 +259,7 @@ impl RunRecord {
                         Some(change) => change.again(rights, was, keep, after),
                         None => record.changes.push(ObjectChange {
                             path,
+                            real,
                             rights,
                             was,
                             keep,
@@ -287,6 +294,11 @@ impl After {
 }
 
 impl ObjectChange {
+    /// Where it is restored.
+    pub(super) fn location(&self) -> &BString {
+        self.real.as_ref().unwrap_or(&self.path)
+    }
+
     /// Adds a change of a later run. One of mode or owner says nothing about the content, which somebody may have changed between.
     pub(super) fn followed_by(&mut self, later: ObjectChange) {
         let rights = match &later.after {
@@ -380,6 +392,7 @@ mod tests {
 
     fn was(n: u32, rights: bool, was: ObjectState, keep: OldContent) -> LogLine {
         LogLine::Was {
+            real: None,
             n,
             path: "/a\\xFF".into(),
             rights,
@@ -454,6 +467,7 @@ mod tests {
             ..ExpectedFile::default()
         };
         let begun = LogLine::Was {
+            real: None,
             n: 1,
             path: "/a".into(),
             rights: false,

@@ -349,7 +349,7 @@ impl Restore {
 
 /// `None`: the directory that held the object does not exist.
 fn place_of(change: &ObjectChange) -> io::Result<Option<Place>> {
-    match Place::of(&path_of(&change.path)) {
+    match Place::of(&path_of(change.location())) {
         Ok(place) => Ok(Some(place)),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
         Err(error) => Err(error),

@@ -163,8 +163,13 @@ impl Uses {
                     self.call(block, place);
                     let depth = place.depth + 1;
                     let is_nested = place.is_nested || matches!(block.name.as_name(), Some("each" | "with"));
-                    for (inner, is_nested) in [(&mut block.template, is_nested), (&mut block.inverse, place.is_nested)] {
-                        let place = Place { depth, is_nested, ..place };
+                    for (inner, is_nested) in [(&mut block.template, is_nested), (&mut block.inverse, place.is_nested)]
+                    {
+                        let place = Place {
+                            depth,
+                            is_nested,
+                            ..place
+                        };
                         inner.iter_mut().for_each(|inner| self.template(inner, lines, place));
                     }
                 }
@@ -174,10 +179,18 @@ impl Uses {
                 | TemplateElement::DecoratorBlock(tag) => {
                     // A partial may include itself.
                     let (depth, is_nested) = (SHALLOW + 1, true);
-                    let place = Place { depth, is_nested, ..place };
+                    let place = Place {
+                        depth,
+                        is_nested,
+                        ..place
+                    };
                     let parameters = tag.params.iter_mut().chain(tag.hash.values_mut());
-                    parameters.chain([&mut tag.name]).for_each(|parameter| self.parameter(parameter, place));
-                    tag.template.iter_mut().for_each(|inner| self.template(inner, lines, place));
+                    parameters
+                        .chain([&mut tag.name])
+                        .for_each(|parameter| self.parameter(parameter, place));
+                    tag.template
+                        .iter_mut()
+                        .for_each(|inner| self.template(inner, lines, place));
                 }
                 _ => {}
             }
@@ -260,20 +273,43 @@ mod tests {
         data.set_variable("n", "10".into(), vec!["10".into()]);
         data.set_unknown("ipv4");
         let rendered = GoldenTemplate::compile("t", text.as_bytes()).and_then(|template| template.render(&data));
-        rendered.map(|out| String::from_utf8(out).unwrap()).map_err(|error| error.to_string())
+        rendered
+            .map(|out| String::from_utf8(out).unwrap())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn values_keep_their_types() {
         for (text, expected) in [
-            ("{{#each servers}}{{this}},{{/each}} {{servers}} {{len servers}}", "p,q, p:q 2"),
+            (
+                "{{#each servers}}{{this}},{{/each}} {{servers}} {{len servers}}",
+                "p,q, p:q 2",
+            ),
             ("{{#if word}}y{{else if (not word)}}n{{/if}}{{#if absent}}y{{/if}}", "n"),
-            ("{{eq n 10}} {{ne port \"80\"}} {{#if (eq absent 1)}}y{{/if}}", "true false "),
-            ("{{#each sites}}{{@key}} {{#each aliases}}{{this}}.{{../name}}:{{@root.port}}{{/each}}{{/each}}", "shop w.s:80"),
-            ("{{#each names as |name|}}{{name}}{{../port}}{{/each}}{{#each none}}{{else}}-{{/each}}", "a80b80-"),
-            ("{{default absent 1}} {{default port 1}} {{first names}} {{first}} {{join sites \",\"}}", "1 80 a 1 shop"),
-            ("{{join names}}|{{indent text 2}}|{{json names}}|{{join (default absent none)}}", "a b|x\n\n  y|[\"a\",\"b\"]|"),
-            ("  {{#each names}}\n  - {{this}}\n  {{/each}}\n{{ipv4.eth0}}", "  - a\n  - b\n<ipv4.eth0>"),
+            (
+                "{{eq n 10}} {{ne port \"80\"}} {{#if (eq absent 1)}}y{{/if}}",
+                "true false ",
+            ),
+            (
+                "{{#each sites}}{{@key}} {{#each aliases}}{{this}}.{{../name}}:{{@root.port}}{{/each}}{{/each}}",
+                "shop w.s:80",
+            ),
+            (
+                "{{#each names as |name|}}{{name}}{{../port}}{{/each}}{{#each none}}{{else}}-{{/each}}",
+                "a80b80-",
+            ),
+            (
+                "{{default absent 1}} {{default port 1}} {{first names}} {{first}} {{join sites \",\"}}",
+                "1 80 a 1 shop",
+            ),
+            (
+                "{{join names}}|{{indent text 2}}|{{json names}}|{{join (default absent none)}}",
+                "a b|x\n\n  y|[\"a\",\"b\"]|",
+            ),
+            (
+                "  {{#each names}}\n  - {{this}}\n  {{/each}}\n{{ipv4.eth0}}",
+                "  - a\n  - b\n<ipv4.eth0>",
+            ),
         ] {
             assert_eq!(render(text).as_deref(), Ok(expected), "{text}");
         }

@@ -70,7 +70,9 @@ pub(super) fn on_large_stack<T: Send>(
 ) -> Result<T, TemplateError> {
     let bad = |what: String| error_at(file, 0, (None, None), what);
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let thread = std::thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn_scoped(scope, work);
         let thread = thread.map_err(|e| bad(format!("cannot start a thread: {e}")))?;
         thread
             .join()

@@ -93,11 +93,17 @@ struct Typed(Work, Budget);
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     let helpers: [(&str, Work); 12] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
-        (TRUTH, |call| Ok(call.optional(0)?.is_some_and(|value| is_true(&value)).into())),
+        (TRUTH, |call| {
+            Ok(call.optional(0)?.is_some_and(|value| is_true(&value)).into())
+        }),
         (ELEMENTS, elements),
-        (OPTIONAL_ELEMENTS, |call| call.optional(0)?.map_or(Ok(Value::Null), |_| elements(call))),
+        (OPTIONAL_ELEMENTS, |call| {
+            call.optional(0)?.map_or(Ok(Value::Null), |_| elements(call))
+        }),
         (OPERAND, |call| call.required(0).map(operand)),
-        (OPTIONAL_OPERAND, |call| Ok(operand(call.optional(0)?.unwrap_or(false.into())))),
+        (OPTIONAL_OPERAND, |call| {
+            Ok(operand(call.optional(0)?.unwrap_or(false.into())))
+        }),
         ("default", |call| call.optional(0)?.map_or_else(|| call.required(1), Ok)),
         ("first", |call| {
             let first = call.list()?.into_iter().next();
@@ -213,7 +219,13 @@ impl Call<'_, '_> {
     fn list(&self) -> Result<Vec<Value>, String> {
         Ok(match self.collection()? {
             Value::Array(list) => list,
-            table => table.as_object().into_iter().flat_map(Map::keys).cloned().map(Value::from).collect(),
+            table => table
+                .as_object()
+                .into_iter()
+                .flat_map(Map::keys)
+                .cloned()
+                .map(Value::from)
+                .collect(),
         })
     }
 }
@@ -254,7 +266,9 @@ fn elements(call: &Call<'_, '_>) -> Result<Value, String> {
     let count = collection.as_array().map(Vec::len);
     let count = count.or(collection.as_object().map(Map::len)).unwrap_or_default();
     if call.budget.0.fetch_add(count, Relaxed) + count > MAX_STEPS {
-        return Err(format!("the loops of this template visit more than {MAX_STEPS} elements"));
+        return Err(format!(
+            "the loops of this template visit more than {MAX_STEPS} elements"
+        ));
     }
     Ok(collection)
 }

@@ -170,7 +170,10 @@ impl Promise<'_, '_> {
     }
 
     fn preview(&mut self) -> io::Result<Option<Outcome>> {
-        let changed = self.watch.journal.take_touched();
+        let mut changed = self.watch.journal.take_touched();
+        let (scope, files) = (self.watch.journal.scope(), &self.run.effects.files);
+        let is_link = |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link());
+        changed.retain(|path| !scope.awaits_link(path) || is_link(path));
         let has_held = self.watch.has_held();
         if has_held && self.watch.attempt(&changed, &self.run.effects.state.services.unchecked) == Attempt::Same {
             return Ok(self.still_rejected());

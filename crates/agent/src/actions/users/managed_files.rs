@@ -1,7 +1,7 @@
 //! The files that decide who can log in. The revert of a service leaves them alone: it could bring back a revoked key.
 //! If a later rule changes one, or an account, the account rules are repeated.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -9,10 +9,12 @@ use bstr::{BString, ByteSlice};
 
 use super::database::Database;
 use crate::run::FileVersion;
-use crate::services::links::with_links;
-use crate::undo::Scope;
+use crate::services::links::Route;
+use crate::undo::{Journal, Scope};
 use crate::{BytesPath, Job, Query, Run};
+use dsau_base::sys::at;
 use dsau_policy::Section;
+use dsau_transfer::fsx::digest_of;
 use dsau_transfer::state::Store;
 
 /// In the state directory: the key files that a service watches. The run that reverts may be another than the one that wrote.
@@ -128,8 +130,9 @@ fn recorded(store: &Store, list: &str) -> BTreeSet<PathBuf> {
     Store::peek(&store.dir().join(list)).ok().flatten().unwrap_or_default()
 }
 
-/// The key files of accounts, sshd's lists of revoked keys, and the files from which rules take keys and passwords.
-pub fn managed_files(run: &Run<'_>) -> Scope {
+/// The key files of accounts, sshd's lists of revoked keys, and the files from which rules take keys and passwords: what
+/// a revert of `journal` must leave alone.
+pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let query = &run.query;
     let read = |list| run.effects.state.store().map(|store| recorded(store, list));
     let mut files = read(KEY_FILES).unwrap_or_default();
@@ -150,5 +153,25 @@ pub fn managed_files(run: &Run<'_>) -> Scope {
         }
     }
     files.retain(|path| path.is_absolute() && !path.is_dir());
-    Scope::below(with_links(&Vec::from_iter(files)))
+    let old_links = journal.old_links();
+    Scope::below(files.iter().flat_map(|file| protected(file, &old_links)))
+}
+
+/// What has to stay so that a path keeps its content.
+fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec<PathBuf> {
+    let (now, before) = (Route::of(path), Route::with(path, old_links));
+    let state = |path: &Path| {
+        let meta = path.metadata().ok()?;
+        Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
+    };
+    if now.end == before.end || state(&now.end).is_some_and(|state_now| Some(state_now) == state(&before.end)) {
+        return vec![now.end, before.end];
+    }
+    // The files behind a link that stays belong together: one of them may name the list of revoked keys.
+    let changed = now
+        .links
+        .iter()
+        .chain(&before.links)
+        .filter(|link| old_links.contains_key(*link));
+    changed.cloned().chain([now.end.clone()]).collect()
 }

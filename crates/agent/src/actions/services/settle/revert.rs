@@ -35,7 +35,7 @@ impl Promise<'_, '_> {
         (change, owed): (Option<Change>, Option<Change>),
     ) -> io::Result<Option<Outcome>> {
         let outcome = fail(self.run, self.spec, &failure);
-        let spared = users::managed_files(self.run);
+        let spared = users::managed_files(self.run, &self.watch.journal);
         let (staying, changed): (BTreeSet<_>, BTreeSet<_>) =
             changed.iter().cloned().partition(|path| spared.contains(path));
         let (changed, owed) = (&changed, owed.max(self.change_of(&staying)));
@@ -54,9 +54,7 @@ impl Promise<'_, '_> {
             && !self.has_stirred();
         let leaves_reload = failure.leaves_reload();
         // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
-        let _ = self
-            .watch
-            .reject(failure, changed, self.spec.environment_files(self.run.query.paths));
+        let _ = self.watch.reject(failure, changed, self.spec, self.run.query.paths);
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         self.watch.spare_directories(changed, &spared)?;
@@ -103,7 +101,7 @@ impl Promise<'_, '_> {
     /// Reverts the journal, and has the service run with the old files.
     fn recover(&mut self, owed: Option<Change>) -> io::Result<()> {
         let name = &self.spec.name;
-        let spared = users::managed_files(self.run);
+        let spared = users::managed_files(self.run, &self.watch.journal);
         let reverted = self.watch.journal.revert(&self.run.effects.undo(), &spared)?;
         let effects = &mut self.run.effects;
         if !reverted.restored.is_empty() {
