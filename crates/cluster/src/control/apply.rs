@@ -1,10 +1,10 @@
 //! Putting a new configuration in force: on every node that is up, and in the running cluster, or nowhere.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::check::{CSYNC, is_csync};
-use super::distribute::{distribute, keep, member_files};
+use super::distribute::{distribute, keep, member_files, probe};
 use super::formation::{require_accounted, unrecorded};
 use super::start::wait_for;
 use super::{ClusterNodes, ControlError, Presence, Progress, presence, running_on};
@@ -13,7 +13,7 @@ use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, Mode, NodeEvent, Simulation, Step};
 use crate::files::heartbeat_links;
 use crate::model::{ClusterConfig, Node, PackageConfig};
-use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, Request};
+use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, NodeInfo, Request};
 use crate::node::{HaltedNodes, Member, Power, power_state};
 use crate::plan;
 use dsau_base::sys::Paths;
@@ -299,6 +299,9 @@ pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result
         let reload = || if reloads { engine.reload_corosync() } else { Ok(()) };
         let change_running = || {
             reload()?;
+            if reloads {
+                await_timeouts(nodes)?;
+            }
             // Pacemaker fences a configured node that it has never seen: new nodes join first.
             join(nodes, &added, say)?;
             patch(&engine, change)
@@ -337,6 +340,22 @@ pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result
     match unfinished {
         Some(error) => Err(ControlError::Unfinished(Box::new(error))),
         None => Ok(()),
+    }
+}
+
+/// Fails if a Corosync has not loaded a shorter timeout: its node would keep its packages after the others have taken them over.
+/// Corosync refuses a whole file in which a link has another address, and tells nobody.
+fn await_timeouts(nodes: &ClusterNodes) -> Result<(), ControlError> {
+    const LIMIT: Duration = Duration::from_secs(10);
+    let begun = Instant::now();
+    loop {
+        let mut infos = probe(nodes).into_iter().zip(&nodes.members);
+        let is_late = |info: &NodeInfo| info.pacemaker && info.has_longer_timeout;
+        match infos.find(|(info, _)| info.as_ref().is_ok_and(is_late)) {
+            None => return Ok(()),
+            Some((_, member)) if begun.elapsed() >= LIMIT => return Err(ControlError::OutdatedCorosync(member.name.clone())),
+            Some(_) => std::thread::sleep(Duration::from_millis(200)),
+        }
     }
 }
 

@@ -126,7 +126,7 @@ pub(crate) fn ensure_current(paths: &Paths, package: &str) -> Result<(), Control
     if loaded_conf::has_longer_timeout(paths) {
         let _ = load_corosync_conf(paths, &engine, &this_node());
         if loaded_conf::has_longer_timeout(paths) {
-            return Err(ControlError::OutdatedCorosync);
+            return Err(ControlError::OutdatedCorosync(this_node()));
         }
     }
     let is_deleted = |applied: Applied| {

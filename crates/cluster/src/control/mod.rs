@@ -66,8 +66,8 @@ pub enum ControlError {
     #[error("this node has an outdated configuration, and no node with the current one answers over ssh")]
     Outdated,
     /// The others would take its packages over before it gives them up.
-    #[error("Corosync on this node still has an earlier MEMBER_TIMEOUT; run 'cmhaltnode' and 'cmrunnode' there")]
-    OutdatedCorosync,
+    #[error("Corosync on {0} keeps an earlier MEMBER_TIMEOUT until that node is halted and started again")]
+    OutdatedCorosync(String),
     /// Pacemaker does not know it yet.
     #[error("package {0} has been deleted")]
     PackageDeleted(String),

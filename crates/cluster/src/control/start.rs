@@ -85,6 +85,20 @@ fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
     Ok(())
 }
 
+/// A Pacemaker that has been waiting since before its node got a new list of nodes would start packages without asking for those
+/// that it does not know.
+fn drop_old_node_list(member: &Member) -> Result<(), ControlError> {
+    let (Ok(state), Some(configuration)) = (Engine::new(member).state(), Configuration::load(&Paths::from_env())) else {
+        return Ok(());
+    };
+    let mut nodes = configuration.cluster.nodes.iter();
+    if !state.quorate && !state.nodes.is_empty() && nodes.any(|node| state.node(&node.name).is_none()) {
+        member.ask(&Request::StopPacemaker)?;
+        member.ask(&Request::StopCorosync)?;
+    }
+    Ok(())
+}
+
 /// How long a start waits for nodes.
 struct Patience {
     begun: Instant,
@@ -213,6 +227,7 @@ pub fn run_cluster(
 ) -> Result<(), ControlError> {
     let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
     say(&format!("Starting the cluster on {}.", wanted.join(", ")));
+    nodes.members.iter().try_for_each(drop_old_node_list)?;
     nodes.members.iter().try_for_each(drop_old_quorum)?;
     nodes.tell_all(&start_request(&detach::find_detached(nodes)))?;
     form(
@@ -270,6 +285,7 @@ pub fn run_node(
     let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));
     let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
     if !runs {
+        starting.iter().copied().try_for_each(drop_old_node_list)?;
         starting.iter().copied().try_for_each(drop_old_quorum)?;
     }
     for member in starting {

@@ -326,6 +326,7 @@ impl NodeAgent {
             corosync: daemons::runs("corosync"),
             pacemaker: daemons::runs("pacemakerd"),
             packages: package::present(&self.paths),
+            has_longer_timeout: daemons::runs("corosync") && super::loaded_conf::has_longer_timeout(&self.paths),
         }
     }
 }

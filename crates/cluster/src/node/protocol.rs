@@ -269,6 +269,9 @@ pub struct NodeInfo {
     /// The packages that are up on it.
     #[serde(default)]
     pub packages: Vec<String>,
+    /// Its Corosync waits longer for a lost node than its file says.
+    #[serde(default)]
+    pub has_longer_timeout: bool,
 }
 
 /// A network interface.
