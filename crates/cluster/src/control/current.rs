@@ -7,7 +7,7 @@ use super::{ClusterNodes, ControlError, distribute};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineState, LocalRunner, attributes};
-use crate::node::protocol::ConfigKind;
+use crate::node::protocol::{ConfigKind, NodeInfo};
 use crate::node::{connect, loaded_conf, root_ssh, this_node};
 use crate::plan;
 use dsau_base::sys::Paths;
@@ -40,11 +40,13 @@ pub(super) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
     if state.attribute(&here, attributes::GENERATION) != text.as_deref() {
         engine.node_attribute(attributes::GENERATION, &here, text.as_deref())?;
     }
+    // First, because a longer list of nodes may end the quorum.
+    let loaded = load_corosync_conf(paths, &engine, &here);
     let is_behind = running.is_some() && running < own && published(state).all(|(_, generation)| generation == own);
     if is_behind && state.dc.as_ref() == Some(&here) {
         update_cib(paths, &engine, &here)?;
     }
-    fetched.and(load_corosync_conf(paths, &engine, &here))
+    fetched.and(loaded)
 }
 
 /// With old timeouts a node could keep its packages after the others have taken them over. Each file is tried once, because a reload
@@ -111,6 +113,23 @@ fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Resu
     let infos: Vec<_> = distribute::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
     distribute::catch_up(&nodes, &infos, &[&here])?;
     if nodes.members.len() < 2 || running > own_generation(paths) {
+        return Err(ControlError::Outdated);
+    }
+    Ok(())
+}
+
+/// Fetches the files of a halted node if they are newer. Its vote may have given this node a quorum by an old list of nodes.
+pub(super) fn fetch_from_halted(paths: &Paths, name: &str, info: &NodeInfo) -> Result<(), ControlError> {
+    let theirs = distribute::newest([info]).map(|(applied, _)| applied.generation);
+    let is_member = distribute::cluster_name(info) == Configuration::load(paths).map(|own| own.cluster.name.value);
+    if !is_member || theirs <= own_generation(paths) {
+        return Ok(());
+    }
+    let here = this_node();
+    let nodes = locked(paths, &[&here, name])?;
+    let infos: Vec<_> = distribute::probe(&nodes).into_iter().collect::<Result<_, _>>()?;
+    distribute::catch_up(&nodes, &infos, &[&here])?;
+    if theirs > own_generation(paths) {
         return Err(ControlError::Outdated);
     }
     Ok(())

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Absent, Presence, presence, probe};
-use super::{ControlError, detach};
+use super::{ControlError, current, detach};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineNode, EngineState, LocalRunner, Mode, attributes};
 use dsau_base::sys::Paths;
@@ -57,6 +57,12 @@ pub(super) fn account<'a>(
         };
         unknown.extend((!is_known && !is_formed).then_some(node));
     }
+    let listed = Configuration::load(paths).filter(|_| !is_formed);
+    let mut listed = listed.iter().flat_map(|configuration| &configuration.cluster.nodes);
+    // It was added while Pacemaker was waiting here.
+    if let Some(new) = listed.find(|node| state.node(&node.name).is_none()) {
+        return Err(ControlError::Unaccounted(new.name.to_string()));
+    }
     if unknown.is_empty() {
         engine.mark_formed()?;
     }
@@ -78,6 +84,7 @@ fn ask(
     match probe(node, paths) {
         Some(info) if info.pacemaker => Ok(is_voter && info.packages.is_empty()),
         Some(info) => {
+            current::fetch_from_halted(paths, name, &info)?;
             detach::refuse_unknown(state, &info)?;
             for package in &info.packages {
                 detach::mark_detached(engine, package, name)?;

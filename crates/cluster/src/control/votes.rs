@@ -34,7 +34,11 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     let connected = follow_quorum_server(paths);
     let here = this_node();
     if state.attribute(&here, attributes::FEATURES).is_none() {
-        if !formation::account(&engine, &state, &Absent::Awaited, paths)?.is_empty() {
+        let unknown = formation::account(&engine, &state, &Absent::Awaited, paths);
+        if let Err(ControlError::Unaccounted(_)) = unknown {
+            super::current::keep_current(paths, &state)?;
+        }
+        if !unknown?.is_empty() {
             return connected.map_err(ControlError::QuorumDevice);
         }
         detach::note_join(&engine, &here)?;
