@@ -130,7 +130,9 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Re
                 cluster: configuration.cluster.name.to_string(),
             });
         }
-        if applied(info).as_ref() == Some(&newest) {
+        // A node without files may have been removed by a change that these nodes have missed.
+        let is_stranger = info.applied.is_none() && !needed.contains(&member.name.as_str());
+        if is_stranger || applied(info).as_ref() == Some(&newest) {
             continue;
         }
         let steps = [
