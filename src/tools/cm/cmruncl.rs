@@ -10,7 +10,9 @@ use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::apply::may_miss_a_change;
-use dsau_cluster::control::{Absent, ClusterNodes, Presence, can_be_fenced, distribute, presence, refuse_detached, run_cluster};
+use dsau_cluster::control::{
+    Absent, ClusterNodes, Presence, can_be_fenced, distribute, presence, refuse_detached, run_cluster,
+};
 use dsau_cluster::node::protocol::NodeInfo;
 
 pub static TOOL: Tool = Tool {
@@ -114,7 +116,11 @@ fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     let size = site.cluster.nodes.len();
     // A node that was removed or installed anew knows of no change.
     let is_member = |info: &NodeInfo| distribute::cluster_name(info).as_deref() == Some(site.cluster.name.as_str());
-    let answers = distribute::probe(&nodes).into_iter().flatten().filter(is_member).count();
+    let answers = distribute::probe(&nodes)
+        .into_iter()
+        .flatten()
+        .filter(is_member)
+        .count();
     let may_be_outdated = may_miss_a_change(size - others.len() + answers, size);
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);

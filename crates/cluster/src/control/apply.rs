@@ -353,7 +353,9 @@ fn await_timeouts(nodes: &ClusterNodes) -> Result<(), ControlError> {
         let is_late = |info: &NodeInfo| info.pacemaker && info.has_longer_timeout;
         match infos.find(|(info, _)| info.as_ref().is_ok_and(is_late)) {
             None => return Ok(()),
-            Some((_, member)) if begun.elapsed() >= LIMIT => return Err(ControlError::OutdatedCorosync(member.name.clone())),
+            Some((_, member)) if begun.elapsed() >= LIMIT => {
+                return Err(ControlError::OutdatedCorosync(member.name.clone()));
+            }
             Some(_) => std::thread::sleep(Duration::from_millis(200)),
         }
     }

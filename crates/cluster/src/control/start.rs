@@ -88,7 +88,8 @@ fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
 /// A Pacemaker that has been waiting since before its node got a new list of nodes would start packages without asking for those
 /// that it does not know.
 fn drop_old_node_list(member: &Member) -> Result<(), ControlError> {
-    let (Ok(state), Some(configuration)) = (Engine::new(member).state(), Configuration::load(&Paths::from_env())) else {
+    let (Ok(state), Some(configuration)) = (Engine::new(member).state(), Configuration::load(&Paths::from_env()))
+    else {
         return Ok(());
     };
     let mut nodes = configuration.cluster.nodes.iter();
