@@ -79,6 +79,11 @@ fn error(code: i32) -> io::Error {
 }
 
 impl Node {
+    /// Whether its content is that of an object on the disk, under this or another name.
+    pub fn is_on_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
     /// Of a name in an open directory.
     pub fn of(dir: &Dir, name: &BStr, meta: Meta) -> io::Result<Node> {
         let target = meta.is_link().then(|| dir.read_link(name)).transpose()?;

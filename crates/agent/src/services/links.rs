@@ -5,8 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use crate::undo::Scope;
-use dsau_transfer::fsx;
+use crate::undo::{Scope, expand, is_wildcard};
 
 /// As in Linux.
 const MAX_LINKS: usize = 40;
@@ -70,20 +69,23 @@ pub fn with_future_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> 
 
 fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item = PathBuf> + use<> {
     let mut all = BTreeSet::from_iter(patterns.iter().cloned());
-    // The directory of a wildcard counts while nothing matches.
-    let fixed = |pattern: &PathBuf| {
-        pattern
-            .iter()
-            .take_while(|part| !is_wildcard(part.as_bytes()))
-            .collect()
-    };
-    let fixed: Vec<PathBuf> = patterns.iter().map(fixed).collect();
-    let above = fixed.iter().filter(|fixed| !patterns.contains(fixed));
-    let above = above.map(|fixed| (Route::of(&fixed.join("*")), false));
-    for (route, counts) in routes(patterns).into_iter().chain(above) {
+    let mut routes = routes(patterns);
+    for pattern in patterns {
+        let first = pattern.iter().position(|part| is_wildcard(part.as_bytes()));
+        // Each directory of a pattern counts while nothing matches below it.
+        for length in first.map_or(0..0, |first| first..pattern.iter().count()) {
+            let (prefix, rest): (PathBuf, PathBuf) = (
+                pattern.iter().take(length).collect(),
+                pattern.iter().skip(length).collect(),
+            );
+            routes.extend(expand(&prefix).iter().map(|dir| (Route::of(&dir.join(&rest)), false)));
+            all.extend((has_future_links && Some(length) != first).then(|| Scope::future_link(&prefix, &rest)));
+        }
+    }
+    for (route, counts) in routes {
         all.extend(route.links.iter().map(|link| Scope::only(link)));
         let missing = route.missing.iter().filter(|_| has_future_links);
-        all.extend(missing.map(|path| Scope::future_link(path)));
+        all.extend(missing.filter_map(|path| Some(Scope::future_link(path, route.end.strip_prefix(path).ok()?))));
         all.extend(counts.then_some(route.end));
     }
     all.into_iter()
@@ -122,26 +124,6 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
         }
     }
     routes
-}
-
-fn is_wildcard(name: &[u8]) -> bool {
-    name.iter().any(|byte| b"*?[".contains(byte))
-}
-
-pub(super) fn expand(pattern: &Path) -> Vec<PathBuf> {
-    let mut paths = vec![PathBuf::new()];
-    for part in pattern {
-        let matching = |parent: PathBuf| -> Vec<PathBuf> {
-            if !is_wildcard(part.as_bytes()) {
-                return vec![parent.join(part)];
-            }
-            let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-            let entries = entries.filter(|entry| fsx::matches(part.as_bytes(), entry.file_name().as_bytes()));
-            entries.map(|entry| entry.path()).collect()
-        };
-        paths = paths.into_iter().flat_map(matching).collect();
-    }
-    paths
 }
 
 #[cfg(test)]
@@ -185,7 +167,11 @@ mod tests {
         }
         let scope = Scope::below(with_future_links(&[at("new/current/env")]));
         assert!(scope.contains(&at("new/current")) && !scope.contains(&at("new/other")));
-        assert!(scope.awaits_link(&at("new")) && !scope.awaits_link(&at("new/current/env")));
+        assert_eq!(scope.awaited_below(&at("new")), Some(vec![at("new/current/env")]));
+        assert_eq!(scope.awaited_below(&at("new/current/env")), None);
+        let scope = Scope::below(with_future_links(&[at("*/current/*.conf")]));
+        assert_eq!(scope.awaited_below(&at("app/current")), None);
+        assert!(scope.awaited_below(&at("new/current")).is_some());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::activate::Failure;
 use super::links;
 use super::spec::Spec;
-use crate::undo::Perms;
+use crate::undo::{Perms, expand};
 use dsau_transfer::fsx;
 use dsau_transfer::state::key_of;
 
@@ -229,13 +229,13 @@ pub(super) fn baseline(spec: &Spec, environment: &[PathBuf], rules: &str) -> Str
     let mut hasher = blake3::Hasher::new();
     hasher.update(&serde_json::to_vec(spec).unwrap_or_default());
     hasher.update(rules.as_bytes());
-    let matches = spec.watch.iter().flat_map(|pattern| links::expand(pattern));
+    let matches = spec.watch.iter().flat_map(|pattern| expand(pattern));
     let watched = matches
         .filter(|path| !path.is_symlink())
         .chain(spec.watch.iter().cloned());
     let mut queue: BTreeSet<PathBuf> = watched
         .chain(links::linked_files(&spec.watch).into_iter().filter(is_stable))
-        .chain(environment.iter().cloned())
+        .chain(environment.iter().flat_map(|pattern| expand(pattern)))
         .map(|path| path.canonicalize().unwrap_or(path))
         .collect();
     for _ in 0..MAX_BASELINE {

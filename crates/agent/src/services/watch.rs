@@ -208,8 +208,8 @@ impl Watch {
         &mut self,
         failure: Failure,
         changed: &BTreeSet<PathBuf>,
-        spec: &Spec,
-        paths: &Paths,
+        (spec, paths): (&Spec, &Paths),
+        spared: &Scope,
     ) -> io::Result<()> {
         let mut rejection = Rejection::of(failure, changed, self.journal.causes());
         rejection.environment = spec.environment_files(paths);
@@ -218,8 +218,15 @@ impl Watch {
         let behind = changed.iter().flat_map(|link| scope.behind(link));
         let linked = super::links::linked_files(&Vec::from_iter(changed.clone()));
         rejection.environment.extend(behind.chain(linked).filter(is_stable));
+        // A link that is held must not hold back a key that is revoked behind it.
+        rejection
+            .environment
+            .extend(changed.iter().flat_map(|link| spared.behind(link)));
         // They have changed only after the release.
         rejection.dependents = std::mem::take(&mut self.missed);
+        rejection
+            .dependents
+            .extend(self.journal.move_targets().iter().map(|path| key_of_path(path)));
         if let Some(earlier) = self
             .record
             .rejection

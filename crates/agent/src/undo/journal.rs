@@ -5,99 +5,27 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bstr::BString;
 
-use super::{ObjectState, Restore, Restored, Undo, UndoStore, Verdict, path_of};
+use super::{
+    ObjectChange, ObjectState, OldContent, Restore, Restored, Scope, Undo, UndoStore, Verdict, expand, path_of,
+};
 use dsau_base::sys::at;
-use dsau_transfer::fsx::{self, Dir};
+use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
 /// How long another agent may hold a journal.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The paths whose changes a journal records.
-#[derive(Clone, Debug)]
-pub enum Scope {
-    /// All paths: the journal of a revision. It keeps the files that `tidy:` removes only within the limits of an undo log.
-    Everything,
-    /// These paths or wildcard patterns, and everything below them.
-    Below(Vec<PathBuf>),
-}
-
-impl Scope {
-    /// [`Scope::Below`] these paths, and below what they resolve to.
-    pub fn below(paths: impl IntoIterator<Item = PathBuf>) -> Scope {
-        let mut all = BTreeSet::new();
-        for path in paths {
-            if !path.ends_with(NOTHING_BELOW) && !path.ends_with(FUTURE_LINK) {
-                all.extend(std::fs::canonicalize(&path).ok().or_else(|| resolve_parent(&path)));
-            }
-            all.insert(path.components().collect());
-        }
-        Scope::Below(all.into_iter().collect())
+fn moved_to(change: &ObjectChange) -> Option<PathBuf> {
+    match &change.keep {
+        OldContent::Moved(to) => Some(path_of(&super::record::bytes(to))),
+        _ => None,
     }
-
-    /// The pattern for a link to a directory, without what is behind it.
-    pub fn only(link: &Path) -> PathBuf {
-        link.join(NOTHING_BELOW)
-    }
-
-    /// The pattern for a missing directory, which counts only if it is created as a link.
-    pub fn future_link(path: &Path) -> PathBuf {
-        path.join(FUTURE_LINK)
-    }
-
-    /// Whether a path is in the scope only as a [`Scope::future_link`].
-    pub fn awaits_link(&self, path: &Path) -> bool {
-        let Scope::Below(tops) = self else { return false };
-        let certain = || Scope::Below(tops.iter().filter(|top| !top.ends_with(FUTURE_LINK)).cloned().collect());
-        let has = |path: &Path| tops.binary_search(&Scope::future_link(path)).is_ok();
-        (has(path) || resolve_parent(path).is_some_and(|path| has(&path))) && !certain().contains(path)
-    }
-
-    /// The paths and patterns that lie behind a link.
-    pub fn behind(&self, link: &Path) -> Vec<PathBuf> {
-        let (Scope::Below(tops), true, Ok(target)) = (self, link.is_symlink(), link.canonicalize()) else {
-            return Vec::new();
-        };
-        tops.iter().filter(|top| top.starts_with(&target)).cloned().collect()
-    }
-
-    pub fn contains(&self, path: &Path) -> bool {
-        let Scope::Below(tops) = self else { return true };
-        let is_below = |path: &Path| tops.iter().any(|top| begins_with(path, top));
-        is_below(path) || resolve_parent(path).is_some_and(|path| is_below(&path))
-    }
-
-    /// Whether a path is a directory above a part of the scope.
-    pub fn is_inside(&self, path: &Path) -> bool {
-        matches!(self, Scope::Below(tops) if tops.iter().any(|top| top.starts_with(path)))
-    }
-}
-
-/// No file can have these names.
-const NOTHING_BELOW: &str = "\0";
-const FUTURE_LINK: &str = "\0link";
-
-fn resolve_parent(path: &Path) -> Option<PathBuf> {
-    Some(std::fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
-}
-
-fn begins_with(path: &Path, pattern: &Path) -> bool {
-    if pattern.ends_with(NOTHING_BELOW) || pattern.ends_with(FUTURE_LINK) {
-        return pattern.parent() == Some(path);
-    }
-    let mut names = path.iter();
-    pattern.iter().all(|wanted| {
-        names
-            .next()
-            .is_some_and(|name| name == wanted || fsx::matches(wanted.as_bytes(), name.as_bytes()))
-    })
 }
 
 /// Clones refer to the same journal.
@@ -323,14 +251,33 @@ impl Journal {
                 if !change.rights {
                     seen.insert(change.location().clone());
                 }
-                if is_first && !matches!(log.look(change), Ok(Verdict::Already)) {
+                if is_first && !self.is_idle(change) && !matches!(log.look(change), Ok(Verdict::Already)) {
                     changed.insert(path_of(&change.path));
+                    changed.extend(moved_to(change).filter(|_| !self.scope().contains(&path_of(&change.path))));
                 }
             }
         }
-        let scope = self.scope();
-        changed.retain(|path| path.is_symlink() || !scope.awaits_link(path));
         Ok(changed)
+    }
+
+    /// Whether a change concerns only a [`Scope::future_link`], and has brought no watched path with it.
+    fn is_idle(&self, change: &ObjectChange) -> bool {
+        let path = path_of(&change.path);
+        let Some(awaited) = self.scope().awaited_below(&path) else {
+            return false;
+        };
+        let has_brought = path.is_symlink()
+            && awaited
+                .iter()
+                .flat_map(|pattern| expand(pattern))
+                .any(|path| path.exists());
+        !has_brought && moved_to(change).is_none()
+    }
+
+    /// The new paths of the directories that were renamed.
+    pub fn move_targets(&self) -> Vec<PathBuf> {
+        let logs = self.logs(&Undo::default()).unwrap_or_default();
+        logs.iter().flat_map(Restore::changes).filter_map(moved_to).collect()
     }
 
     /// The targets that its links had before their first change; `None` where there was no link.
@@ -351,12 +298,17 @@ impl Journal {
     /// Restores every path outside of `spared`. `undo` records what is overwritten. The journal stays until [`Journal::clear`].
     pub fn revert(&self, undo: &Undo, spared: &Scope) -> io::Result<Reverted> {
         let logs = self.logs(undo)?;
+        let idle = logs
+            .iter()
+            .flat_map(Restore::changes)
+            .filter(|change| self.is_idle(change));
+        let idle: BTreeSet<&BString> = idle.map(|change| &change.path).collect();
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
         for log in logs.iter().rev() {
             for change in log.changes() {
                 let path = path_of(&change.path);
-                if spared.contains(&path_of(change.location())) {
+                if spared.contains(&path_of(change.location())) || idle.contains(&change.path) {
                     continue;
                 }
                 reverted.failed.retain(|(failed, _)| *failed != path);

@@ -9,6 +9,7 @@
 //! | `recording` | what actions call around a change: [`PendingChange`] |
 //! | `log` | writing the log of one run |
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
+//! | `scope` | which paths a journal records: [`Scope`] |
 //! | `net_change` | the net effect of a journal on each object, and reverting it: [`NetChange`] |
 //! | `content` | saving and restoring content |
 //! | `compare` | whether an object is as a run left it |
@@ -25,6 +26,7 @@ mod net_change;
 mod record;
 mod recording;
 mod restore;
+mod scope;
 mod store;
 
 use std::cell::RefCell;
@@ -39,11 +41,12 @@ use log::OpenLog;
 use record::LogLine;
 
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
-pub use journal::{Journal, Reverted, Scope};
+pub use journal::{Journal, Reverted};
 pub use net_change::NetChange;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use recording::PendingChange;
 pub use restore::{Restore, Restored, Verdict};
+pub use scope::{Scope, expand, is_wildcard};
 pub use store::{Limits, UndoStore};
 
 /// The undo log of a run. Clones write to the same log.

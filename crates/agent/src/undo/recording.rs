@@ -210,7 +210,10 @@ impl Undo {
         let inner = self.0.borrow();
         let concerns = |journal: &&Journal| match (&*journal.scope(), way) {
             (Scope::Everything, _) => journal.admits(path),
-            (scope, KeepMethod::Moved(_)) => scope.contains(path) || scope.is_inside(path),
+            (scope, KeepMethod::Moved(to)) => {
+                let has = |path: &Path| scope.contains(path) || scope.is_inside(path);
+                has(path) || path.is_dir() && has(to)
+            }
             (scope, _) => scope.contains(path),
         };
         let logs = inner

@@ -172,8 +172,10 @@ impl Promise<'_, '_> {
     fn preview(&mut self) -> io::Result<Option<Outcome>> {
         let mut changed = self.watch.journal.take_touched();
         let (scope, files) = (self.watch.journal.scope(), &self.run.effects.files);
-        let is_link = |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link());
-        changed.retain(|path| !scope.awaits_link(path) || is_link(path));
+        // A link, or a directory that is renamed into place.
+        let may_bring =
+            |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link() || node.is_on_disk());
+        changed.retain(|path| scope.awaited_below(path).is_none() || may_bring(path) && !path.exists());
         let has_held = self.watch.has_held();
         if has_held && self.watch.attempt(&changed, &self.run.effects.state.services.unchecked) == Attempt::Same {
             return Ok(self.still_rejected());

@@ -164,7 +164,9 @@ fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec
         let meta = path.metadata().ok()?;
         Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
     };
-    if now.end == before.end || state(&now.end).is_some_and(|state_now| Some(state_now) == state(&before.end)) {
+    // Where a link has replaced a directory, the old file is no longer at its path.
+    let old = state(&before.end).filter(|_| Route::of(&before.end).links.is_empty());
+    if now.end == before.end || old.is_some() && old == state(&now.end) {
         return vec![now.end, before.end];
     }
     // The files behind a link that stays belong together: one of them may name the list of revoked keys.

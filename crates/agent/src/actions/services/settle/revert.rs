@@ -38,6 +38,13 @@ impl Promise<'_, '_> {
         let spared = users::managed_files(self.run, &self.watch.journal);
         let (staying, changed): (BTreeSet<_>, BTreeSet<_>) =
             changed.iter().cloned().partition(|path| spared.contains(path));
+        for link in staying.iter().filter(|path| path.is_symlink() && path.is_dir()) {
+            let (name, link) = (&self.spec.name, link.display());
+            let text = format_args!(
+                "Service {name}: {link} and the files behind it are not reverted: they have other login keys than before"
+            );
+            self.run.effects.report.error(text);
+        }
         let (changed, owed) = (&changed, owed.max(self.change_of(&staying)));
         if changed.is_empty() {
             let owed = owed.filter(|_| failure.leaves_reload());
@@ -54,7 +61,9 @@ impl Promise<'_, '_> {
             && !self.has_stirred();
         let leaves_reload = failure.leaves_reload();
         // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
-        let _ = self.watch.reject(failure, changed, self.spec, self.run.query.paths);
+        let _ = self
+            .watch
+            .reject(failure, changed, (self.spec, self.run.query.paths), &spared);
         self.note_intents();
         self.recover(if is_untouched { owed } else { change })?;
         self.watch.spare_directories(changed, &spared)?;
