@@ -13,7 +13,7 @@ License:        MIT OR Apache-2.0
 Group:          System/Management
 Packager:       The dsau developers
 Recommends:     openssh-clients, dbus, /usr/bin/ps
-Suggests:       dsau-spellings, net-snmp-utils, rsyslog
+Suggests:       age, dsau-spellings, net-snmp-utils, rsyslog
 
 %description
 The Distributed Systems Administration Utilities are small tools with which

@@ -48,6 +48,11 @@ pub fn private(path: &Path) -> Vec<BString> {
     vec![format!("Content of {} differs (not shown: the file is private)", path.display()).into()]
 }
 
+/// Stands for the diff of a file that has a secret.
+pub fn secret(path: &Path) -> Vec<BString> {
+    vec![format!("Content of {} differs (not shown: it has a secret)", path.display()).into()]
+}
+
 /// As [`unified`], with the content of the old file, if there is one.
 pub fn with_file(path: &Path, old: Option<impl Read>, new: &[u8]) -> Vec<BString> {
     let mut content = Vec::new();

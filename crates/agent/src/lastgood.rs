@@ -1,6 +1,7 @@
 //! The last policy that parsed, in one file of the state directory. When a new policy is broken, the machine runs this one,
 //! and the next update can repair it.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
@@ -13,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::BytesPath;
 use crate::planned::Planned;
-use dsau_policy::facts::Machine;
-use dsau_policy::{CommandOutput, FileFacts, Program, World};
+use dsau_policy::facts::{HostFacts, Machine};
+use dsau_policy::{CommandOutput, FileFacts, Program, World, data};
 use dsau_transfer::state::{CurrentPolicy, Store, key_of};
 
 /// The snapshot of `cfagent.conf` with its imports.
@@ -232,6 +233,26 @@ impl World for Reader<'_> {
         result
     }
 
+    fn files_below(&self, dir: &Path) -> io::Result<Vec<BString>> {
+        let files = &self.planned;
+        let mut names = data::files_below(dir, &|dir| {
+            let names = files.names(&files.open(dir)?, dir)?.into_iter();
+            let is_dir =
+                |name: &BString| matches!(files.node(&dir.join(name.as_path())), Ok(Some(node)) if node.meta.is_dir());
+            Ok(names.map(|name| (name.clone(), is_dir(&name))).collect())
+        })?;
+        // A snapshot has the values that belong to its policy, but no secrets.
+        if let Some(kept) = &self.replay {
+            names.retain(|name| name.contains(&b'/'));
+            let paths = kept.paths();
+            let kept = paths.iter().filter_map(|path| path.strip_prefix(dir).ok());
+            names.extend(kept.map(|name| BString::from(name.as_os_str().as_encoded_bytes())));
+        }
+        Ok(names)
+    }
+    fn host_facts(&self) -> Cow<'_, HostFacts> {
+        self.world.host_facts()
+    }
     fn env(&self, name: &BStr) -> Option<BString> {
         self.world.env(name)
     }

@@ -11,16 +11,19 @@
 //! | `job` | one promise with its attributes |
 //! | `options` | the command line, [`RunOptions`] |
 //! | `report`, `level`, `outcome`, `messages`, `event`, `diff` | messages, `--json`, `--diff` |
+//! | `redaction` | secrets in messages |
 //! | `sources`, `servers` | connections to servers, [`Sources`] |
 //! | `run_state`, `run_record`, `history` | what one run leaves for the next |
 //! | `lastgood` | the last policy that parsed |
 //! | `golden_files` | reads the tree of golden files for `--lint` |
+//! | `site_check` | a whole site for all its hosts, without a master |
 //! | `undo` | the undo log, and the journals that a revert depends on |
 //! | `services` | service managers; owed reloads and rejected content |
 //! | `triggers`, `owed_commands` | commands that a change triggered, and that have not succeeded |
 //! | `trial` | the revisions of this host: their journals, trials and withdrawal |
 //! | `policy_journal` | policy files come all or none |
 //! | `perms`, `mode`, `owner` | mode, owner and access list of one object |
+//! | `file_rules` | what `files:` asks of a path that is copied |
 //! | `objects`, `path_text`, `filters` | which paths and processes a rule means |
 //! | `checksums`, `suspicious` | changed content and suspicious names |
 //! | `commands`, `check`, `module` | starting commands; validators and other checks; `module:NAME` in `actionsequence` |
@@ -37,6 +40,7 @@ mod checksums;
 mod commands;
 pub mod diff;
 pub mod event;
+mod file_rules;
 mod filters;
 mod golden_files;
 mod history;
@@ -59,6 +63,7 @@ mod phases;
 mod planned;
 mod policy_journal;
 mod preconf;
+mod redaction;
 pub mod report;
 mod resources;
 mod run;
@@ -67,6 +72,7 @@ mod run_state;
 mod schedule;
 mod servers;
 mod services;
+pub mod site_check;
 pub mod sources;
 mod splay;
 mod suspicious;

@@ -68,7 +68,8 @@ pub fn triggers_of(run: &Run<'_>, rule: &Rule) -> Vec<BString> {
 
 /// A command with `elsedefine=` is a test, whose failure the policy handles.
 fn is_owed(run: &Run<'_>, job: &Job) -> bool {
-    is_triggered(run, &job.rule) && job.rule.attrs.get("elsedefine").is_none()
+    let attrs = &job.rule.attrs;
+    is_triggered(run, &job.rule) && (attrs.get("elsedefine").is_none() || attrs.get("unless").is_some())
 }
 
 /// After an action has changed files: the classes that it has defined trigger commands.

@@ -7,6 +7,7 @@ use bstr::BString;
 
 use super::event::{Digest, Event, Finding, PolicyFault, PromiseLog};
 use super::outcome::Tally;
+use super::redaction::Redaction;
 use crate::lastgood::PolicyFile;
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
@@ -92,6 +93,7 @@ pub struct Report<'a> {
     pub(super) errors: u64,
     /// What [`Report::error_once`] has reported.
     reported: std::collections::HashSet<String>,
+    pub(super) redaction: Redaction,
 }
 
 impl<'a> Report<'a> {
@@ -102,6 +104,7 @@ impl<'a> Report<'a> {
             recent_errors: Vec::new(),
             errors: 0,
             reported: std::collections::HashSet::new(),
+            redaction: Redaction::default(),
             sink,
             prefix: prefix.into(),
             levels,
@@ -194,7 +197,7 @@ impl<'a> Report<'a> {
             return;
         }
         let (shown, logged) = (self.shows(level), self.logs(level));
-        let text = plain(&text.to_string());
+        let text = plain(&self.redaction.text(text.to_string()));
         let text = match text.strip_prefix('\n') {
             Some(rest) => format!("\n{}", clean(rest)),
             None => clean(&text),
@@ -224,6 +227,7 @@ impl<'a> Report<'a> {
 
     /// As [`Report::say`], for bytes that may not be UTF-8.
     pub fn say_bytes(&mut self, level: Level, text: &[u8]) {
+        let text = &self.redaction.bytes(text);
         self.record(level, text);
         if self.shows(level) {
             let mut line = format!("{}: ", self.head()).into_bytes();
@@ -247,6 +251,7 @@ impl<'a> Report<'a> {
 
     /// A line of a command's output: `PREFIX:LABEL: text`.
     pub fn labelled(&mut self, label: &[u8], text: &[u8]) {
+        let text = &self.redaction.bytes(text);
         self.record(Level::Silent, text);
         let mut line = format!("{}:", self.head()).into_bytes();
         line.extend_from_slice(label);
@@ -257,6 +262,7 @@ impl<'a> Report<'a> {
 
     /// A line without the prefix.
     pub fn bare(&mut self, level: Level, line: &[u8]) {
+        let line: &[u8] = &self.redaction.bytes(line);
         self.record(level, line);
         if self.shows(level) {
             self.sink.out(&[line, self.suffix(level).as_bytes()].concat());
@@ -266,7 +272,7 @@ impl<'a> Report<'a> {
     /// The output of `--diff`; it does not count as a message.
     pub fn diff(&mut self, lines: &[BString]) {
         if self.shows(Level::Silent) {
-            lines.iter().for_each(|line| self.sink.out(line));
+            lines.iter().for_each(|line| self.sink.out(&self.redaction.bytes(line)));
         }
     }
 

@@ -50,8 +50,8 @@ pub struct Run<'a> {
     /// The address of the master, for the host that has no line in the file.
     pub own_address: Option<IpAddr>,
     pub at_once: usize,
-    /// Called before the agent of a host with an earlier version of dsau is started.
-    pub on_old_host: &'a (dyn Fn(&CfrunHost) + Sync),
+    /// Called before the agent of a host with an earlier version of dsau is started. The flag says that it lacks even `services:`.
+    pub on_old_host: &'a (dyn Fn(&CfrunHost, bool) + Sync),
     /// Gets messages for the user about a host.
     pub note: &'a (dyn Fn(&CfrunHost, &str) + Sync),
 }
@@ -203,8 +203,8 @@ impl Run<'_> {
             if self.preview && !remote.reports() || self.offers_revisions && !remote.supports_revisions() {
                 return Ok(None);
             }
-            if !remote.supports_revisions() {
-                (self.on_old_host)(host);
+            if !remote.serves_values() {
+                (self.on_old_host)(host, !remote.supports_revisions());
             }
             result.lacks_generations = !remote.supports_generations();
             let mut args = options.to_vec();

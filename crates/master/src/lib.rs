@@ -11,6 +11,7 @@ pub mod push;
 pub mod pushes;
 mod records;
 pub mod rollout;
+pub mod secrets;
 pub mod staging;
 #[cfg(test)]
 mod testing;

@@ -111,6 +111,7 @@ pub(super) static NAMES: &[&str] = &[
     "containers",
     "password",
     "passwordfile",
+    "unless",
 ];
 
 static COMMON: &[&str] = &[
@@ -249,6 +250,7 @@ pub(super) fn allowed(section: Section) -> Option<&'static [&'static str]> {
             "chroot",
             "preview",
             "noabspath",
+            "unless",
         ],
         Section::Packages => &["pkgmgr", "cmp", "version", "action", "allowremove"],
         Section::Disks => &["freespace", "force", "scanarrivals"],

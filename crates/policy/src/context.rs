@@ -7,6 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::arguments::inert;
 use super::class::canonify;
+use super::data::Values;
 use super::{ClassExpr, Pos, World, names};
 
 /// The context of a user variable, as in `$(update.x)`.
@@ -48,6 +49,7 @@ pub struct Context {
     env: Arc<HashMap<BString, BString>>,
     /// Names that the environment does not have.
     not_in_env: HashSet<BString>,
+    values: Arc<Values>,
     /// Arguments of a method, and how many are bound to parameters.
     pub(super) arguments: Vec<BString>,
     pub(super) parameters: usize,
@@ -138,6 +140,27 @@ impl Context {
         let mut text = BString::from("CFALLCLASSES=");
         text.extend_from_slice(&bstr::join(":", self.classes()));
         text
+    }
+
+    /// The values of the site that this host has. [`Context::expand`] does not know them: rules get them when the policy is loaded.
+    pub fn values(&self) -> &Values {
+        &self.values
+    }
+
+    pub fn set_values(&mut self, values: Values) {
+        self.values = Arc::new(values);
+    }
+
+    /// The keys and unexpanded values of the variables `name[key]`.
+    pub(super) fn array(&self, name: &str) -> impl Iterator<Item = (&BStr, &BStr)> {
+        let prefix = format!("{name}[");
+        let all = [Scope::Global, self.scope]
+            .into_iter()
+            .flat_map(|scope| &self.variables[scope as usize]);
+        all.filter_map(move |(name, value)| {
+            let key = name.strip_prefix(prefix.as_bytes())?.strip_suffix(b"]")?;
+            Some((key.as_bstr(), value.as_bstr()))
+        })
     }
 
     /// The scope of unqualified names.

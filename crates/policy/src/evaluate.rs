@@ -3,12 +3,13 @@
 
 use bstr::BString;
 
-use super::ast::{Access, Assignment, Stmt};
-use super::check;
+use super::ast::{Access, Assignment, Stmt, Value};
 use super::functions::Env;
 use super::program::Import;
 use super::source::Source;
-use super::{Attrs, Body, ClassExpr, Options, Phase, PolicyError, Pos, Program, Rule, Section, World};
+use super::{
+    Attrs, Body, ClassExpr, Options, Phase, PolicyError, Pos, Program, Rule, Section, World, check, names, uses,
+};
 
 /// Further warnings are dropped.
 const MAX_WARNINGS: usize = 1000;
@@ -72,10 +73,43 @@ impl<'a> Evaluation<'a> {
             values,
             pos,
         } = assignment;
+        if self.program.context.holds(&class) {
+            self.note_uses(groups, &name, &values, &pos);
+        }
         if groups {
             self.group(&class, &name, &values, pos)
         } else {
             self.control(&class, &name, values, pos)
+        }
+    }
+
+    /// Records what must not be a value of the site: see [`Program::early_uses`].
+    fn note_uses(&mut self, groups: bool, name: &BString, values: &[Value], pos: &Pos) {
+        let is_variable = !groups && names::own(name).is_none();
+        if is_variable {
+            self.program.assigned.push((name.clone(), pos.clone()));
+        }
+        for value in values {
+            if let Value::Word(text, pos) | Value::Text(text, pos) = value {
+                self.note_early_use(text, pos, is_variable && !text.starts_with(b"exec /"));
+            }
+            for call in value.calls() {
+                self.note_early_use(&call.whole, &call.pos, false);
+            }
+        }
+    }
+
+    /// With `is_lazy`, a reference that is still unknown is expanded later.
+    fn note_early_use(&mut self, text: &BString, pos: &Pos, is_lazy: bool) {
+        for reference in uses::references(text) {
+            let written = reference.written;
+            let is_built_in = || {
+                self.program.context.is_set(format!("global.{}", reference.name))
+                    || names::own(reference.name).is_some()
+            };
+            if !is_lazy || is_built_in() {
+                self.program.early_uses.push((written.into(), pos.clone()));
+            }
         }
     }
 
@@ -116,6 +150,7 @@ impl<'a> Evaluation<'a> {
     }
 
     fn import(&mut self, class: ClassExpr, name: BString, pos: Pos) {
+        self.note_early_use(&name, &pos, false);
         let name = self.program.context.expand(name.as_ref());
         if let Some(text) = &mut self.program.text {
             text.imports.push((class.clone(), pos.clone()));
@@ -250,6 +285,7 @@ impl<'a> Evaluation<'a> {
                             attrs: Attrs::default(),
                             body: Body::Members(Vec::new()),
                             pos,
+                            origin: None,
                         });
                         continue;
                     }

@@ -48,6 +48,7 @@ static DISTRIBUTIONS: &[&str] = &[
 static SINGLE: &[&str] = &[
     "any",
     crate::facts::SERVICES_CLASS,
+    crate::facts::VALUES_CLASS,
     "VMware",
     "lsb_compliant",
     "undefined_domain",

@@ -19,6 +19,7 @@
 //! | `definers`, `uses` | where classes are defined, where classes and variables are used |
 //! | `hard`, `satisfy` | names of hard classes; whether predicates can be true together |
 //! | `outline` | groups and constants as a master can evaluate them for other hosts |
+//! | `data` | the values of a site, in rules and templates |
 //! | `world` | the interface to the machine |
 //! | `program`, `evaluate`, `control`, `groups` | loading a policy with its imports into a [`Program`] |
 
@@ -35,6 +36,7 @@ mod class_functions;
 mod context;
 mod control;
 mod criterion;
+pub mod data;
 mod definers;
 mod edit;
 mod ere;
@@ -76,9 +78,11 @@ pub use criterion::Criterion;
 pub use ere::{Ere, EreError};
 pub use expand::{MAX_PRODUCTS, TooMany, split_list};
 pub use explain::{About, Explained, Mention, class_dirs, explain};
-pub use lint::{CHECKS, Check, Finding, GoldenFile, Severity, golden_files, lint, uncopied_golden_files};
+pub use lint::{
+    CHECKS, Check, Finding, GoldenFile, Severity, SiteNames, golden_files, lint, lint_in_site, uncopied_golden_files,
+};
 pub use names::ACTIONS as ACTION_WORDS;
-pub use outline::{HostClasses, KnownHost, Membership, Outline, PolicyFiles, UnreadImport};
+pub use outline::{HostClasses, KnownHost, Membership, Outline, PolicyFiles, UnreadImport, relative_import};
 pub use print::print;
 pub use program::{Options, Phase, Program, SequenceEntry, load};
 pub use rule::{Attr, Attrs, Body, EditCommand, Rule};

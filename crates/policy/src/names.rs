@@ -189,7 +189,16 @@ pub(super) fn is_list(own: &str) -> bool {
     LISTS.contains(&own)
 }
 
-/// The value of a character variable such as `$(tab)`.
+static ASCII: [u8; 128] = {
+    let (mut all, mut code) = ([0; 128], 0);
+    while code < all.len() {
+        all[code] = code as u8;
+        code += 1;
+    }
+    all
+};
+
+/// The value of a character variable such as `$(tab)`. `$(ascii[44])` is for the list separators in values.
 pub(super) fn character(name: &[u8]) -> Option<&'static [u8]> {
     Some(match name.to_ascii_lowercase().as_slice() {
         b"cr" => b"\r",
@@ -200,7 +209,11 @@ pub(super) fn character(name: &[u8]) -> Option<&'static [u8]> {
         b"quote" => b"'",
         b"dblquote" => b"\"",
         b"dollar" => b"$",
-        _ => return None,
+        other => {
+            let code = other.strip_prefix(b"ascii[")?.strip_suffix(b"]")?;
+            let code: usize = std::str::from_utf8(code).ok()?.parse().ok()?;
+            ASCII.get(code..=code)?
+        }
     })
 }
 

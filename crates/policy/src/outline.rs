@@ -5,7 +5,7 @@
 mod classes;
 mod imports;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -14,7 +14,7 @@ use super::hard::{Shape, shape};
 use super::{Context, Rule, Section};
 pub use classes::{HostClasses, KnownHost, Membership};
 use imports::Guard;
-pub use imports::{PolicyFiles, UnreadImport};
+pub use imports::{PolicyFiles, UnreadImport, relative_import};
 
 /// The variable that lists directories of `master_files` which every host may read.
 pub(crate) const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
@@ -25,6 +25,7 @@ struct Group {
     /// The predicate of the line, and the conditions of the imports that lead to it.
     guards: Vec<Guard>,
     assignment: Assignment,
+    index: classes::MemberIndex,
 }
 
 /// The groups and constants of a policy file and of all that it could import, under any class.
@@ -38,6 +39,12 @@ pub struct Outline {
     /// Unexpanded, as are `class_dir_destinations`.
     common_sources: Vec<BString>,
     class_dir_destinations: Vec<BString>,
+    /// The classes in predicates.
+    asked: HashSet<BString>,
+    /// The conditions of each assignment of a variable.
+    variables: HashMap<BString, Vec<Vec<Guard>>>,
+    has_variable_imports: bool,
+    may_set_any_variable: bool,
 }
 
 impl Outline {
@@ -47,8 +54,25 @@ impl Outline {
                 *word = self.constants.expand(word.as_bstr());
             }
         }
+        let is_module = |value: &Value| match value {
+            Value::Word(word, _) | Value::Text(word, _) => word.starts_with(b"module:"),
+            _ => value
+                .calls()
+                .iter()
+                .any(|call| call.name.eq_ignore_ascii_case(b"PrepModule")),
+        };
+        self.may_set_any_variable |= assignment.values.iter().any(is_module);
+        if !assignment.groups {
+            let name = assignment.name.split_str("[").next().unwrap_or_default();
+            let name = name.rsplit_str(".").next().unwrap_or_default();
+            self.variables.entry(name.into()).or_default().push(guards.clone());
+        }
         match assignment.values.as_slice() {
-            _ if assignment.groups => self.groups.push(Group { guards, assignment }),
+            _ if assignment.groups => self.groups.push(Group {
+                guards,
+                assignment,
+                index: Default::default(),
+            }),
             // Possibly no host reads this file. A constant that it unset would open the groups that use it to every host.
             _ if guards.iter().any(Guard::is_variable_import) => {}
             [Value::Word(text, _) | Value::Text(text, _)] if guards.is_empty() => {
@@ -62,6 +86,7 @@ impl Outline {
     }
 
     fn add_rule(&mut self, rule: Rule, is_for_all: bool) {
+        self.may_set_any_variable |= rule.attrs.get("returnvars").is_some();
         if rule.section != Section::Copy {
             return;
         }
@@ -77,6 +102,32 @@ impl Outline {
     /// The imports whose files are missing or unreadable. They may define further groups.
     pub fn unread_imports(&self) -> &[UnreadImport] {
         &self.unread
+    }
+
+    /// Whether the name of an import has a variable.
+    pub fn has_variable_imports(&self) -> bool {
+        self.has_variable_imports
+    }
+
+    /// Whether a predicate names this class.
+    pub fn asks_for(&self, class: &BStr) -> bool {
+        self.asked.contains(class)
+    }
+
+    /// Whether modules, methods or files that only the hosts have may set variables.
+    pub fn may_set_any_variable(&self) -> bool {
+        self.may_set_any_variable || !self.unread.is_empty()
+    }
+
+    /// Whether any host may set this variable, or elements of it.
+    pub fn assigns(&self, name: &str) -> bool {
+        self.variables.contains_key(name.as_bytes().as_bstr())
+    }
+
+    /// As [`Outline::assigns`], for one host.
+    pub fn may_set(&self, name: &str, host: &HostClasses<'_>) -> bool {
+        let mut assignments = self.variables.get(name.as_bytes().as_bstr()).into_iter().flatten();
+        assignments.any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
     }
 
     /// Whether `PublicDirectories` has this name. Only an assignment for all hosts counts.

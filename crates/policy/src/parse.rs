@@ -287,6 +287,7 @@ impl<'a> Parser<'a> {
             attrs: Attrs::default(),
             body,
             pos,
+            origin: None,
         });
     }
 

@@ -10,6 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::ast::Text;
 use super::check;
 use super::context::Scope;
+use super::data::{self, ElementSet, Values};
 use super::evaluate::Evaluation;
 use super::look_alikes;
 use super::parse::{ClassCache, parse};
@@ -67,6 +68,12 @@ pub struct Program {
     /// The files in reading order. Empty if the entry file does not exist, which is no error.
     pub files: Vec<PathBuf>,
     pub warnings: Vec<PolicyError>,
+    /// The copies that have a file for each element of a list of values.
+    pub sets: Vec<ElementSet>,
+    /// The user variables that this host sets.
+    pub(super) assigned: Vec<(BString, Pos)>,
+    /// References that were evaluated while the policy was read, before the values of the site were known.
+    pub(super) early_uses: Vec<(BString, Pos)>,
     pub(super) text: Option<Box<Text>>,
     /// Variables that may be set only once, and where they were set.
     pub(super) declared: Vec<(&'static str, Pos)>,
@@ -217,6 +224,9 @@ pub fn load(
         }
     }
     look_alikes::name_in(&mut errors);
+    if phase == Phase::Main && errors.is_empty() {
+        errors.extend(apply_values(&mut program, world).err().into_iter().flatten());
+    }
     errors.extend(check::undefined_in_rules(&program).into_iter().map(|error| {
         let source = suspects.iter().find(|source| source.holds(&error.pos));
         match source {
@@ -243,6 +253,29 @@ pub fn load(
     }
     program.rules.shrink_to_fit();
     Ok(program)
+}
+
+/// Reads the values beside the policy, and puts them into its rules.
+fn apply_values(program: &mut Program, world: &mut dyn World) -> Result<(), Vec<PolicyError>> {
+    let Some(dir) = program.files.first().and_then(|file| data::values_beside(file)) else {
+        return Ok(());
+    };
+    let values = Values::merge(data::read_layers(&dir, &program.context, world)?)?;
+    if values.is_empty() {
+        return Ok(());
+    }
+    program.context.set_values(values);
+    let rules = std::mem::take(&mut program.rules);
+    let mut made = data::instantiate(program, rules, &program.context);
+    let due = made.rules.iter().filter(|rule| program.context.holds(&rule.class));
+    made.errors
+        .extend(due.filter_map(|rule| rule.origin.as_ref()?.error.clone()));
+    (program.rules, program.sets) = (made.rules, made.sets);
+    if made.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(made.errors)
+    }
 }
 
 /// Copies the environment variables that a file refers to.

@@ -3,8 +3,11 @@
 //! Strings are unexpanded, without quotes and escapes. The agent expands them when the rule runs, because files read
 //! later may set classes and variables.
 
+use std::sync::Arc;
+
 use bstr::BString;
 
+use super::data::Origin;
 use super::{ClassExpr, Pos, Section};
 
 /// `class:: promiser attr=value …`.
@@ -19,6 +22,8 @@ pub struct Rule {
     pub attrs: Attrs,
     pub body: Body,
     pub pos: Pos,
+    /// Of a rule that named values, which its texts now have in place of the references.
+    pub origin: Option<Arc<Origin>>,
 }
 
 impl Rule {

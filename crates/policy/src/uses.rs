@@ -72,7 +72,8 @@ pub(super) fn rule_texts<'a>(rule: &'a Rule, look: &mut dyn FnMut(Used<'a>)) {
     };
     say(&rule.promiser, &rule.pos, promiser);
     for attr in &rule.attrs.0 {
-        say(&attr.value, &attr.pos, agent);
+        let is_command = matches!(attr.name, "unless" | "validate" | "health");
+        say(&attr.value, &attr.pos, if is_command { Reader::Shell } else { agent });
     }
     match &rule.body {
         Body::Link { to, .. } => say(to, &rule.pos, agent),

@@ -1,10 +1,13 @@
 //! The interface between the language and the machine. `facts::Machine` implements it; tests use a table.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString};
+
+use crate::facts::HostFacts;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandOutput {
@@ -37,6 +40,15 @@ pub trait World {
     /// Reads a policy file and returns its path and content. A name that begins with neither `.` nor `/` is looked up
     /// in the inputs directory (`CFINPUTS`).
     fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)>;
+
+    /// The relative paths of the files below a directory; none if it does not exist.
+    fn files_below(&self, _dir: &Path) -> io::Result<Vec<BString>> {
+        Ok(Vec::new())
+    }
+
+    fn host_facts(&self) -> Cow<'_, HostFacts> {
+        Cow::default()
+    }
 
     fn env(&self, name: &BStr) -> Option<BString>;
 

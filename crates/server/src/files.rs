@@ -20,8 +20,9 @@ use super::config::Config;
 use super::rules::{AccessRules, Decision, Peer, ResolvedPaths, covers};
 use super::session::{Refusal, denied};
 use super::trees::{self, TreeCache, TreeSnapshot};
-use dsau_master::pushes::{WORK_FILES, is_work_file};
+use dsau_master::pushes::is_work_file;
 use dsau_master::staging::RevisionView;
+use dsau_transfer::fsx::WORK_FILES;
 use dsau_transfer::fsx::{Digests, Dir, Entry, Select};
 use dsau_transfer::wire::{Code, FileRequest, WireError};
 

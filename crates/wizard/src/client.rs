@@ -225,6 +225,11 @@ pub(super) fn supports_staging(host: &str) -> ClientStep<()> {
     simple_step("checking the version", call, |_| Ok(()))
 }
 
+pub(super) fn supports_secrets(host: &str) -> ClientStep<()> {
+    let call = call(host, scripts::SUPPORTS_SECRETS, Vec::new(), b"");
+    simple_step("checking for age", call, |_| Ok(()))
+}
+
 /// Reads a file; `None`: there is none.
 pub(super) fn read_file(host: &str, path: &str) -> ClientStep<Option<Vec<u8>>> {
     let what = "reading the policy";

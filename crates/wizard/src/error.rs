@@ -49,6 +49,10 @@ pub enum WizardError {
     Cluster(ClusterError),
     /// The revisions cannot be read or changed.
     Staging(StagingError),
+    /// Without staging, every client can read all files of the master.
+    SecretsNeedStaging,
+    /// Removing the identity would lose the secrets.
+    SecretsStay,
     /// This system is not a master.
     NotMaster,
     /// This system is a client of the master with this name.
@@ -122,6 +126,8 @@ impl WizardError {
             | WizardError::Hosts(_)
             | WizardError::Rc(RcError::Line { .. } | RcError::Value(_))
             | WizardError::NotMaster
+            | WizardError::SecretsNeedStaging
+            | WizardError::SecretsStay
             | WizardError::ManagedElsewhere(_)
             | WizardError::NoClientList(_)
             | WizardError::NoExample(_)
@@ -149,6 +155,10 @@ impl WizardError {
             }
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
             WizardError::Staging(StagingError::Privacy(refusal)) => refusal.hint(),
+            WizardError::SecretsNeedStaging => "run 'csync_wizard --enable staging --enable secrets'".to_string(),
+            WizardError::SecretsStay => {
+                "remove the .age files instead; earlier revisions still need the identity".to_string()
+            }
             WizardError::NotMaster => "set up the master first: menu option 1".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
                 "remove it from {master} first, using option 3 of csync_wizard on that system; if that master no longer \
@@ -208,6 +218,8 @@ impl fmt::Display for WizardError {
             WizardError::Rc(e) => e.fmt(f),
             WizardError::Io { what, source } => write!(f, "{what}: {source}"),
             WizardError::Program { program, why } => write!(f, "{} failed: {why}", program.display()),
+            WizardError::SecretsNeedStaging => f.write_str("secrets need staging"),
+            WizardError::SecretsStay => f.write_str("secrets cannot be disabled"),
             WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),
             WizardError::ManagedElsewhere(master) => write!(f, "this system is a managed client of {master}"),
             WizardError::NoClientList(path) => {

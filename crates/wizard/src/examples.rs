@@ -14,7 +14,7 @@ use super::error::WizardError;
 use super::files::MODE;
 use super::local;
 use super::menu::Wizard;
-use super::{staging, trust};
+use super::{secrets, staging, trust};
 
 /// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.
 const HEAD: &[u8] = b"## Example ";
@@ -103,6 +103,7 @@ impl Wizard<'_> {
         let all = examples(&text);
         let mut all: Vec<_> = all.iter().map(|found| (found.name, found.about, found.is_on)).collect();
         all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
+        all.push((secrets::NAME, secrets::ABOUT, secrets::is_enabled(self.paths)));
         all.push((trust::ROAMING, trust::ABOUT_ROAMING, trust::is_roaming(self.paths)));
         let width = all.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
         for (name, about, is_on) in all {
@@ -112,13 +113,17 @@ impl Wizard<'_> {
         Ok(Exit::Done)
     }
 
-    /// Enables or disables examples, roaming and staging. Before the master is set up this prepares it.
+    /// Enables or disables examples, roaming, staging and secrets. Before the master is set up this prepares it.
     pub fn switch_examples(&mut self, names: &[String], on: bool) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         self.require_owner()?;
         self.refuse_on_client()?;
         let (staging, examples): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| name == staging::NAME);
         let (roaming, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == trust::ROAMING);
+        let (secrets, examples): (Vec<_>, Vec<_>) = examples.into_iter().partition(|name| name == secrets::NAME);
+        if !on && !secrets.is_empty() {
+            return Err(WizardError::SecretsStay);
+        }
         if !examples.is_empty() {
             self.edit_examples(&examples, on)?;
             if staging::staged_master(self.paths).is_some() {
@@ -138,6 +143,9 @@ impl Wizard<'_> {
         // Last, so that the first revision has the examples.
         if !staging.is_empty() {
             self.switch_staging(on)?;
+        }
+        if !secrets.is_empty() {
+            self.enable_secrets()?;
         }
         Ok(Exit::Done)
     }

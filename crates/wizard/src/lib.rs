@@ -27,6 +27,7 @@
 //! | `master`, `add`, `remove`, `rekey` | choices 1 to 4 of the menu |
 //! | `leftovers` | what remains of a removed client |
 //! | `examples` | the examples in cf.main, `--enable` and `--disable` |
+//! | `secrets` | `--enable secrets` |
 //! | `staging` | `--enable staging`, and the wizard's settings in the revisions |
 //! | `cluster` | choice 1 where the master becomes a package of this cluster |
 //! | `retry`, `undo`, `check` | `--retry`, `--undo` and `--backups`, `--check` |
@@ -67,6 +68,7 @@ mod remove;
 mod retry;
 mod revert;
 mod scripts;
+mod secrets;
 mod staging;
 mod text;
 mod transaction;

@@ -38,7 +38,7 @@ pub(super) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
         list: &list,
         own_address: None,
         at_once: AT_ONCE,
-        on_old_host: &|_| {},
+        on_old_host: &|_, _| {},
         note: &|_, _| {},
     };
     let (mut failures, all) = (BTreeMap::new(), Vec::from_iter(0..hosts.len()));

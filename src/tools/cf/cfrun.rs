@@ -1,6 +1,7 @@
 //! `cfrun`: asks many cfservds to run their agent now.
 
 mod call;
+mod check;
 mod history;
 mod interrupt;
 mod operator;
@@ -60,7 +61,7 @@ struct Options {
     /// Print more detail
     #[arg(short, long)]
     debug: bool,
-    /// Put the output of each host into a file of this directory
+    /// Put the output of each host into a file of this directory; with --check, its golden files
     #[arg(short, long, value_name = "DIR")]
     output_dir: Option<PathBuf>,
     /// Call this many hosts at once, instead of maxchild=
@@ -102,11 +103,16 @@ struct Options {
     /// With staging: push the change of a stopped rollout without --batch
     #[arg(long)]
     allow_stopped: bool,
+    /// With staging: push even if a private file becomes readable by every user
+    #[arg(long)]
+    allow_readable: bool,
     /// Print the content of files that are not world-readable
     #[arg(long)]
     show_private: bool,
     #[command(flatten)]
     pushes: HistoryOptions,
+    #[command(flatten)]
+    site: check::CheckOptions,
     /// Call only these hosts of the file: names, lists such as web[1-9], @groups, @classes of the policy
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
@@ -140,6 +146,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         _ => log::LevelFilter::Warn,
     };
     dsau_base::log::init(c"cfrun", level);
+    if let Some(dir) = &given.site.check {
+        return check::run(dir, &given.site, &given.hosts, given.output_dir.as_deref());
+    }
     let paths = Paths::from_env();
     if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {
         return answered;

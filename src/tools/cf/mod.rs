@@ -10,6 +10,7 @@ mod lock_out;
 pub mod policy_check;
 mod policy_reader;
 pub mod policy_report;
+mod site;
 pub mod undo_history;
 
 pub use cfrun::role;

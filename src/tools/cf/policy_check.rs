@@ -1,15 +1,20 @@
 //! Checks the policy of a master before it is pushed; otherwise every client would report the same errors.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
-use super::lock_out;
+use super::cfrun::folded;
 use super::policy_reader::{PolicyReader, policy_host};
 use super::policy_report::{finding_text, findings};
+use super::{lock_out, site};
+use dsau_agent::site_check::Site;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_policy::{self as policy, About, Finding, Severity};
+use dsau_master::{Master, staging};
+use dsau_policy::{self as policy, About, Finding, PolicyError, Severity};
 
 /// Findings that a push prints. The rest is only counted.
 const MAX_FINDINGS: usize = 10;
@@ -19,17 +24,39 @@ pub fn is_master(paths: &Paths) -> bool {
     paths.edited_inputs() != paths.inputs()
 }
 
-/// Fails if the policy that the administrator edits does not parse or would lock this master out, and prints valid but probably
-/// unintended rules. Does nothing on a machine that is not a master.
-pub fn check(paths: &Paths) -> Result<(), Fail> {
-    if !is_master(paths) {
-        return Ok(());
-    }
+/// The top of the tree that the administrator edits.
+fn edited_tree(paths: &Paths) -> PathBuf {
     let inputs = paths.edited_inputs();
+    inputs.parent().map_or(inputs.clone(), PathBuf::from)
+}
+
+/// Fails if the site that the administrator edits has an error for one of these hosts or would lock this master out, and prints valid
+/// but probably unintended rules. Does nothing on a machine that is not a master.
+pub fn check(paths: &Paths, hosts: &[&str]) -> Result<Option<Site>, Fail> {
+    if !is_master(paths) {
+        return Ok(None);
+    }
+    let (inputs, tree) = (paths.edited_inputs(), edited_tree(paths));
+    let site = site::read(&tree, hosts.iter().map(ToString::to_string).collect())?;
+    if let Some((place, what)) = site.needs_staging()
+        && Master::find(paths).is_ok_and(|master| !staging::is_enabled(&master))
+    {
+        return Err(Fail::new(Exit::Policy, format!("{place}: {what} need staging"))
+            .hint("'csync_wizard --enable staging' enables it"));
+    }
     let excerpt = std::io::stderr().is_terminal();
     let reader = PolicyReader::new(paths);
     let read = reader.policy(&inputs);
     let read = read.and_then(|programs| reader.server(&inputs).map(|server| (programs, server)));
+    // The check of the site names the hosts too.
+    let is_in_values = |errors: &Vec<PolicyError>| {
+        errors
+            .iter()
+            .any(|error| !Path::new(&*error.pos.file).starts_with(&inputs))
+    };
+    if read.as_ref().err().is_none_or(is_in_values) {
+        site::check(&site, &tree, Exit::Policy)?;
+    }
     let (programs, server) = read.map_err(|errors| {
         for error in &errors {
             stderr_line(&policy::format_error(error, excerpt));
@@ -37,7 +64,7 @@ pub fn check(paths: &Paths) -> Result<(), Fail> {
         Fail::new(Exit::Policy, format!("the policy in {} has errors", inputs.display()))
     })?;
     lock_out::check(paths, &reader, &programs, server.as_ref())?;
-    let findings = findings(&programs, paths).into_iter();
+    let findings = findings(&programs, paths, Some(&site)).into_iter();
     let findings: Vec<Finding> = findings.filter(|finding| finding.severity != Severity::Note).collect();
     for finding in findings.iter().take(MAX_FINDINGS) {
         stderr_line(&finding_text(finding, excerpt));
@@ -46,7 +73,32 @@ pub fn check(paths: &Paths) -> Result<(), Fail> {
         let more = findings.len() - MAX_FINDINGS;
         stderr_line(&format!("and {more} more: cfagent -p --lint shows them all"));
     }
-    Ok(())
+    Ok(Some(site))
+}
+
+/// Warns of those among these hosts with an earlier dsau whose rules or templates need values.
+pub fn warn_of_hosts_without_values(paths: &Paths, hosts: &[String]) {
+    let tree = edited_tree(paths);
+    let Ok(site) = site::listed_hosts(&tree).and_then(|listed| site::read(&tree, listed)) else {
+        return;
+    };
+    let mut by_place = BTreeMap::<_, Vec<&str>>::new();
+    for host in hosts {
+        if let Some(pos) = site.first_use_of_values(host) {
+            by_place.entry((pos.file, pos.line)).or_default().push(host);
+        }
+    }
+    for ((file, line), hosts) in &by_place {
+        stderr_line(&format!(
+            "cfrun: warning: dsau on {} is too old for {file}:{line}, and has not applied it as written",
+            folded(hosts)
+        ));
+    }
+    if !by_place.is_empty() {
+        stderr_line(
+            "  hint: upgrade it, or keep values and unless= in a file that is imported under the class dsau_values",
+        );
+    }
 }
 
 /// The place of the first rule in the policy of this master that agents of earlier versions refuse.

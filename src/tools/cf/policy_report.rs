@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
+use super::site;
+use dsau_agent::site_check::Site;
 use dsau_agent::{check_golden_files, check_uncopied_golden_files};
 use dsau_base::diag::{Exit, Fail, Out, harmless};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
-use dsau_policy::{self as policy, Explained, Finding, Mention, Program, Severity};
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::{self as policy, Explained, Finding, Mention, Program, Severity, SiteNames};
 use dsau_transfer::fsx::{Kind, Local, Select, Source, SourceError};
 use dsau_transfer::sync;
 
@@ -57,7 +60,14 @@ impl PolicyQuery {
         };
         match &self.what {
             QueryKind::Lint => {
-                let findings = findings(programs, &Paths::from_env());
+                let paths = Paths::from_env();
+                let site = site_of(programs, &paths);
+                let problems = site.iter().flat_map(Site::check).map(|problem| Finding {
+                    check: "site-error",
+                    severity: Severity::Warning,
+                    what: site::with_hosts(problem),
+                });
+                let findings: Vec<Finding> = problems.chain(findings(programs, &paths, site.as_ref())).collect();
                 for finding in &findings {
                     say(if self.json {
                         finding_json(finding)
@@ -80,7 +90,9 @@ impl PolicyQuery {
                         explained.known |= !named.is_empty();
                         explained.facts.extend(named);
                     }
-                    let golden = golden_files(program, word);
+                    let values = program.context.values().explain(&word.to_str_lossy()).into_iter();
+                    let values = values.map(|(name, text, source)| format!("{name} = {text}   {source}"));
+                    let golden: Vec<String> = values.chain(golden_files(program, word)).collect();
                     explained.known |= !golden.is_empty();
                     explained.facts.extend(golden);
                     explained
@@ -123,6 +135,23 @@ impl PolicyQuery {
     }
 }
 
+/// The site that a policy is a part of, if this machine has its golden files.
+fn site_of(programs: &[Program], paths: &Paths) -> Option<Site> {
+    let inputs = std::path::absolute(programs.last()?.files.first()?)
+        .ok()?
+        .parent()?
+        .to_path_buf();
+    let inputs = if inputs == paths.inputs() {
+        paths.edited_inputs()
+    } else {
+        inputs
+    };
+    let tree = inputs
+        .parent()
+        .filter(|tree| inputs.ends_with("inputs") && tree.join("master_files").is_dir())?;
+    site::read(tree, site::listed_hosts(tree).unwrap_or_default()).ok()
+}
+
 /// The hosts that this master manages.
 fn managed_hosts(paths: &Paths) -> Vec<String> {
     let hosts = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
@@ -138,11 +167,15 @@ fn gives_class(host: &str, class: &BString) -> bool {
 }
 
 /// Valid but probably unintended rules in these programs, and findings in the trees of golden files on this machine.
-pub fn findings(programs: &[Program], paths: &Paths) -> Vec<Finding> {
+pub fn findings(programs: &[Program], paths: &Paths, site: Option<&Site>) -> Vec<Finding> {
     let hosts = managed_hosts(paths);
+    let names = SiteNames {
+        is_value: &|name| site.is_some_and(|site| site.has_value(name)),
+        is_in_template: &|name| site.is_some_and(|site| site.has_template_name(name)),
+    };
     let mut findings: Vec<Finding> = programs
         .iter()
-        .flat_map(|program| policy::lint(program, &hosts))
+        .flat_map(|program| policy::lint_in_site(program, &hosts, &names))
         .collect();
     for program in programs {
         findings.extend(check_uncopied_golden_files(program));
@@ -214,10 +247,17 @@ fn class_files(source: &mut dyn Source, from: &Path, rel: &Path) -> Result<Vec<(
     {
         let class = entry.path.to_str_lossy().into_owned();
         let file = from.join(OsStr::from_bytes(&entry.path)).join(rel);
-        match source.manifest(&file, &level(0)) {
-            Ok(entries) if entries.first().is_some_and(|entry| entry.kind != Kind::Dir) => found.push((class, file)),
-            Ok(_) | Err(SourceError::Missing | SourceError::Io(_)) => {}
-            Err(error) => return Err(error),
+        for suffix in [&b""[..], TEMPLATE_SUFFIX, b".age"] {
+            let file = PathBuf::from(OsStr::from_bytes(&[file.as_os_str().as_bytes(), suffix].concat()));
+            match source.manifest(&file, &level(0)) {
+                Ok(entries) if entries.first().is_some_and(|entry| entry.kind != Kind::Dir) => {
+                    found.push((class.clone(), file))
+                }
+                // The directory of another host or group is private.
+                Err(SourceError::Refused(_)) => break,
+                Ok(_) | Err(SourceError::Missing | SourceError::Io(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
     }
     Ok(found)

@@ -60,7 +60,7 @@ struct Options {
     /// List the examples in cf.main, and which are on
     #[arg(long, group = "what")]
     examples: bool,
-    /// Enable an example in cf.main, staging or roaming
+    /// Enable an example in cf.main, staging, secrets or roaming
     #[arg(long, value_name = "EXAMPLE", conflicts_with = "what")]
     enable: Vec<String>,
     /// Disable an example in cf.main, staging or roaming
@@ -146,8 +146,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) if !options.remove.is_empty() => wizard.remove_clients(&expand(&options.remove)?),
         (None, None) if options.check => {
             let done = wizard.check(options.json).map_err(failed)?;
-            return match policy_check::check(&paths) {
-                Ok(()) => Ok(done),
+            return match policy_check::check(&paths, &[]) {
+                Ok(_) => Ok(done),
                 Err(fail) => {
                     fail.report(TOOL.name);
                     Ok(Exit::Failed)

@@ -12,6 +12,7 @@ use crate::event::{ChangeKind, program_of};
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, owed_commands};
 use dsau_base::diag::plain;
 use dsau_base::sys::process::{Argv, Command, run_until};
+use dsau_policy::data::Secret;
 use dsau_policy::{Rule, Section};
 
 pub static ACTION: Action = Action {
@@ -64,6 +65,20 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
+    let test = run.query.value(job, "unless").map(|line| Test::of(line, &command));
+    match test.as_ref().map(Test::run) {
+        None
+        | Some(Err(Failed {
+            exit: Exit::Status(_), ..
+        })) => {}
+        Some(Ok(())) => {
+            if !run.effects.dry {
+                owed_commands::conclude(run, job, None);
+            }
+            return run.record(job, Outcome::Kept);
+        }
+        Some(Err(failed)) => return report_test(run, job, "cannot be tested", &failed),
+    }
     let preview = run.query.flag(job, "preview", false);
     let line = job.object.to_string();
     let program = program_of(&line);
@@ -92,7 +107,9 @@ fn work(run: &mut Run<'_>, job: &Job) {
         }
         owed_commands::announce(run, std::slice::from_ref(job));
         let triggers = owed_commands::triggers_of(run, &job.rule);
-        if let Err(error) = run.effects.state.trial.note_command(&job.object, &command, &triggers) {
+        // After a withdrawal, the restored rule runs with its own test and secrets.
+        let saved = Some(&command).filter(|_| test.is_none() && secrets_of(job).is_empty());
+        if let Err(error) = run.effects.state.trial.note_command(&job.object, saved, &triggers) {
             run.effects.report.error(error);
         }
     }
@@ -111,7 +128,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
         if line.contains_str(DIE) {
             return ControlFlow::Break(());
         }
-        check::push_line(&mut output, line);
+        check::push_line(&mut output, &report.redaction.bytes(line));
         if preview {
             show_preview(report, mark, line);
         } else if !line.trim().is_empty() {
@@ -152,6 +169,10 @@ fn work(run: &mut Run<'_>, job: &Job) {
             Some(Exit::NotStarted(plain(&error.to_string())))
         }
     };
+    if let (None, Some(Err(failed))) = (&exit, test.filter(|_| exit.is_none()).as_ref().map(Test::run)) {
+        report_test(run, job, "has run, but its test still fails", &failed);
+        return owed_commands::conclude(run, job, Some(failed));
+    }
     match &exit {
         None => run
             .effects
@@ -164,6 +185,43 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let success = exit.is_none();
     owed_commands::conclude(run, job, exit.map(|exit| Failed { exit, output }));
     conclude(run, job, success);
+}
+
+/// The command of `unless=`: it succeeds if there is nothing to do.
+struct Test(Command);
+
+impl Test {
+    /// For a rule without `timeout=`.
+    const TIMEOUT: Duration = Duration::from_secs(300);
+
+    fn of(line: BString, command: &Command) -> Test {
+        Test(Command {
+            argv: Argv::from_line(line.as_bstr(), matches!(command.argv, Argv::Shell(_))),
+            timeout: command.timeout.or(Some(Test::TIMEOUT)),
+            ..command.clone()
+        })
+    }
+
+    fn run(&self) -> Result<(), Failed> {
+        check::run(&self.0).map(drop)
+    }
+}
+
+fn report_test(run: &mut Run<'_>, job: &Job, what: &str, failed: &Failed) {
+    let line = job.object.to_string();
+    run.effects
+        .report
+        .error(format_args!("Shellcommand {line} {what} {failed}"));
+    run.effects.failed(
+        program_of(&line),
+        format_args!("{what} ({})", failed.exit),
+        &failed.output,
+    );
+    run.record(job, Outcome::Failed);
+}
+
+fn secrets_of(job: &Job) -> &[(String, Option<Secret>)] {
+    job.rule.origin.as_ref().map_or(&[], |origin| &origin.secrets)
 }
 
 /// The classes that a triggered command defines trigger further ones.
@@ -182,7 +240,9 @@ fn conclude(run: &mut Run<'_>, job: &Job, success: bool) {
         run.record(job, Outcome::Repaired);
     } else {
         run.record(job, Outcome::Failed);
-        for class in run.query.class_list(job, "elsedefine") {
+        // With a test, these are the classes of a command that was not needed.
+        let classes = run.query.class_list(job, "elsedefine").into_iter();
+        for class in classes.filter(|_| job.rule.attrs.get("unless").is_none()) {
             run.define(class.as_bstr());
         }
     }
@@ -230,5 +290,14 @@ fn prepare(run: &mut Run<'_>, job: &Job) -> Result<Command, String> {
         .filter(|seconds| *seconds > 0)
         .map(|s| Duration::from_secs(s.into()));
     command.background = run.query.flag(job, "background", false);
+    if command.background && job.rule.attrs.get("unless").is_some() {
+        return Err("unless= and background= are mutually exclusive".into());
+    }
+    for (name, secret) in secrets_of(job) {
+        let secret = secret
+            .as_ref()
+            .ok_or(format!("{name} was not decrypted by the master"))?;
+        command.env.push((name.into(), secret.0.as_str().into()));
+    }
     Ok(command)
 }

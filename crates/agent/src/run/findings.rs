@@ -78,12 +78,24 @@ impl Effects<'_> {
         if !self.report.listens() {
             return;
         }
+        let redaction = &self.report.redaction;
+        let mut what = what();
+        match &mut what {
+            What::Change(change) => change
+                .diff
+                .iter_mut()
+                .for_each(|line| *line = redaction.bytes(line).as_ref().into()),
+            What::Failure { output, .. } => output
+                .iter_mut()
+                .for_each(|line| *line = redaction.text(std::mem::take(line))),
+            What::Owed(_) => {}
+        }
         let finding = Finding {
             in_update_phase: self.in_update_phase,
             action: self.report.action().unwrap_or_default(),
             rule: self.conflicts.rule().map(|pos| (pos.file.to_string(), pos.line)),
             object: object.to_string(),
-            what: what(),
+            what,
         };
         self.report.finding(&finding, self.shows_diffs);
     }

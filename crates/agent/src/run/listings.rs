@@ -50,6 +50,10 @@ impl Source for Observed<'_> {
         self.source.revision()
     }
 
+    fn serves_values(&self) -> bool {
+        self.source.serves_values()
+    }
+
     fn vouches(&self) -> bool {
         self.source.vouches()
     }

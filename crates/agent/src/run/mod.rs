@@ -27,6 +27,7 @@ use super::resources::Resources;
 use super::run_state::RunState;
 use super::sources::{OpenOptions, Sources};
 use dsau_base::sys::Paths;
+use dsau_policy::data::ElementSet;
 use dsau_policy::facts::Machine;
 use dsau_policy::{Context, Phase, Program};
 use dsau_transfer::fsx::{BackupsMade, Source, SourceError, Sync};
@@ -62,7 +63,9 @@ pub struct RunParts<'a> {
 
 impl<'a> Run<'a> {
     /// For one phase.
-    pub fn new(parts: RunParts<'a>, phase: Phase, program: Program) -> Run<'a> {
+    pub fn new(mut parts: RunParts<'a>, phase: Phase, mut program: Program) -> Run<'a> {
+        parts.report.redaction.add(program.context.values().secrets());
+        program.rules.extend(program.sets.iter().map(ElementSet::rule));
         let modules = |entry: &dsau_policy::SequenceEntry| entry.text.starts_with(b"module:");
         let mut query = Query {
             context: program.context,

@@ -71,6 +71,11 @@ impl Query<'_> {
         self.context.clone()
     }
 
+    /// As [`Query::context`], without a copy.
+    pub fn current_context(&self) -> &Context {
+        &self.context
+    }
+
     /// The classes that hold.
     pub fn classes(&self) -> Vec<BString> {
         self.context.classes()

@@ -11,10 +11,11 @@ use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_o
 use crate::history;
 use crate::job::Job;
 use crate::method_call::is_return;
-use crate::outcome::{PromiseOutcome, Tally};
+use crate::outcome::{Outcome, PromiseOutcome, Tally};
 use crate::run::{OpenPromise, Run};
 use crate::run_state::RunState;
 use crate::{owed_commands, trial};
+use dsau_policy::data::unknown_references;
 use dsau_policy::{Phase, Section};
 
 /// The promises of one action, for [`crate::action::Work::All`].
@@ -106,6 +107,12 @@ impl Schedule {
             ..OpenPromise::new(action.name)
         };
         run.effects.begun.insert(job.id, begun);
+        if let Some(error) = value_error(run, job) {
+            run.effects.report.error(format_args!("{error}; the rule is skipped"));
+            run.record(job, Outcome::Failed);
+            self.end(run, job);
+            return false;
+        }
         true
     }
 
@@ -158,6 +165,21 @@ impl Schedule {
             .or_else(|| query.get("IfElapsed").and_then(minutes))
             .unwrap_or(1)
     }
+}
+
+/// With values, a reference that stays as it is written would name a file, a package or an account.
+fn value_error(run: &Run<'_>, job: &Job) -> Option<String> {
+    let context = run.query.current_context();
+    if let Some(error) = job.rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
+        return Some(error.to_string());
+    }
+    if context.values().is_empty() {
+        return None;
+    }
+    let unknown = unknown_references(&job.rule, context)
+        .into_iter()
+        .find(|unknown| !unknown.may_be_foreign)?;
+    Some(format!("{}: no value for {}", unknown.pos, unknown.written))
 }
 
 /// What the run does from now on belongs to this promise.

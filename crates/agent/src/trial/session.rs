@@ -192,15 +192,15 @@ impl Trial {
     }
 
     /// Before a command runs that a changed file has triggered.
-    pub fn note_command(&mut self, line: &[u8], command: &Command, triggers: &[BString]) -> io::Result<()> {
+    pub fn note_command(&mut self, line: &[u8], command: Option<&Command>, triggers: &[BString]) -> io::Result<()> {
         let Some(open) = self.open.as_mut().filter(|open| open.journal.is_touched()) else {
             return Ok(());
         };
-        let saved = SavedCommand::of(line, command, triggers.iter().map(|class| key_of(class)).collect());
+        let saved = command
+            .map(|command| SavedCommand::of(line, command, triggers.iter().map(|class| key_of(class)).collect()));
         open.record.classes.extend(triggers.iter().map(|class| key_of(class)));
-        if !open.record.commands.contains(&saved) {
-            open.record.commands.push(saved);
-        }
+        let saved = saved.filter(|saved| !open.record.commands.contains(saved));
+        open.record.commands.extend(saved);
         open.save()
     }
 

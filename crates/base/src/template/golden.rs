@@ -85,6 +85,17 @@ impl GoldenTemplate {
         })
     }
 
+    /// An error that concerns the whole template.
+    pub fn error(&self, what: String) -> TemplateError {
+        let (file, line, column) = (self.file.clone(), 1, 1);
+        TemplateError::Bad {
+            file,
+            line,
+            column,
+            what,
+        }
+    }
+
     /// Every word that may name a value.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.uses.names.iter().map(String::as_str)

@@ -44,6 +44,10 @@ impl Data {
         self.values.insert(name.into(), value);
     }
 
+    pub fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
     /// A text that is a list too, where one is needed.
     pub fn set_variable(&mut self, name: &str, text: String, elements: Vec<String>) {
         self.values.insert(name.into(), text.into());

@@ -54,6 +54,15 @@ pub enum Doubt {
     MassDeletion { deleted: usize, total: usize },
     #[error("this push contains the change of revision {}, whose rollout was stopped", .0.revision)]
     Stopped(StoppedChange),
+    #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
+    Readable(Vec<BString>),
+}
+
+fn others(count: usize) -> String {
+    match count {
+        1 => String::new(),
+        _ => format!(", as will {} more", count - 1),
+    }
 }
 
 /// Hosts that go from one revision to another.
@@ -89,6 +98,8 @@ pub enum Notice<'a> {
 pub trait Operator {
     /// Whether the policy in the working tree may be pushed.
     fn check_policy(&mut self) -> bool;
+    /// Those of these golden files that a rule keeps from being readable by every user.
+    fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
     fn agrees(&mut self, doubt: &Doubt) -> bool;
     fn tell(&mut self, notice: Notice<'_>);
 }

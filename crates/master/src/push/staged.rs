@@ -84,19 +84,27 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<TreeState, PushError> {
-        let checked = TreeState::read(&self.master.tree().join("inputs"), &TreeState::default());
+        let read = |dir| TreeState::read(&self.master.tree().join(dir), &TreeState::default()).unwrap_or_default();
+        let checked = ["inputs", "values"].map(|dir| (dir, read(dir)));
         if !operator.check_policy() {
             return Err(PushError::Policy);
         }
-        let frozen = staging.freeze()?;
-        if !checked.is_ok_and(|checked| checked.changes(&frozen.below("inputs")).is_empty()) {
+        let frozen = staging.freeze_new()?;
+        if checked
+            .iter()
+            .any(|(dir, checked)| !checked.changes(&frozen.below(dir)).is_empty())
+        {
             return Err(PushError::PolicyChanged);
         }
         let mut review = staging.review(&frozen, request.hosts)?;
         if !review.refusals.is_empty() {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }
+        let opened = review.take_opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
+        if !opened.is_empty() && request.kind == Kind::Push {
+            request.settle(Doubt::Readable(opened), operator)?;
+        }
         if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
             request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
         }

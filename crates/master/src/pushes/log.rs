@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::content::{Contents, Retention};
 use super::diff::diff;
 use super::restore::{keep_site, restore};
-use super::tree::{CLIENTS, TreeState};
+use super::tree::{MASTER_ONLY, MEMBERS, TreeState};
 use crate::groups::outline_in;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
@@ -294,17 +294,19 @@ impl PushLog {
         keep_site(tree, &current, &self.contents)
     }
 
-    /// The working tree, and what a restore makes of it. The list of clients stays, because clients are added together with
-    /// their keys.
+    /// The working tree, and what a restore makes of it.
     fn restoration(&self, wanted: &TreeState) -> io::Result<(TreeState, TreeState)> {
         let (now, mut wanted) = (
             TreeState::read(&self.tree, &self.newest()?)?,
             wanted.clone().without_clients(),
         );
-        let clients = now.objects.get_key_value(CLIENTS);
+        let kept = MASTER_ONLY
+            .iter()
+            .chain([&MEMBERS])
+            .filter_map(|key| now.objects.get_key_value(*key));
         wanted
             .objects
-            .extend(clients.map(|(key, object)| (key.clone(), object.clone())));
+            .extend(kept.map(|(key, object)| (key.clone(), object.clone())));
         Ok((now, wanted))
     }
 

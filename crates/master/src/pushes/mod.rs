@@ -23,9 +23,9 @@ mod tree;
 
 pub(crate) use content::Contents;
 pub(crate) use log::{AMENDED, DRAFT, file_of};
-pub(crate) use tree::{CLIENTS, MAX_POLICY, ObjectKind, TreeObject, path_of};
+pub(crate) use tree::{MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, TreeObject, path_of};
 
 pub use content::Retention;
 pub use git::{git_commit, git_repository};
 pub use log::{Push, PushLog};
-pub use tree::{Change, TreeState, WORK_FILES, is_work_file};
+pub use tree::{Change, TreeState, is_work_file};

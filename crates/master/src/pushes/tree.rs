@@ -13,14 +13,19 @@ use crate::groups::Inputs;
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
-use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp};
+use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
-
-/// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
-pub const WORK_FILES: [&str; 9] = [".git", ".hg", ".svn", ".bzr", "CVS", "*~", ".*.sw[a-p]", "#*#", ".#*"];
 
 /// The list of clients in a tree.
 pub(crate) const CLIENTS: &str = "inputs/cfrun.hosts";
+
+/// The public keys for which secrets are encrypted.
+pub(crate) const RECIPIENTS: &str = "recipients";
+/// What only the master reads, and no rollback restores. Clients are added together with their keys, and a recipient that was
+/// removed must not return.
+pub(crate) const MASTER_ONLY: [&str; 2] = [CLIENTS, RECIPIENTS];
+/// The members of groups, which a revision has and the working tree has not.
+pub(crate) const MEMBERS: &str = ".members";
 
 /// The largest policy file, in bytes.
 pub(crate) const MAX_POLICY: u64 = 32 << 20;
@@ -215,6 +220,10 @@ impl TreeState {
             return Err(error);
         }
         let (mut state, mut unknown) = (TreeState::default(), Vec::new());
+        let members = before.objects.get(MEMBERS).filter(|object| reuse(object));
+        state
+            .objects
+            .extend(members.map(|object| (MEMBERS.into(), object.clone())));
         for entry in entries.into_iter().filter(|entry| !entry.path.is_empty()) {
             let key = key_of(&entry.path);
             let known = before.objects.get(&key);
@@ -261,15 +270,20 @@ impl TreeState {
         Ok(())
     }
 
-    /// The tree without the list of clients, which only the master reads.
+    /// The tree without [`MASTER_ONLY`] and [`MEMBERS`].
     #[must_use]
     pub(crate) fn without_clients(mut self) -> TreeState {
-        self.objects.remove(CLIENTS);
+        self.objects
+            .retain(|key, _| !MASTER_ONLY.contains(&key.as_str()) && key != MEMBERS);
         self
     }
 
     pub(crate) fn differs_only_in_clients(&self, other: &TreeState) -> bool {
-        let [own, other] = [self, other].map(|tree| tree.objects.iter().filter(|(key, _)| *key != CLIENTS));
+        let [own, other] = [self, other].map(|tree| {
+            tree.objects
+                .iter()
+                .filter(|(key, _)| !MASTER_ONLY.contains(&key.as_str()))
+        });
         own.clone().count() == other.clone().count() && own.zip(other).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
     }
 

@@ -244,8 +244,8 @@ impl Catalog {
         let mut trees = self.trees.lock().unwrap_or_else(PoisonError::into_inner);
         let cached = trees.iter().position(|known| (&known.0, &known.1) == (number, id));
         let tree = match cached.and_then(|at| trees.remove(at)) {
-            Some((_, _, tree)) => tree,
-            None => Arc::new(FrozenTree::load(&assignment.snapshot.master, &assignment.revision)?),
+            Some((_, _, tree)) if !tree.is_stale() => tree,
+            _ => Arc::new(FrozenTree::load(&assignment.snapshot.master, &assignment.revision)?),
         };
         trees.push_front((*number, id.clone(), Arc::clone(&tree)));
         while trees.len() > MAX_TREES

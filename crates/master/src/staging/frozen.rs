@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
+use std::time::{Duration, Instant};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{CANDIDATE, StagingError};
+use super::decrypted::Decrypted;
+use super::{CANDIDATE, GOLDEN, StagingError, VALUES};
 use crate::Master;
-use crate::pushes::{Contents, ObjectKind, TreeState, file_of, path_of};
+use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, file_of, path_of};
 use dsau_policy::Outline;
+use dsau_policy::data::MEMBERS_FILE;
 use dsau_transfer::fsx::{Entry, Kind, Revision};
 use dsau_transfer::state::Store;
 use dsau_transfer::wire::manifest_order;
@@ -21,6 +24,10 @@ pub(super) struct FrozenTree {
     pub groups: BTreeSet<String>,
     /// The names in `master_files`.
     pub directories: Vec<BString>,
+    /// The classes in `values`.
+    pub value_classes: BTreeSet<BString>,
+    pub secrets: Decrypted,
+    loaded: Instant,
 }
 
 impl FrozenTree {
@@ -37,12 +44,22 @@ impl FrozenTree {
             return Err(StagingError::Withdrawn);
         }
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
+        let (mut entries, secrets) = (entries(&state), Decrypted::of(master, &state));
+        secrets.apply(&mut entries);
         Ok(FrozenTree {
             directories: top_names(&state).collect(),
-            entries: entries(&state),
+            value_classes: value_classes(&state),
+            loaded: Instant::now(),
+            entries,
+            secrets,
             groups: outline.groups(),
             outline,
         })
+    }
+
+    /// Whether its secrets should be decrypted again: age or the identity may have been installed since.
+    pub fn is_stale(&self) -> bool {
+        self.loaded.elapsed() > Duration::from_secs(2) && self.secrets.has_failures()
     }
 
     fn position(&self, path: &BStr) -> Option<usize> {
@@ -66,6 +83,27 @@ impl FrozenTree {
 pub(super) fn top_names(tree: &TreeState) -> impl Iterator<Item = BString> {
     let names = tree.objects.keys().filter_map(|key| key.strip_prefix("master_files/"));
     names.filter(|name| !name.contains('/')).map(path_of)
+}
+
+/// The class that decides who gets a path: a name in `master_files`, or one in `values`.
+pub(super) fn class_of(path: &BStr) -> Option<&BStr> {
+    let mut names = path.split_str("/");
+    let (top, name) = (names.next()?, names.next().filter(|name| !name.is_empty())?);
+    if top == VALUES.as_bytes() && name != MEMBERS_FILE.as_bytes() {
+        return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
+    }
+    (top == GOLDEN.as_bytes()).then_some(name.as_bstr())
+}
+
+pub(super) fn value_classes(tree: &TreeState) -> BTreeSet<BString> {
+    let paths = tree
+        .objects
+        .keys()
+        .filter(|key| key.starts_with("values/"))
+        .map(|key| path_of(key));
+    paths
+        .filter_map(|path| class_of(path.as_bstr()).map(BString::from))
+        .collect()
 }
 
 /// For each directory of `master_files` that has any, the files that not every user may read, by their paths below the tree.
@@ -110,7 +148,11 @@ fn entries(state: &TreeState) -> Vec<Entry> {
         ..Entry::bare("", Kind::Dir)
     };
     let objects = state.objects.iter().map(|(key, object)| Entry {
-        path: path_of(key),
+        path: if key == MEMBERS {
+            format!("{VALUES}/{MEMBERS_FILE}").into()
+        } else {
+            path_of(key)
+        },
         kind: match object.kind {
             ObjectKind::File => Kind::File,
             ObjectKind::Dir => Kind::Dir,
@@ -130,7 +172,12 @@ fn entries(state: &TreeState) -> Vec<Entry> {
         target: path_of(&object.target),
         digest: blake3::Hash::from_hex(&object.digest).ok().map(|hash| *hash.as_bytes()),
     });
-    let mut entries: Vec<Entry> = objects.chain([top]).collect();
+    let lacks_values = state.objects.contains_key(MEMBERS) && !state.objects.contains_key(VALUES);
+    let values = lacks_values.then(|| Entry {
+        path: VALUES.into(),
+        ..top.clone()
+    });
+    let mut entries: Vec<Entry> = objects.chain([top]).chain(values).collect();
     entries.sort_by(|one, other| manifest_order(&one.path, &other.path));
     entries
 }

@@ -11,7 +11,7 @@ use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::is_localhost;
-use super::frozen::{private_files, top_names};
+use super::frozen::{private_files, top_names, value_classes};
 use super::targets::Targets;
 use super::view::{class_name, host_classes};
 use super::{Staging, StagingError};
@@ -158,7 +158,7 @@ impl Targets {
             .collect();
         let spellings: BTreeSet<String> = self.known_hosts().flat_map(own_directories).collect();
         let private_files = private_files(tree);
-        for name in top_names(tree) {
+        for name in top_names(tree).chain(value_classes(tree)) {
             let (name, class) = (name.as_bstr(), class_name(&name));
             let has_private_files = private_files.contains_key(name);
             // An alias is a weaker claim than a line in `cfrun.hosts`: `home` or `debian` in /etc/hosts does not take that directory.

@@ -14,13 +14,16 @@
 //! | `review` | what a push should warn about: [`Review`] |
 //! | `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
 //! | `frozen` | the entries of a revision in memory |
+//! | `members`, `decrypted` | the members of groups in a revision; its secrets |
 //! | `view` | a revision as one host may see it: [`RevisionView`] |
 //! | `local` | a revision as a source for the master's own agent: [`LocalRevision`] |
 
 mod catalog;
+mod decrypted;
 mod frozen;
 mod hosts;
 mod local;
+mod members;
 mod plan;
 pub mod review;
 mod rollback;
@@ -32,6 +35,8 @@ mod view;
 
 use std::io;
 use std::path::PathBuf;
+
+use bstr::BString;
 
 pub use catalog::{Assignment, Catalog, Client};
 pub use local::LocalRevision;
@@ -45,6 +50,8 @@ pub use view::{Listing, LookupError, Resolved, RevisionView};
 
 /// The directory of the golden files in the tree. Its subdirectories may be private.
 const GOLDEN: &str = "master_files";
+/// The directory of the values in the tree. Its files and subdirectories may be private.
+const VALUES: &str = "values";
 /// The file in the history that has the tree of a preview.
 const CANDIDATE: &str = "candidate";
 /// The file in the records that has the targets of a preview.
@@ -69,6 +76,15 @@ pub enum StagingError {
     Withdrawn,
     #[error("{0}")]
     Privacy(review::Refusal),
+    #[error("{0}")]
+    Members(String),
+    /// With its path, and the hosts that would get it.
+    #[error("{path}: {cause}")]
+    Secret {
+        path: BString,
+        cause: String,
+        hosts: Vec<String>,
+    },
     #[error(transparent)]
     Hosts(#[from] dsau_base::text::FileError),
 }

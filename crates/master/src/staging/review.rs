@@ -11,16 +11,19 @@ use std::fmt;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::frozen::below;
+use super::decrypted::Decrypted;
+use super::frozen::{below, class_of};
 use super::hosts::access::{Site, network_key};
 use super::targets::Targets;
 use super::view::class_name;
 use super::{GOLDEN, Staging, StagingError};
 use crate::groups::Inputs;
 use crate::pushes::{Contents, ObjectKind, TreeState, path_of};
+use crate::secrets::SUFFIX;
 use audience::Privacy;
 pub use directories::{Directory, Owner};
 use dsau_policy::Outline;
+use dsau_policy::data::Layer;
 pub use refusal::Refusal;
 
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
@@ -98,6 +101,25 @@ impl Review {
         }
     }
 
+    /// Removes the files whose mode has opened from the warnings. Returns them without those that `stay_private` by a rule.
+    pub fn take_opened(&mut self, stay_private: impl FnOnce(&[BString]) -> Vec<BString>) -> Vec<BString> {
+        let mut opened = Vec::new();
+        self.warnings.retain(|warning| match warning {
+            Warning::Readable(path) => {
+                opened.push(path.clone());
+                false
+            }
+            _ => true,
+        });
+        let private = if opened.is_empty() {
+            Vec::new()
+        } else {
+            stay_private(&opened)
+        };
+        opened.retain(|path| !private.contains(path));
+        opened
+    }
+
     /// What hosts lose, and what becomes less private, when `new` replaces `old`.
     fn of_change(old: &TreeState, new: &TreeState, targets: &Targets) -> Review {
         let mut review = Review::of_modes(old, new);
@@ -130,6 +152,41 @@ impl Review {
 }
 
 impl Staging<'_> {
+    /// Fails if the master cannot decrypt a secret, or cannot tell who may get it.
+    pub(super) fn check_secrets(&self, frozen: &TreeState) -> Result<(), StagingError> {
+        let secrets = Decrypted::of(self.master, frozen);
+        if secrets.0.is_empty() {
+            return Ok(());
+        }
+        let contents = Contents::of(&self.master.records().join("pushes"));
+        let mut inputs = Inputs::frozen(frozen, &contents);
+        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let groups = outline.groups();
+        let privacy = Privacy::new(frozen, Site::new(&outline, &groups, &self.targets), &inputs);
+        for (path, content) in &secrets.0 {
+            let class = class_of(path.as_bstr()).unwrap_or_default();
+            let cause = match content {
+                Err(cause) => Some(format!("cannot decrypt it: {cause}")),
+                Ok(text) if path.starts_with(b"values/") => {
+                    Layer::secret("", &[], Some(text)).err().map(|error| error.message)
+                }
+                Ok(_) => None,
+            };
+            if let Some(cause) = privacy.doubt_about_secrets(class).or(cause) {
+                let hosts = privacy
+                    .hosts()
+                    .iter()
+                    .filter(|(host, access)| access.is_entrusted(class, *host));
+                let (path, hosts) = (
+                    format!("{path}{SUFFIX}").into(),
+                    hosts.map(|(host, _)| host.name.into()).collect(),
+                );
+                return Err(StagingError::Secret { path, cause, hosts });
+            }
+        }
+        Ok(())
+    }
+
     /// Compares a frozen tree with each revision that one of `hosts` has, or with the default revision if there are none. Doubts
     /// about privacy do not depend on `hosts`.
     pub fn review(&self, frozen: &TreeState, hosts: &[&str]) -> Result<Review, StagingError> {

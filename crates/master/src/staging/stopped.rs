@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::targets::Targets;
 use super::{Plan, Staging, StagingError};
-use crate::pushes::{CLIENTS, Contents, ObjectKind, PushLog, TreeObject, TreeState};
+use crate::pushes::{Contents, MASTER_ONLY, ObjectKind, PushLog, TreeObject, TreeState};
 
 /// Stopped changes that are remembered.
 const MAX_STOPPED: usize = 8;
@@ -75,7 +75,7 @@ impl Stopped {
     fn found_in(self, tree: &TreeState, log: &PushLog) -> Option<StoppedChange> {
         let (base, stopped) = (log.tree(self.base).ok()??, log.tree(self.revision).ok()??);
         let mut paths: Vec<BString> = base.changes(&stopped).into_iter().map(|(path, _)| path).collect();
-        paths.retain(|path| path != CLIENTS);
+        paths.retain(|path| MASTER_ONLY.iter().all(|own| path != own));
         let changed = paths.len();
         paths.retain(|path| has_change([&base, &stopped, tree].map(|tree| tree.get(path)), &log.contents));
         let is_whole = paths.len() == changed;

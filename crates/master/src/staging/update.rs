@@ -8,8 +8,8 @@ use bstr::ByteSlice;
 
 use super::stack::{Entry, Target};
 use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
-use super::{CANDIDATE, GOLDEN, PREVIEW, PRIVATE, Plan, StagingError};
-use crate::pushes::{AMENDED, MAX_POLICY, ObjectKind, Retention, TreeState};
+use super::{CANDIDATE, GOLDEN, PREVIEW, PRIVATE, Plan, StagingError, VALUES};
+use crate::pushes::{AMENDED, Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
 use dsau_transfer::fsx::{Dir, Revision};
@@ -81,9 +81,21 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Stores the working tree.
+    /// Stores the working tree, with the members of its groups as far as they are known.
     pub fn freeze(&mut self) -> Result<TreeState, StagingError> {
-        let frozen = self
+        self.freeze_with_doubt().map(|(frozen, _)| frozen)
+    }
+
+    /// As [`Staging::freeze`], for a tree that is new to its hosts: fails unless its members and secrets can be served.
+    pub fn freeze_new(&mut self) -> Result<TreeState, StagingError> {
+        match self.freeze_with_doubt()? {
+            (_, Some(doubt)) => Err(StagingError::Members(doubt)),
+            (frozen, None) => self.check_secrets(&frozen).map(|()| frozen),
+        }
+    }
+
+    fn freeze_with_doubt(&mut self) -> Result<(TreeState, Option<String>), StagingError> {
+        let mut frozen = self
             .master
             .push_log()?
             .freeze(Retention::Revision)
@@ -93,12 +105,14 @@ impl<'a> Staging<'a> {
                 .get(name.as_bytes())
                 .is_some_and(|found| found.kind == ObjectKind::Link)
         };
-        if let Some(name) = ["inputs", GOLDEN].into_iter().find(is_link) {
+        if let Some(name) = ["inputs", GOLDEN, VALUES].into_iter().find(is_link) {
             return Err(StagingError::Link(name));
         }
         frozen.get(b"inputs/cfagent.conf").ok_or(StagingError::NoPolicy)?;
-        self.protect(&frozen);
-        Ok(frozen)
+        let outline = frozen.outline("cfagent.conf", &Contents::of(&self.master.records().join("pushes")));
+        self.targets.protect_directories(&frozen, &outline);
+        let doubt = self.add_members(&mut frozen, &outline)?;
+        Ok((frozen, doubt))
     }
 
     /// Sets the targets of a plan.

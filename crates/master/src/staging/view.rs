@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::frozen::{FrozenTree, below};
+use super::frozen::{FrozenTree, below, class_of};
 use super::hosts::access::{Access, Site};
-use super::{Assignment, GOLDEN};
+use super::{Assignment, GOLDEN, VALUES};
 use crate::pushes::Contents;
 use dsau_policy::canonify;
 use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
@@ -88,10 +88,13 @@ impl RevisionView {
 
     /// Whether a path is, or lies in, the directory of a host or group to which the client does not belong.
     fn is_hidden(&self, path: &BStr) -> bool {
-        let Some(name) = below(GOLDEN.into(), path).and_then(|rest| rest.split_str("/").next()) else {
-            return false;
-        };
-        !name.is_empty() && !self.is_served(name.as_bstr())
+        let Some(class) = class_of(path) else { return false };
+        !self.is_served(class) || self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class)
+    }
+
+    fn is_entrusted(&self, class: &BStr) -> bool {
+        let host = self.assignment.snapshot.targets.known_host(&self.assignment.host);
+        self.access.is_entrusted(class, host)
     }
 
     fn is_served(&self, directory: &BStr) -> bool {
@@ -153,11 +156,34 @@ impl RevisionView {
             let served = directories.filter(|(_, name)| self.is_served(name.as_bstr()));
             key += &format!(" {:?}", served.map(|(at, _)| at).collect::<Vec<_>>());
         }
+        if root.is_empty() || root == VALUES {
+            let classes = self
+                .tree
+                .value_classes
+                .iter()
+                .filter(|class| self.is_served(class.as_bstr()));
+            key += &format!(" {:?}", Vec::from_iter(classes));
+        }
+        for (path, content) in self
+            .tree
+            .secrets
+            .0
+            .iter()
+            .filter(|(path, _)| below(root, path.as_bstr()).is_some())
+        {
+            key.push(if self.is_hidden(path.as_bstr()) {
+                'h'
+            } else if content.is_ok() {
+                's'
+            } else {
+                'f'
+            });
+        }
         [key.as_bytes(), b"\0", root].concat().into()
     }
 
-    /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories are named but not
-    /// entered.
+    /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories of golden files are
+    /// named but not entered; hidden values are left out.
     ///
     /// For a client that compares times, a file has changed when the host was moved to a revision in which it differs: otherwise an
     /// older revision would never be installed.
@@ -171,8 +197,15 @@ impl RevisionView {
             } else {
                 path.split_str("/").count()
             };
-            let is_listed = path.is_empty() || is_selected(select, path, found.kind);
             let is_hidden = self.is_hidden(found.path.as_bstr());
+            let is_value = below(VALUES.into(), found.path.as_bstr()).is_some();
+            let mut is_listed = (path.is_empty() || is_selected(select, path, found.kind)) && !(is_value && is_hidden);
+            if is_listed && found.is_secret() {
+                let why = is_hidden.then(|| LookupError::Private.to_string());
+                let why = why.or_else(|| self.tree.secrets.failure(found.path.as_bstr()));
+                is_listed = why.is_none();
+                unread.extend(why.map(|why| (path.into(), why)));
+            }
             let is_entered = is_listed && found.kind == Kind::Dir && depth < select.recurse as usize;
             if is_listed {
                 entries.push(Entry {
@@ -210,6 +243,9 @@ impl RevisionView {
             return Err(LookupError::Private);
         }
         let entry = self.tree.get(path.as_bstr()).ok_or(LookupError::Missing)?;
+        if let Some(file) = self.tree.secrets.open(path.as_bstr()) {
+            return Ok((file?, entry));
+        }
         let digest = blake3::Hash::from_bytes(entry.digest.ok_or(LookupError::Missing)?);
         let contents = Contents::of(&self.assignment.snapshot.master.records().join("pushes"));
         Ok((File::open(contents.path(&digest.to_hex()))?, entry))

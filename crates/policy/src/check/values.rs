@@ -143,6 +143,10 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             message: "password= must be a password hash".into(),
             hint: Some("create one with 'openssl passwd -6'".into()),
         }),
+        "unless" => check(
+            value.starts_with(b"/") || value.starts_with(b"! /"),
+            format!("unless= must begin with an absolute path: {value}"),
+        ),
         "passwordfile" => check(value.starts_with(b"/"), "passwordfile= must be an absolute path".into()),
         "validate" | "health" | "watch" | "shell" | "home" | "sshkeyfile" => check(
             value.starts_with(b"/"),

@@ -51,22 +51,29 @@ pub struct HostFacts {
 impl HostFacts {
     /// Collects the facts.
     pub fn detect() -> Self {
+        let mut host = HostFacts::of_system();
+        let node = uname().map_or("localhost".into(), |kernel| {
+            kernel.nodename().to_string_lossy().into_owned()
+        });
+        host.full = full_name(&node);
+        host.short = host.full.split('.').next().unwrap_or_default().to_string();
+        host.interfaces = interfaces();
+        host
+    }
+
+    /// Kernel and distribution, without names and addresses.
+    pub fn of_system() -> Self {
         let mut host = HostFacts {
             distribution: distribution::classes(Path::new("/")),
             ..HostFacts::default()
         };
-        let mut node = String::from("localhost");
         if let Ok(kernel) = uname() {
             let text = |s: &std::ffi::OsStr| s.to_string_lossy().into_owned();
             host.system = text(kernel.sysname());
             host.release = text(kernel.release());
             host.version = text(kernel.version());
             host.machine = text(kernel.machine());
-            node = text(kernel.nodename());
         }
-        host.full = full_name(&node);
-        host.short = host.full.split('.').next().unwrap_or_default().to_string();
-        host.interfaces = interfaces();
         host
     }
 
@@ -87,7 +94,7 @@ impl HostFacts {
         let hard = self.hard_class();
         let (machine, release) = (canonify(&self.machine), canonify(&self.release));
         let mut out = vec!["any".into(), hard.clone(), format!("compiled_on_{hard}_gnu")];
-        out.push(super::SERVICES_CLASS.into());
+        out.extend([super::SERVICES_CLASS, super::VALUES_CLASS].map(String::from));
         let mut language = String::from("cfengine");
         for part in LANGUAGE_VERSION.split('.') {
             language = format!("{language}_{part}");

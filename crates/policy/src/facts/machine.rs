@@ -1,5 +1,6 @@
 //! [`Machine`]: files, commands, users and network for the policy language.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -149,6 +150,23 @@ impl World for Machine {
             ));
         }
         Ok((path, text))
+    }
+
+    fn files_below(&self, dir: &Path) -> io::Result<Vec<BString>> {
+        crate::data::files_below(dir, &|dir| {
+            let entries = fs::read_dir(dir)?.map(|entry| {
+                let entry = entry?;
+                Ok((
+                    entry.file_name().into_encoded_bytes().into(),
+                    entry.file_type()?.is_dir(),
+                ))
+            });
+            entries.collect()
+        })
+    }
+
+    fn host_facts(&self) -> Cow<'_, HostFacts> {
+        Cow::Borrowed(&self.host)
     }
 
     fn env(&self, name: &BStr) -> Option<BString> {

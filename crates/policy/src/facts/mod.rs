@@ -32,6 +32,9 @@ pub const LANGUAGE_VERSION: &str = "2.2.10";
 /// older agents refuse a file that has them.
 pub const SERVICES_CLASS: &str = "dsau_services";
 
+/// The hard class of agents that know values and `unless=`.
+pub const VALUES_CLASS: &str = "dsau_values";
+
 /// The hard classes and special variables at the start of a run.
 pub fn initial_context(host: &HostFacts, now: &Zoned) -> Context {
     let mut context = Context::default();

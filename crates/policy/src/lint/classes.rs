@@ -294,7 +294,7 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     used.extend(uses::named_elsewhere(lint.program));
     let mut found = Vec::new();
     for (name, definers) in &lint.definers.by_name {
-        if used.contains(name) {
+        if used.contains(name) || (lint.site.is_in_template)(&name.to_string()) {
             continue;
         }
         // Classes in the action sequence and persistent classes count as used.

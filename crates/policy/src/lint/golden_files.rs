@@ -30,7 +30,11 @@ impl GoldenFile {
     /// The class directory, and the path on the machines.
     fn parts(&self) -> (&BStr, BString) {
         match self.path.split_once_str("/") {
-            Some((class, rest)) => (class.as_bstr(), [b"/", rest].concat().into()),
+            Some((class, rest)) => {
+                let rest = rest.strip_suffix(b".age").unwrap_or(rest);
+                let rest = rest.strip_suffix(crate::data::TEMPLATE_SUFFIX).unwrap_or(rest);
+                (class.as_bstr(), [b"/", rest].concat().into())
+            }
             None => (self.path.as_bstr(), "/".into()),
         }
     }

@@ -106,6 +106,7 @@ pub static CHECKS: &[Check] = &[
     ),
     ("split-url", "a variable holding a URL that a rule will split on colons"),
     ("unfilled-token", "a template token without a value"),
+    ("site-error", "an error of 'cfrun --check' for some host"),
     ("golden-directory", "a directory of golden files that no host receives"),
     ("golden-class", "a changed-file class that matches no golden file"),
 ];
@@ -118,7 +119,15 @@ struct Lint<'a> {
     whole: bool,
     /// Classes that managed hosts have by their names.
     host_classes: BTreeSet<BString>,
+    site: &'a SiteNames<'a>,
     findings: Vec<Finding>,
+}
+
+/// What the values and templates of a site say about names.
+pub struct SiteNames<'a> {
+    /// Some host has a value of this name.
+    pub is_value: &'a dyn Fn(&str) -> bool,
+    pub is_in_template: &'a dyn Fn(&str) -> bool,
 }
 
 /// The classes that hosts have by their names: `db-1.example.org` has `db_1`, `db_1_example_org`, `example_org` and `org`.
@@ -139,11 +148,25 @@ fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
 /// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`super::Options::keep_text`].
 /// Findings are in text order.
 pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
+    let (is_value, is_in_template) = (&|_: &str| false, &|_: &str| false);
+    lint_in_site(
+        program,
+        hosts,
+        &SiteNames {
+            is_value,
+            is_in_template,
+        },
+    )
+}
+
+/// As [`lint`], where the rest of the site is known.
+pub fn lint_in_site(program: &Program, hosts: &[String], site: &SiteNames<'_>) -> Vec<Finding> {
     let mut lint = Lint {
         program,
         definers: Definers::of(program),
         whole: !program.sequence.is_empty() || program.rules.iter().any(|rule| rule.section == super::Section::Admit),
         host_classes: host_classes(hosts),
+        site,
         findings: Vec::new(),
     };
     classes::check(&mut lint);

@@ -66,11 +66,14 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let modules = lint.definers.open;
     let methods = program.rules.iter().any(|rule| rule.section == Section::Methods);
     let asked: HashSet<BString> = uses::asked_by_name(program).into_iter().collect();
+    let site = lint.site;
+    let is_value = |name: &str| program.context.values().has(name) || (site.is_value)(name);
     let known = |reference: &Reference<'_>| {
         let name = reference.name;
         uses::is_special(name)
             || set.contains_key(name)
             || asked.contains(name)
+            || is_value(&reference.scope.unwrap_or(name).to_str_lossy())
             || program.context.lookup(name).is_some()
             || program
                 .context
@@ -212,7 +215,9 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     }
     let own: Vec<(&BString, &Pos)> = set
         .iter()
-        .filter(|(name, _)| !uses::is_special(name) && !used.contains(*name))
+        .filter(|(name, _)| {
+            !uses::is_special(name) && !used.contains(*name) && !(lint.site.is_in_template)(&name.to_str_lossy())
+        })
         .collect();
     for (name, pos) in own {
         let hint = did_you_mean(name, names::SCALARS.iter().chain(names::LISTS).copied());

@@ -15,7 +15,7 @@ use dsau_base::text::same_host;
 const MAX_UNKNOWN: usize = 8;
 
 /// Whether a class holds on a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Membership {
     No,
     /// Only the host can tell.
@@ -24,8 +24,29 @@ pub enum Membership {
 }
 
 impl Membership {
-    fn of(holds: bool) -> Self {
+    pub fn of(holds: bool) -> Self {
         if holds { Membership::Yes } else { Membership::No }
+    }
+
+    /// Evaluates an expression for every value of the classes that are unknown.
+    pub fn of_expression(class: &ClassExpr, value: &dyn Fn(&BStr) -> Membership) -> Self {
+        let mut unknown = class.names();
+        unknown.retain(|name| value(name) == Membership::Unknown);
+        if unknown.len() > MAX_UNKNOWN {
+            return Membership::Unknown;
+        }
+        let with = |bits: u32| {
+            class.eval(&|name| match unknown.iter().position(|other| *other == name) {
+                Some(at) => bits >> at & 1 == 1,
+                None => value(name) == Membership::Yes,
+            })
+        };
+        let first = with(0);
+        if (1..1 << unknown.len()).all(|bits| with(bits) == first) {
+            Membership::of(first)
+        } else {
+            Membership::Unknown
+        }
     }
 
     fn not(self) -> Self {
@@ -77,6 +98,21 @@ pub struct HostClasses<'a> {
     by_alias: HashSet<BString>,
     groups: HashMap<BString, Membership>,
     other: OtherClasses<'a>,
+    /// Its addresses and its full name are not known.
+    is_offline: bool,
+}
+
+/// Which members of a line can concern a host, so that a site is not evaluated in quadratic time. All are positions in the line.
+#[derive(Debug, Default)]
+pub(super) struct MemberIndex {
+    /// Plain names, by the lower-case class of their first label.
+    by_name: HashMap<BString, Vec<usize>>,
+    /// Expressions, calls, groups and classes of the system.
+    others: Vec<usize>,
+}
+
+fn first_class(name: &[u8]) -> BString {
+    canonify(name.split_str(".").next().unwrap_or_default().to_ascii_lowercase())
 }
 
 fn short(name: &str) -> &str {
@@ -92,6 +128,11 @@ fn classes_of_name(name: &str) -> impl Iterator<Item = BString> {
     names.flat_map(|name| [canonify(name), canonify(name.to_ascii_lowercase())])
 }
 
+/// Whether `other` has no opinion on a name that nothing has.
+fn leaves_names(other: OtherClasses<'_>) -> bool {
+    other("".into()).is_none()
+}
+
 impl Group {
     fn has_variable_import(&self) -> bool {
         self.guards.iter().any(Guard::is_variable_import)
@@ -99,6 +140,42 @@ impl Group {
 }
 
 impl Outline {
+    pub(super) fn index_members(&mut self) {
+        let groups: HashSet<BString> = self.groups.iter().map(|group| group.assignment.name.clone()).collect();
+        let is_plain = |word: &BString| {
+            let first = canonify(word.split_str(".").next().unwrap_or_default());
+            word.first().is_some_and(u8::is_ascii_alphabetic)
+                && word
+                    .iter()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(byte))
+                && !(groups.contains(&first) || first.starts_with(b"ipv4_") || Outline::is_hard_class(first.as_bstr()))
+        };
+        for group in &mut self.groups {
+            for (at, value) in group.assignment.values.iter().enumerate() {
+                match value {
+                    Value::Word(word, _) if is_plain(word) => {
+                        group.index.by_name.entry(first_class(word)).or_default().push(at)
+                    }
+                    _ => group.index.others.push(at),
+                }
+            }
+        }
+    }
+
+    /// The classes of a host of which only the name is known. A host that is listed by its address may have any name.
+    pub fn classes_by_name<'a>(&self, name: &'a str) -> HostClasses<'a> {
+        let host = KnownHost {
+            name,
+            ..KnownHost::default()
+        };
+        let mut classes = match name.parse::<IpAddr>() {
+            Ok(_) => HostClasses::new(host, &|_| Some(Membership::Unknown)),
+            Err(_) => HostClasses::new(host, &|_| None),
+        };
+        classes.is_offline = true;
+        classes.evaluate(self.groups.iter(), name.parse::<IpAddr>().is_err())
+    }
+
     /// The classes of the host with this name and these addresses. An empty name is a host that the master does not know.
     pub fn classes_of<'a>(&self, name: &'a str, addresses: &'a [IpAddr]) -> HostClasses<'a> {
         let host = KnownHost {
@@ -106,12 +183,12 @@ impl Outline {
             aliases: &[],
             addresses,
         };
-        self.classes_with(host, &|_| None)
+        HostClasses::new(host, &|_| None).evaluate(self.groups.iter(), true)
     }
 
     /// As [`Outline::classes_of`]. `other` decides classes that are neither groups nor the host's own.
     pub fn classes_with<'a>(&self, host: KnownHost<'a>, other: OtherClasses<'a>) -> HostClasses<'a> {
-        HostClasses::evaluate(host, other, self.groups.iter())
+        HostClasses::new(host, other).evaluate(self.groups.iter(), leaves_names(other))
     }
 
     /// As [`Outline::classes_with`], without the files of imports that have a variable in their name. `None` if those define no group.
@@ -122,25 +199,49 @@ impl Outline {
     ) -> Option<HostClasses<'a>> {
         let certain = self.groups.iter().filter(|group| !group.has_variable_import());
         let differs = self.groups.iter().any(Group::has_variable_import);
-        differs.then(|| HostClasses::evaluate(host, other, certain))
+        differs.then(|| HostClasses::new(host, other).evaluate(certain, leaves_names(other)))
     }
 }
 
 impl<'a> HostClasses<'a> {
-    fn evaluate<'g>(host: KnownHost<'a>, other: OtherClasses<'a>, groups: impl Iterator<Item = &'g Group>) -> Self {
-        let mut classes = HostClasses {
+    fn new(host: KnownHost<'a>, other: OtherClasses<'a>) -> Self {
+        HostClasses {
             host,
             own: classes_of_name(host.name).collect(),
             by_alias: host.aliases.iter().flat_map(|name| classes_of_name(name)).collect(),
             groups: HashMap::new(),
             other,
-        };
-        for Group { guards, assignment } in groups {
+            is_offline: false,
+        }
+    }
+
+    /// With `is_indexed`, a plain name that is not one of the host is known to be false.
+    fn evaluate<'g>(self, groups: impl Iterator<Item = &'g Group>, is_indexed: bool) -> Self {
+        let mut classes = self;
+        let own: HashSet<BString> = classes
+            .own
+            .iter()
+            .chain(&classes.by_alias)
+            .map(|class| first_class(class))
+            .collect();
+        for Group {
+            guards,
+            assignment,
+            index,
+        } in groups
+        {
+            let mut members: Vec<usize> = if is_indexed {
+                let named = own.iter().filter_map(|class| index.by_name.get(class)).flatten();
+                named.chain(&index.others).copied().collect()
+            } else {
+                (0..assignment.values.len()).collect()
+            };
+            members.sort_unstable();
             let applies = guards.iter().map(|guard| classes.passes(guard)).min();
             let before = classes.group(assignment.name.as_bstr()).unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
-                for (holds, removes) in assignment.values.iter().flat_map(|value| classes.members(value)) {
+                for (holds, removes) in members.iter().flat_map(|at| classes.members(&assignment.values[*at])) {
                     now = if removes { now.min(holds.not()) } else { now.max(holds) };
                 }
             }
@@ -166,6 +267,17 @@ impl<'a> HostClasses<'a> {
         }
     }
 
+    pub fn groups(&self) -> impl Iterator<Item = (&BStr, Membership)> {
+        self.groups
+            .iter()
+            .map(|(name, membership)| (name.as_bstr(), *membership))
+    }
+
+    /// The classes of its name.
+    pub fn own(&self) -> impl Iterator<Item = &BStr> {
+        self.own.iter().map(|class| class.as_bstr())
+    }
+
     /// `None` if the class is not a group.
     pub fn group(&self, class: &BStr) -> Option<Membership> {
         self.groups.get(class).copied()
@@ -176,7 +288,7 @@ impl<'a> HostClasses<'a> {
         [self.host.name].into_iter().chain(aliases)
     }
 
-    fn passes(&self, guard: &Guard) -> Membership {
+    pub(super) fn passes(&self, guard: &Guard) -> Membership {
         let (pattern, file) = match guard {
             Guard::Class(class) => return self.holds(class, &|_| None),
             Guard::VariableImport { pattern, file } => (pattern.as_bstr(), file.as_bstr()),
@@ -205,26 +317,10 @@ impl<'a> HostClasses<'a> {
             .unwrap_or(Membership::Unknown)
     }
 
-    /// Evaluates an expression for every value of the classes that are unknown. `call` evaluates the names that stand for calls.
+    /// `call` evaluates the names that stand for calls.
     fn holds(&self, class: &ClassExpr, call: &dyn Fn(&BStr) -> Option<Membership>) -> Membership {
         let value = |name: &BStr| call(name).unwrap_or_else(|| self.has(name));
-        let mut unknown = class.names();
-        unknown.retain(|name| value(name) == Membership::Unknown);
-        if unknown.len() > MAX_UNKNOWN {
-            return Membership::Unknown;
-        }
-        let with = |bits: u32| {
-            class.eval(&|name| match unknown.iter().position(|other| *other == name) {
-                Some(at) => bits >> at & 1 == 1,
-                None => value(name) == Membership::Yes,
-            })
-        };
-        let first = with(0);
-        if (1..1 << unknown.len()).all(|bits| with(bits) == first) {
-            Membership::of(first)
-        } else {
-            Membership::Unknown
-        }
+        Membership::of_expression(class, &value)
     }
 
     /// For each member: whether it holds, and whether it removes the host from the group.
@@ -259,12 +355,16 @@ impl<'a> HostClasses<'a> {
         if self.names().any(|name| is_name(name) || is_name(short(name))) {
             return Membership::Yes;
         }
+        if self.is_offline && !self.host.name.contains('.') && same_host(self.host.name, short(&word.to_str_lossy())) {
+            return Membership::Yes;
+        }
         ClassExpr::parse(word.replace("-", "_")).map_or(Membership::No, |class| self.holds(&class, &|_| None))
     }
 
     fn call(&self, call: &Call) -> Membership {
         let holds = match (call.name.to_ascii_lowercase().as_slice(), call.args.as_slice()) {
             _ if call.whole.contains(&b'$') => None,
+            (b"iprange", _) if self.is_offline => None,
             (b"iprange", _) => ranges::parse(&call.whole)
                 .ok()
                 .map(|range| self.host.addresses.iter().any(|address| range.contains(address))),

@@ -57,7 +57,7 @@ struct Import {
 }
 
 /// The name relative to `inputs`. An absolute name is that of the copy on each host.
-fn relative(name: &BStr) -> &BStr {
+pub fn relative_import(name: &BStr) -> &BStr {
     let is_rooted = matches!(name.as_bytes(), [b'/' | b'$', ..]);
     let split = name
         .split_once_str("/cfengine/inputs/")
@@ -95,6 +95,7 @@ impl Outline {
         let mut count = 0;
         while let Some(import) = queue.pop_front() {
             if import.name.contains(&b'$') {
+                outline.has_variable_imports = true;
                 let names: &Vec<BString> = names.get_or_insert_with(|| files.names());
                 let is_match =
                     |file: &&BString| !file.contains(&b'$') && matches_import(import.name.as_bstr(), file.as_bstr());
@@ -125,10 +126,13 @@ impl Outline {
                 let own = (!class.is_any()).then(|| Guard::Class(class.clone()));
                 import.guards.iter().cloned().chain(own).collect::<Vec<Guard>>()
             };
-            for stmt in parse(&source, &mut cache).stmts {
+            let parsed = parse(&source, &mut cache);
+            let asked = parsed.predicates.iter().flat_map(|predicate| predicate.class.names());
+            outline.asked.extend(asked.map(BString::from));
+            for stmt in parsed.stmts {
                 match stmt {
                     Stmt::Import { class, name, pos } => {
-                        let name = relative(outline.constants.expand(name.as_bstr()).as_bstr()).to_owned();
+                        let name = relative_import(outline.constants.expand(name.as_bstr()).as_bstr()).to_owned();
                         let guards = under(&class);
                         if guards.is_empty() {
                             common.insert(name.clone());
@@ -152,6 +156,7 @@ impl Outline {
                 }
             }
         }
+        outline.index_members();
         outline
     }
 

@@ -167,6 +167,7 @@ fn rule() -> impl Strategy<Value = Rule> {
             },
             body,
             pos: nowhere(),
+            origin: None,
         })
 }
 
@@ -187,6 +188,7 @@ fn access() -> impl Strategy<Value = Rule> {
                 class,
                 promiser: path.into(),
                 quoted: true,
+                origin: None,
                 attrs: Attrs(
                     attr.into_iter()
                         .map(|(name, value)| Attr {

@@ -39,7 +39,7 @@ pub use local::Local;
 pub use place::Place;
 pub use remove::remove_tree;
 pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, write_staged, write_whole};
-pub use scan::{Bounds, DigestOf, digest_of, scan, scan_in};
+pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_in};
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
 pub use tree::{
     BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,

@@ -9,6 +9,9 @@ use bstr::{BStr, BString};
 use super::{Entry, Kind, Place, Select, any_matches};
 use dsau_base::sys::at::{Dir, Meta};
 
+/// Version control directories, and the backup, swap and lock files of editors. No recorded tree has them.
+pub const WORK_FILES: [&str; 9] = [".git", ".hg", ".svn", ".bzr", "CVS", "*~", ".*.sw[a-p]", "#*#", ".#*"];
+
 /// Levels of directories that are entered; each holds a descriptor.
 const MAX_DEPTH: usize = 250;
 

@@ -73,7 +73,23 @@ pub struct Entry {
     pub digest: Option<[u8; 32]>,
 }
 
+/// The device of an entry whose content is decrypted, or made from a secret. No file system has this number.
+const SECRET_DEVICE: u64 = u64::MAX;
+
 impl Entry {
+    /// Whether neither its content nor its digest may be shown, whatever its mode.
+    pub fn is_secret(&self) -> bool {
+        self.inode.0 == SECRET_DEVICE
+    }
+
+    /// Also makes it private, unless its mode already says who may read it.
+    pub fn mark_secret(&mut self) {
+        (self.inode.0, self.nlink) = (SECRET_DEVICE, 1);
+        if self.mode & 0o004 != 0 {
+            self.mode &= 0o700;
+        }
+    }
+
     /// That of an object, without the target of a link and without a digest.
     pub fn of(path: BString, meta: &Meta) -> Entry {
         let kind = Kind::of(meta);
@@ -254,6 +270,11 @@ pub trait Source {
         None
     }
 
+    /// False for a server that is too old to serve the values of a site.
+    fn serves_values(&self) -> bool {
+        true
+    }
+
     /// Whether a reader of [`Source::fetch`] verifies the digest of the entry before it gives the last byte.
     fn vouches(&self) -> bool {
         false
@@ -315,6 +336,10 @@ impl<S: Source + ?Sized> Source for &mut S {
 
     fn revision(&self) -> Option<&Revision> {
         (**self).revision()
+    }
+
+    fn serves_values(&self) -> bool {
+        (**self).serves_values()
     }
 
     fn vouches(&self) -> bool {

@@ -472,6 +472,10 @@ impl Source for Remote {
         self.revision.as_ref()
     }
 
+    fn serves_values(&self) -> bool {
+        self.features & wire::VALUES != 0
+    }
+
     fn vouches(&self) -> bool {
         true
     }

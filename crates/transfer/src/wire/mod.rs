@@ -73,6 +73,8 @@ pub const REVISIONS: u32 = 32;
 pub const GENERATIONS: u32 = 64;
 /// Feature: the first argument of EXEC may be [`RUN_ID`] or [`RESUME`], followed by 32 hexadecimal digits.
 pub const TRANSCRIPTS: u32 = 128;
+/// Feature: the server knows who may read the directory `values`, and its agent knows values.
+pub const VALUES: u32 = 256;
 /// Names the run that EXEC starts.
 pub const RUN_ID: &str = "--run-id=";
 /// EXEC starts no agent, and sends the output and status of the run with this ID.
@@ -84,7 +86,7 @@ pub const MAX_DELTA: usize = 50_000;
 /// Paths in one DELTA.
 pub const MAX_REMOVED: usize = 16;
 /// All features of this program.
-pub const FEATURES: u32 = CHUNKS | FLEET | GENERATIONS | OWNERS | PACKED | REPORTS | REVISIONS | TRANSCRIPTS;
+pub const FEATURES: u32 = CHUNKS | FLEET | GENERATIONS | OWNERS | PACKED | REPORTS | REVISIONS | TRANSCRIPTS | VALUES;
 /// The largest report of a run, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// WANT frames that a client sends before the first of them is answered.

@@ -63,3 +63,5 @@ pub const ACTIVATE_GROUP: &str = include_str!("activate_group.sh");
 pub const STORE_PACKAGE: &str = include_str!("store_package.sh");
 pub const RESTORE_MEMBER: &str = include_str!("restore_member.sh");
 pub const SUPPORTS_STAGING: &str = include_str!("supports_staging.sh");
+/// Fails if a member could not decrypt secrets.
+pub const SUPPORTS_SECRETS: &str = include_str!("supports_secrets.sh");

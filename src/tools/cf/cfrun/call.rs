@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use bstr::BString;
@@ -90,10 +90,10 @@ impl<'a> Call<'a> {
             options.push("--json".into());
         }
         let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
-        let new_rule = OnceLock::new();
-        let warn_of_old_host = |host: &CfrunHost| {
+        let (new_rule, old_hosts) = (OnceLock::new(), Mutex::new(Vec::new()));
+        let warn_of_old_host = |host: &CfrunHost, lacks_services: bool| {
             let find = || self.master.and_then(|_| policy_check::rule_for_new_agents(paths));
-            if let Some(rule) = new_rule.get_or_init(find) {
+            if lacks_services && let Some(rule) = new_rule.get_or_init(find) {
                 stderr_line(&format!(
                     "cfrun: warning: dsau on {} is too old for the rule at {rule}, and will refuse this policy",
                     host.name
@@ -101,6 +101,8 @@ impl<'a> Call<'a> {
                 stderr_line(
                     "  hint: upgrade it, or move the rule to a file that is imported under the class dsau_services",
                 );
+            } else if let Ok(mut hosts) = old_hosts.lock() {
+                hosts.push(host.name.clone());
             }
         };
         let run = Run {
@@ -142,7 +144,12 @@ impl<'a> Call<'a> {
             results.has_closing_line = is_readable || given.batch.is_some();
             interrupt::watch(master, &hosts, results.finished());
         }
-        self.call(&run, results, push.as_mut())
+        let exit = self.call(&run, results, push.as_mut());
+        let old_hosts = old_hosts.into_inner().unwrap_or_default();
+        if self.master.is_some() && !old_hosts.is_empty() {
+            policy_check::warn_of_hosts_without_values(paths, &old_hosts);
+        }
+        exit
     }
 
     /// `None`: there is nothing to retry.
@@ -206,7 +213,7 @@ impl<'a> Call<'a> {
                 role::master(&self.paths)?;
                 return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
-            return operator::check_policy(&self.paths, given).map(|()| None);
+            return operator::check_policy(&self.paths, given, &names).map(|_| None);
         };
         let usual = (given.file.is_some() && staging.is_some()).then(|| self.usual_hosts(&names));
         let usual = usual.transpose()?;

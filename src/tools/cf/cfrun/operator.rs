@@ -1,11 +1,13 @@
 //! The messages and questions of a push, before it calls any host.
 
+use std::collections::HashSet;
 use std::io::{self, IsTerminal};
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use super::{Options, ask_yes_no, folded};
 use crate::tools::cf::policy_check;
+use dsau_agent::site_check::Site;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request};
@@ -24,13 +26,15 @@ pub struct Terminal<'a> {
     request: &'a Request<'a>,
     /// Why the policy cannot be pushed.
     refusal: Option<Fail>,
+    site: Option<Site>,
 }
 
-pub fn check_policy(paths: &Paths, options: &Options) -> Result<(), Fail> {
+/// Returns the site of a master, as it was checked for these hosts.
+pub fn check_policy(paths: &Paths, options: &Options, hosts: &[&str]) -> Result<Option<Site>, Fail> {
     if options.no_check {
-        return Ok(());
+        return Ok(None);
     }
-    policy_check::check(paths).map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
+    policy_check::check(paths, hosts).map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
 }
 
 pub fn unrecorded(error: &io::Error) {
@@ -45,6 +49,14 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Staging(StagingError::Privacy(refusal)) => {
             let fail = Fail::new(Exit::Failed, refusal).hint(refusal.hint());
             return fail.hint("nothing was pushed; 'cfshow --directories' lists all directories");
+        }
+        PushError::Staging(StagingError::Secret { hosts, .. }) if !hosts.is_empty() => {
+            let hosts = folded(&Vec::from_iter(hosts.iter().map(String::as_str)));
+            return Fail::new(Exit::Failed, format!("{error} (for {hosts})"))
+                .hint("nothing was pushed; encrypt it with 'age -R recipients'");
+        }
+        PushError::Refused(Doubt::Readable(_)) => {
+            "nothing was pushed; git keeps no modes, so set them in 'files:', or confirm with --allow-readable"
         }
         PushError::Staging(StagingError::Read { .. }) => {
             "restore the records, or start over with 'csync_wizard --enable staging'"
@@ -75,6 +87,7 @@ impl<'a> Terminal<'a> {
             options,
             request,
             refusal: None,
+            site: None,
         }
     }
 
@@ -119,14 +132,30 @@ impl<'a> Terminal<'a> {
 
 impl Operator for Terminal<'_> {
     fn check_policy(&mut self) -> bool {
-        self.refusal = check_policy(self.paths, self.options).err();
+        (self.site, self.refusal) = match check_policy(self.paths, self.options, self.request.managed) {
+            Ok(site) => (site, None),
+            Err(fail) => (None, Some(fail)),
+        };
         self.refusal.is_none()
+    }
+
+    fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
+        let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
+        let readable = self
+            .site
+            .iter()
+            .flat_map(|site| site.readable(&|path| wanted.contains(path)));
+        readable
+            .filter(|(_, is_readable)| !is_readable)
+            .map(|(path, _)| path)
+            .collect()
     }
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {
         let is_allowed = match doubt {
             Doubt::MassDeletion { .. } => self.options.allow_deletions,
             Doubt::Stopped(_) => self.options.allow_stopped,
+            Doubt::Readable(_) => self.options.allow_readable,
         };
         is_allowed || io::stdin().is_terminal() && ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)"))
     }

@@ -14,24 +14,9 @@ use super::templates::Rendered;
 use super::tree::{self, Layers};
 use crate::{BytesPath, Job, Query, Run};
 use dsau_policy::canonify;
-use dsau_policy::facts;
+use dsau_policy::data::Rank;
 use dsau_transfer::fsx::{Kind, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
-
-/// The directory for every machine.
-const ALL: &str = "all";
-
-/// How specific a directory is. Within one kind the later name wins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    All,
-    /// A class of the system, such as `debian`.
-    System,
-    /// A class of the policy.
-    Group,
-    /// The name of this machine.
-    Host,
-}
 
 /// Copies the directories for this machine, the most specific one first. What cannot be read fails the rule, and is
 /// not taken from a less specific directory instead. An error is returned if the server does not answer.
@@ -148,22 +133,7 @@ fn add_withheld(
 
 /// `None` where the class does not hold here.
 fn rank(query: &Query<'_>, name: &BStr) -> Option<Rank> {
-    if name == ALL {
-        return Some(Rank::All);
-    }
-    let class = canonify(name);
-    let host = query.machine.host();
-    if !query.has(&class) {
-        return None;
-    }
-    let is_host = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
-    Some(if is_host(&host.short) || is_host(&host.full) {
-        Rank::Host
-    } else if facts::initial_context(host, &query.now).has(&class) {
-        Rank::System
-    } else {
-        Rank::Group
-    })
+    Rank::of(name, |class| query.has(class), query.machine.host())
 }
 
 /// The class that is defined when a file has changed: `etc_motd_changed`.

@@ -112,6 +112,11 @@ impl<'c> CopyContext<'c> {
         run.effects.dry && !self.options.warn
     }
 
+    /// Whether neither the content of an object nor its digest may be shown.
+    pub fn is_secret(&self, item: &Item) -> bool {
+        item.entry.is_secret() || self.options.is_values && item.rel.contains(&b'/')
+    }
+
     /// For [`super::ledger`].
     pub fn note_created(&self, item: &Item) {
         if self.options.class_dirs {

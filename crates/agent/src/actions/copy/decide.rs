@@ -160,6 +160,7 @@ fn fetch(
         run.query.options.diff
             || run.effects.report.wants_digests()
             || copy.previews_policy(run)
+            || copy.options.is_values
             || copy.validates_preview(run)
             || (copy.plans(run) && run.query.is_edited(&path))
     };

@@ -212,7 +212,7 @@ fn stage(
         Received::InMemory(_) => None,
     };
     let digests = digest
-        .filter(|_| run.effects.report.wants_digests())
+        .filter(|_| run.effects.report.wants_digests() && !copy.is_secret(item))
         .map(|digest| (old_digest(Some(&place)), Digest(digest)));
     match old.filter(Meta::is_file) {
         Some(old) => run.effects.show(&shown, diff::mode(old.mode(), mode)),

@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::context::{CopyContext, Item};
 use super::decide::Fetch;
+use super::special;
 use super::taken_paths::TakenPaths;
-use super::{special, templates};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Section;
+use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{self, Dir, Kind, Meta, Revision, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
 
@@ -24,13 +25,24 @@ pub(super) const DIR: &str = "classdirs";
 const MAX_DIGESTS: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Copied {
+pub(super) struct Copied {
     /// The class directory.
     from: String,
     /// The path was free when the rule first wrote it.
     created: bool,
     /// Of the content of a file, or the target of a link; none for a directory.
     digests: Vec<String>,
+}
+
+impl Copied {
+    pub fn note(&mut self, is_new: bool, digest: Option<[u8; 32]>) {
+        self.created |= is_new;
+        if let Some(digest) = digest.as_ref().map(short) {
+            self.digests.retain(|known| *known != digest);
+            self.digests.insert(0, digest);
+            self.digests.truncate(MAX_DIGESTS);
+        }
+    }
 }
 
 pub(super) struct Ledger {
@@ -45,7 +57,7 @@ pub(super) struct Ledger {
     is_dry: bool,
 }
 
-fn short(digest: &[u8; 32]) -> String {
+pub(super) fn short(digest: &[u8; 32]) -> String {
     blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
 }
 
@@ -113,12 +125,7 @@ impl Ledger {
             let entry = entries.entry(key).or_default();
             let before = entry.clone();
             entry.from.clone_from(&from);
-            entry.created |= is_new;
-            if let Some(digest) = digest.as_ref().map(short) {
-                entry.digests.retain(|known| *known != digest);
-                entry.digests.insert(0, digest);
-                entry.digests.truncate(MAX_DIGESTS);
-            }
+            entry.note(is_new, digest);
             has_changed |= *entry != before;
         }
         if has_changed { self.save() } else { Ok(()) }
@@ -189,57 +196,68 @@ impl Ledger {
             }
             other => other?,
         };
-        let Some(meta) = dir.look(name)? else { return Ok(false) };
-        let shown = path.display();
-        if meta.is_dir() {
-            let is_empty = || {
-                let files = &run.effects.files;
-                files
-                    .enter(&dir, name, &path)
-                    .and_then(|dir| files.names(&dir, &path))
-                    .is_ok_and(|names| names.is_empty())
-            };
-            if !entry.created || !entry.digests.is_empty() {
-                return Ok(false);
-            }
-            if !is_empty() {
-                return Ok(run.effects.state.services.has_held_below(&path));
-            }
-        } else if let Some(why) = reason_to_keep(run, (&dir, name, &path), &meta, entry)? {
-            let text = format_args!("{shown} is no longer on the master, but was not removed: {why}");
-            run.effects.report.say(Level::Silent, text);
+        remove(run, job, (&dir, name, &path), entry, "is no longer on the master")
+    }
+}
+
+/// False if the object is gone, or stays for good. `state` says of it why it is removed.
+pub(super) fn remove(
+    run: &mut Run<'_>,
+    job: &Job,
+    (dir, name, path): (&Dir, &BStr, &Path),
+    entry: &Copied,
+    state: &str,
+) -> io::Result<bool> {
+    let Some(meta) = dir.look(name)? else { return Ok(false) };
+    let shown = path.display();
+    if meta.is_dir() {
+        let is_empty = || {
+            let files = &run.effects.files;
+            files
+                .enter(dir, name, path)
+                .and_then(|dir| files.names(&dir, path))
+                .is_ok_and(|names| names.is_empty())
+        };
+        if !entry.created || !entry.digests.is_empty() {
             return Ok(false);
         }
-        if run.effects.is_held(&path, Intent::Remove) {
-            return Ok(true);
+        if !is_empty() {
+            return Ok(run.effects.state.services.has_held_below(path));
         }
-        let why = "it is no longer on the master";
-        run.effects.say_change(
-            format_args!("Removing {shown}: {why}"),
-            format_args!("remove {shown}: {why}"),
-        );
-        run.effects.show(&path, ["deleted".to_string()]);
-        if self.is_dry {
-            run.effects.plan_removal(&path);
-        } else {
-            let remove = || {
-                if meta.is_dir() {
-                    dir.rmdir(name)
-                } else {
-                    dir.unlink(name)
-                }
-            };
-            run.effects.with_undo((&dir, name, &path), remove)?;
-        }
-        run.define(super::class_dirs::changed_class(&path).as_bstr());
-        run.record(job, Outcome::Repaired);
-        Ok(true)
+    } else if let Some(why) = reason_to_keep(run, (dir, name, path), &meta, entry)? {
+        let text = format_args!("{shown} {state}, but was not removed: {why}");
+        run.effects.report.say(Level::Silent, text);
+        return Ok(false);
     }
+    if run.effects.is_held(path, Intent::Remove) {
+        return Ok(true);
+    }
+    let why = format!("it {state}");
+    run.effects.say_change(
+        format_args!("Removing {shown}: {why}"),
+        format_args!("remove {shown}: {why}"),
+    );
+    run.effects.show(path, ["deleted".to_string()]);
+    if run.effects.dry {
+        run.effects.plan_removal(path);
+    } else {
+        let remove = || {
+            if meta.is_dir() {
+                dir.rmdir(name)
+            } else {
+                dir.unlink(name)
+            }
+        };
+        run.effects.with_undo((dir, name, path), remove)?;
+    }
+    run.define(super::class_dirs::changed_class(path).as_bstr());
+    run.record(job, Outcome::Repaired);
+    Ok(true)
 }
 
 /// Whether the source has neither this path nor a template for it. One that the server refuses to list may exist.
 fn is_missing(source: &mut dyn Source, path: &Path) -> Result<bool, SourceError> {
-    let template = BString::from([path.as_os_str().as_bytes(), templates::SUFFIX].concat());
+    let template = BString::from([path.as_os_str().as_bytes(), TEMPLATE_SUFFIX].concat());
     for path in [path, template.as_path()] {
         match source.manifest(path, &Select::default()) {
             Err(SourceError::Missing) => {}

@@ -8,6 +8,8 @@
 //! | `class_dirs`, `taken_paths` | `classdirs=true`: a directory for each class, and which of them gave a path |
 //! | `ledger` | `classdirs=true`: removing what a later revision lacks |
 //! | `templates` | golden files with values of the host |
+//! | `values` | the values that come with the policy |
+//! | `elements` | a file for each element of a list: removing that of a former one |
 //! | `context` | what the steps of a copy share |
 //! | `owners` | users and groups of the source, by name |
 //! | `destination` | the directories of the destination, each opened once |
@@ -25,6 +27,7 @@ mod class_dirs;
 mod context;
 mod decide;
 mod destination;
+mod elements;
 mod held;
 mod install;
 mod install_batch;
@@ -40,6 +43,7 @@ mod taken_paths;
 mod templates;
 mod tree;
 mod validate;
+mod values;
 
 use std::path::Path;
 use std::time::Duration;
@@ -52,6 +56,7 @@ use crate::{Action, BadAttr, BytesPath, Job, OpenOptions, Outcome, Query, Run, W
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
 use options::CopyOptions;
+use templates::Rendered;
 
 /// Waits before a server that ended an open connection is tried again. Another node of its cluster answers at once, cfservd
 /// after a restart within seconds.
@@ -91,6 +96,16 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
 }
 
 fn run(run: &mut Run<'_>, job: &Job) {
+    if job.rule.attrs.get("destination").is_none() {
+        if !run
+            .query
+            .value(job, "action")
+            .is_some_and(|word| word.eq_ignore_ascii_case(b"warn"))
+        {
+            elements::remove_dropped(run, job);
+        }
+        return;
+    }
     if !run.is_absolute(job) {
         return;
     }
@@ -253,9 +268,13 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
     loop {
         let copied = if options.class_dirs {
             class_dirs::copy(run, job, options, source, (from, to))
+        } else if options.is_template {
+            let mut rendered = Rendered::of_rule(source, run.query.context(), job);
+            tree::copy(run, job, options, &mut rendered, (from, to), None)
         } else {
             tree::copy(run, job, options, source, (from, to), None)
         };
+        let copied = copied.and_then(|()| values::fetch(run, job, source, from, to));
         let Err(error) = copied else { return };
         disconnected |= source.was_disconnected();
         match (&error, delays.next()) {

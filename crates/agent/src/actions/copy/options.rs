@@ -7,6 +7,7 @@ use bstr::{BString, ByteSlice};
 use crate::mode::ModeChange;
 use crate::perms::DesiredPerms;
 use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job};
+use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Backup, BackupsMade, Entry, Kind, Meta, Select};
 
 /// Backups, locks and swap files of vim and Emacs, which `classdirs=true` leaves out.
@@ -67,6 +68,10 @@ pub struct CopyOptions {
     pub purge: bool,
     /// The directories of the source are named after classes: [`super::class_dirs`].
     pub class_dirs: bool,
+    /// The rule names a template, and another destination.
+    pub is_template: bool,
+    /// The copy is that of [`super::values`].
+    pub is_values: bool,
     pub typecheck: bool,
     /// Move aside what is in the way of a directory.
     pub forcedirs: bool,
@@ -113,12 +118,15 @@ impl CopyOptions {
             return Err(BadAttr("classdirs= and purge= are mutually exclusive".into()));
         }
         let word = |name| run.query.value(rule, name).unwrap_or_default().to_ascii_lowercase();
-        let compare = if class_dirs && run.query.value(rule, "type").is_none() {
+        let is_template = rule.object.ends_with(TEMPLATE_SUFFIX) && !rule.other.ends_with(TEMPLATE_SUFFIX);
+        let is_element = rule.rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
+        let compare = if is_template || class_dirs && run.query.value(rule, "type").is_none() {
             Compare::Content
         } else {
             compare(&run.query, rule, "type")?
         };
         let link_type = match word("linktype").as_slice() {
+            b"" if is_template => LinkType::Copy,
             b"" | b"symbolic" => LinkType::Symbolic,
             b"absolute" | b"abs" => LinkType::Absolute,
             b"relative" | b"rel" => LinkType::Relative,
@@ -157,7 +165,7 @@ impl CopyOptions {
                 exclude,
                 ignore: ignore.below(rule.path()),
                 xdev: run.query.flag(rule, "xdev", false),
-                digest: matches!(compare, Compare::Content | Compare::Any),
+                digest: is_element || matches!(compare, Compare::Content | Compare::Any),
             },
             ignore,
             compare,
@@ -170,6 +178,8 @@ impl CopyOptions {
             force: run.query.flag(rule, "force", false),
             purge,
             class_dirs,
+            is_template,
+            is_values: false,
             typecheck: run.query.flag(rule, "typecheck", true) && !purge,
             forcedirs: run.query.flag(rule, "forcedirs", false) || purge,
             preserve_times: matches!(word("timestamps").as_slice(), b"preserve" | b"keep"),
@@ -204,6 +214,8 @@ impl CopyOptions {
             force: false,
             purge: false,
             class_dirs: false,
+            is_template: false,
+            is_values: false,
             typecheck: true,
             forcedirs: false,
             preserve_times: false,

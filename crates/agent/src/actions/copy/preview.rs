@@ -29,7 +29,7 @@ pub(super) fn preview(
     reader: &mut dyn Read,
 ) -> io::Result<()> {
     let is_policy = copy.previews_policy(run) && shown.starts_with(run.query.machine.inputs());
-    let is_needed = is_policy || run.query.is_edited(shown);
+    let is_needed = is_policy || copy.options.is_values || run.query.is_edited(shown);
     let limit = if is_needed { CONTENT_LIMIT } else { diff::MAX_SIZE };
     let (mut new, is_read) = (Vec::new(), item.entry.size <= limit);
     if is_read {
@@ -53,7 +53,7 @@ pub(super) fn preview(
             None => run.effects.show(shown, [format!("new file mode {mode:o}")]),
         }
     }
-    if run.effects.report.wants_digests() {
+    if run.effects.report.wants_digests() && !copy.is_secret(item) {
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
         let before = match files.changed(shown) {
             Some(planned) => planned.digest()?.map(Digest),
@@ -81,6 +81,9 @@ pub(super) fn diff_with_old(
     let content = place
         .filter(|_| old.is_some())
         .and_then(|place| files.read(place).ok()?);
+    if copy.is_secret(item) {
+        return run.effects.show_diff(&shown, diff::secret(&shown), &[]);
+    }
     let mut modes = vec![item.entry.mode, new_mode(copy, item)];
     modes.extend(old.map(|old| old.mode()));
     // Whatever its mode, every client can read the policy.

@@ -27,7 +27,11 @@ pub(super) fn purge(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item], u
         return;
     };
     let is_empty = items.iter().all(|item| item.entry.kind == Kind::Dir);
-    if is_empty && !run.query.is_on_by_default("PurgeEmptySource") && has_files(open.top(), 0) {
+    if is_empty
+        && !copy.options.is_values
+        && !run.query.is_on_by_default("PurgeEmptySource")
+        && has_files(open.top(), 0)
+    {
         let (from, to) = (copy.roots[0].display(), copy.destination.path().display());
         let cause = format!("not purged: its source {from} has no files");
         run.effects
@@ -178,7 +182,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
 }
 
 /// Removes an object and everything in it, each after the undo log has it. No link is followed, and no mount point entered.
-fn remove(run: &mut Run<'_>, (dir, name, path): (&Dir, &BStr, &Path), depth: usize) -> io::Result<()> {
+pub(super) fn remove(run: &mut Run<'_>, (dir, name, path): (&Dir, &BStr, &Path), depth: usize) -> io::Result<()> {
     let Some(meta) = dir.look(name)? else { return Ok(()) };
     if meta.is_dir() {
         if depth >= MAX_DEPTH {

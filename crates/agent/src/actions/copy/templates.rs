@@ -1,28 +1,29 @@
-//! Golden files with values of the host: `etc/motd.cftemplate` is a handlebars template, and is kept as `/etc/motd`. Its names are
-//! variables and classes of the policy. It is rendered before anything is compared, so the rest of a copy sees a plain file.
-//!
-//! A name that has no value is an error, and the old file stays. A class is asked for with `{{#if web_servers}}`.
+//! Golden files with values of the host: `etc/motd.cftemplate` is a handlebars template, and is kept as `/etc/motd`. It is rendered
+//! before anything is compared, so the rest of a copy sees a plain file. After an error the old file stays.
 
 use std::collections::HashMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bstr::{BString, ByteSlice};
 
-use crate::BytesPath;
-use dsau_base::template::{self, Language, Values};
-use dsau_policy::Context;
+use super::context::join;
+use crate::{BytesPath, Job};
+use dsau_base::template::{self, GoldenTemplate};
+use dsau_policy::data::{Origin, Rendering, TEMPLATE_SUFFIX, TemplateInput};
+use dsau_policy::{Context, inert, variables_in};
 use dsau_transfer::fsx::{
     BasisFiles, ContentReader, Deliver, Entry, Kind, OwnerNames, Revision, Select, Source, SourceError,
 };
-
-/// The end of the name of a template.
-pub(super) const SUFFIX: &[u8] = b".cftemplate";
 
 /// A source whose templates are rendered.
 pub(super) struct Rendered<'s> {
     source: &'s mut dyn Source,
     context: Context,
+    origin: Option<Arc<Origin>>,
+    /// The root is the only template.
+    is_single: bool,
     /// By the path at the source, without the suffix.
     contents: HashMap<PathBuf, Vec<u8>>,
     unread: Vec<(BString, String)>,
@@ -43,8 +44,33 @@ impl<'s> Rendered<'s> {
         Rendered {
             source,
             context,
+            origin: None,
+            is_single: false,
             contents: HashMap::new(),
             unread: Vec::new(),
+        }
+    }
+
+    /// For a rule that names a template. A list in its paths has only the current element.
+    pub fn of_rule(source: &'s mut dyn Source, mut context: Context, job: &Job) -> Self {
+        let (from, to) = (job.rule.promiser.as_bstr(), job.rule.attrs.get("destination"));
+        let to = to.map(|attr| attr.value.as_bstr()).unwrap_or_default();
+        let pair = (job.object.clone(), job.other.clone());
+        for reference in [variables_in(to), variables_in(from)].concat() {
+            let elements = context.iterate(reference);
+            for element in elements.iter().filter(|_| elements.len() > 1) {
+                let mut bound = context.clone();
+                bound.set(&reference[2..reference.len() - 1], inert(element, true));
+                if bound.iterate_tied(from, to).contains(&pair) {
+                    context = bound;
+                    break;
+                }
+            }
+        }
+        Rendered {
+            origin: job.rule.origin.clone(),
+            is_single: true,
+            ..Rendered::new(source, context)
         }
     }
 
@@ -56,40 +82,15 @@ impl<'s> Rendered<'s> {
         }
     }
 
-    fn render(&self, path: &str, template: &[u8]) -> Result<Vec<u8>, String> {
-        let values = values(&self.context, template);
-        template::render(Language::Handlebars, path, template, &values).map_err(|error| error.to_string())
+    fn render(&self, path: &str, template: &[u8]) -> Result<Rendering, String> {
+        let input = TemplateInput {
+            context: &self.context,
+            origin: self.origin.as_deref(),
+            is_unknown: None,
+        };
+        let rendered = GoldenTemplate::compile(path, template).and_then(|template| input.render(&template));
+        rendered.map_err(|error| error.to_string())
     }
-}
-
-/// The values of all names in a template: a variable, or whether a class holds. A name that is neither is left out, unless the
-/// template only asks for it.
-fn values(context: &Context, template: &[u8]) -> Values {
-    let mut values = serde_json::Map::new();
-    for tag in template.find_iter("{{").map(|at| &template[at + 2..]) {
-        let tag = &tag[..tag.find("}}").unwrap_or(tag.len())];
-        let is_question = [&b"#if "[..], b"#unless ", b"else if "]
-            .iter()
-            .any(|word| tag.trim_start().starts_with(word));
-        let is_name = |byte: char| byte.is_ascii_alphanumeric() || byte == '_';
-        for name in tag
-            .to_str_lossy()
-            .split(|byte| !is_name(byte))
-            .filter(|name| !name.is_empty())
-        {
-            let value = match context.get(name) {
-                Some(text) => context.expand(text.as_bstr()).to_string().into(),
-                None if context.has(name) => true.into(),
-                None if is_question => false.into(),
-                None => continue,
-            };
-            values.insert(name.to_string(), value);
-        }
-    }
-    let mut all = Values::default();
-    // An object can always be merged.
-    let _ = all.merge(values.into());
-    all
 }
 
 impl Source for Rendered<'_> {
@@ -109,7 +110,15 @@ impl Source for Rendered<'_> {
     ) -> Result<Vec<Entry>, SourceError> {
         let mut entries = self.source.manifest_while(root, select, meanwhile)?;
         self.unread = self.source.unread().to_vec();
-        let is_template = |entry: &Entry| entry.kind == Kind::File && entry.path.ends_with(SUFFIX);
+        let is_single = self.is_single;
+        let is_template = |entry: &Entry| {
+            entry.kind == Kind::File
+                && if is_single {
+                    entry.path.is_empty()
+                } else {
+                    entry.path.ends_with(TEMPLATE_SUFFIX)
+                }
+        };
         let templates: Vec<Entry> = entries.extract_if(.., |entry| is_template(entry)).collect();
         if templates.is_empty() {
             return Ok(entries);
@@ -130,16 +139,21 @@ impl Source for Rendered<'_> {
             Ok(())
         })?;
         for (mut entry, text) in texts {
-            let name = root.join(entry.path.as_path()).display().to_string();
+            let name = join(root, entry.path.as_bstr()).display().to_string();
             match text.and_then(|text| self.render(&name, &text)) {
-                Ok(content) => {
-                    let end = entry.path.len() - SUFFIX.len();
+                Ok(Rendering { content, is_secret }) => {
+                    let end = entry.path.len().saturating_sub(TEMPLATE_SUFFIX.len());
                     entry.path.truncate(end);
+                    entry.nlink = 1;
+                    if is_secret {
+                        entry.mark_secret();
+                    }
                     entry.size = content.len() as u64;
                     entry.digest = Some(dsau_base::digest::blake3(&content));
                     self.contents.insert(root.join(entry.path.as_path()), content);
                     entries.push(entry);
                 }
+                Err(why) if is_single => return Err(std::io::Error::other(why).into()),
                 Err(why) => self
                     .unread
                     .push((entry.path, format!("{why}; the old file is unchanged"))),

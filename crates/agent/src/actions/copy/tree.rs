@@ -11,12 +11,14 @@ use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
 use super::plan::plan;
 use super::taken_paths::TakenPaths;
-use super::{held, install, owners, preview, purge, templates};
+use super::{elements, held, install, owners, preview, purge};
+use crate::file_rules::FileRules;
 use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
-use crate::{BytesPath, Job, Level, Outcome, Run};
+use crate::{BytesPath, Job, Level, Outcome, Run, owner};
 use dsau_policy::Phase;
+use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Dir, Kind, Select, Source, SourceError, any_matches};
 
 /// Links that lead to links are followed this far.
@@ -107,6 +109,7 @@ pub(super) fn copy(
     if nix::unistd::geteuid().is_root() && !(options.owners_given && options.groups_given) {
         owners::translate(source, &mut items)?;
     }
+    apply_file_rules(run, options, copy.destination.path(), &mut items);
     if !options.filters.is_empty() {
         let local = is_local(copy.host.as_str().into());
         // Directories are entered whatever the filters say, as in files: and tidy:.
@@ -122,7 +125,7 @@ pub(super) fn copy(
         items.retain(|item| layers.taken.take(item));
         for rel in unread.iter().chain(&unfollowed) {
             layers.has_errors = true;
-            layers.taken.block(rel.strip_suffix(templates::SUFFIX).unwrap_or(rel));
+            layers.taken.block(rel.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rel));
         }
     }
     let Some(top) = items.first() else {
@@ -149,6 +152,9 @@ pub(super) fn copy(
             run.effects.state.trial.note_fetched(path);
         }
     }
+    if top.entry.kind == Kind::File && !options.warn {
+        elements::note(run, job, to, top.entry.digest)?;
+    }
     let wanted = plan(run, &copy, &items);
     if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
         ledger.record(&copy, &items, &wanted)?;
@@ -158,6 +164,40 @@ pub(super) fn copy(
         purge::purge(run, &copy, &items, &unread);
     }
     Ok(())
+}
+
+/// Gives the entries the modes and owners that `files:` asks for, so that a file never has those of the source in between.
+fn apply_file_rules(run: &Run<'_>, options: &CopyOptions, to: &Path, items: &mut [Item]) {
+    let rules = FileRules::of(
+        run.query.all_rules().iter().map(|rule| &**rule),
+        run.query.current_context(),
+    );
+    if rules.is_empty() || options.is_values {
+        return;
+    }
+    for item in items
+        .iter_mut()
+        .filter(|item| matches!(item.entry.kind, Kind::File | Kind::Dir))
+    {
+        let (path, entry) = (join(to, item.rel.as_bstr()), &mut item.entry);
+        let is_dir = entry.kind == Kind::Dir;
+        entry.mode = rules.mode_for(&path, entry.mode, is_dir);
+        for rule in rules.naming(&path, is_dir) {
+            for (names, id, lookup) in [
+                (&rule.owner, &mut entry.uid, owner::uid as fn(&_) -> _),
+                (&rule.group, &mut entry.gid, owner::gid),
+            ] {
+                // The rule itself reports an account that does not exist yet. Until then the file is root's.
+                let (allowed, unknown) = owner::known(names.as_bstr(), lookup);
+                if !allowed.contains(id) {
+                    *id = allowed
+                        .first()
+                        .copied()
+                        .unwrap_or(if unknown.is_empty() { *id } else { 0 });
+                }
+            }
+        }
+    }
 }
 
 /// The path of a destination inside its own source, where each copy would contain the one before it. `open`: the destination,

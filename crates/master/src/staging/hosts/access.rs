@@ -93,6 +93,15 @@ impl<'a> Site<'a> {
 }
 
 impl Access {
+    /// Whether the host gets the secrets of a class. It must be a listed one, and have the class for certain.
+    pub fn is_entrusted(&self, class: &BStr, host: KnownHost<'_>) -> bool {
+        let is_member = match self.groups.get(&*canonify(class).to_str_lossy()) {
+            Some(membership) => *membership == Membership::Yes || host_classes(host.name).contains(&class_name(class)),
+            None => class == "all" || self.own.contains(&class_name(class)),
+        };
+        is_member && !host.name.is_empty()
+    }
+
     /// Whether `host`, for which this value was made, is served a name in `master_files`.
     pub fn is_served(&self, directory: &BStr, host: KnownHost<'_>, outline: &Outline, targets: &Targets) -> bool {
         if directory == "all" {

@@ -83,6 +83,37 @@ impl<'a> Privacy<'a> {
         top_names(self.tree).filter(is_directory).map(finding).collect()
     }
 
+    /// Why the master cannot tell which hosts get the secrets of a class.
+    pub fn doubt_about_secrets(&self, class: &BStr) -> Option<String> {
+        let group = canonify(class).to_string();
+        let is_vague = |(_, access): &&(KnownHost<'_>, Access)| access.groups.get(&group) == Some(&Membership::Unknown);
+        match self.owner(class) {
+            _ if class == "all" => None,
+            Owner::Host | Owner::Removed => None,
+            Owner::Group => match self.hosts().iter().find(is_vague) {
+                Some((host, _)) => Some(format!("only {} can tell whether it has the class {class}", host.name)),
+                None => {
+                    let cause = self
+                        .open_groups
+                        .get_or_init(|| self.find_open_groups())
+                        .get(&group)?
+                        .clone();
+                    Some(
+                        Refusal {
+                            directory: class.into(),
+                            cause,
+                        }
+                        .to_string()
+                        .replace("master_files/", ""),
+                    )
+                }
+            },
+            _ => Some(format!(
+                "{class} is neither a listed host nor a group that the master can evaluate"
+            )),
+        }
+    }
+
     fn owner(&self, directory: &BStr) -> Owner {
         let Site {
             outline,

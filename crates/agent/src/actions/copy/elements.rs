@@ -1,0 +1,93 @@
+//! A copy with a destination for each element of a list of values. A file that it created is removed with its element, unless
+//! somebody has changed it since.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::path::Path;
+
+use bstr::{BString, ByteSlice, ByteVec};
+
+use super::ledger::{self, Copied, short};
+use crate::{BytesPath, Job, Outcome, Run};
+use dsau_policy::Section;
+use dsau_transfer::fsx::Place;
+use dsau_transfer::state::{Store, key_of};
+
+/// By destination. An entry outlasts its file, which a rollback may bring back.
+type Entries = BTreeMap<String, Copied>;
+
+/// The record of the set of a job.
+fn record_of(run: &Run<'_>, job: &Job) -> Option<(Store, String)> {
+    let set = job.rule.origin.as_ref()?.set.as_ref()?;
+    let store = Store::reading(&run.effects.state.store()?.dir().join(ledger::DIR));
+    Some((store, format!("{}.elements", short(blake3::hash(set).as_bytes()))))
+}
+
+fn update(store: &Store, name: &str, path: &Path, change: impl Fn(&mut Copied)) -> io::Result<()> {
+    let key = key_of(path.as_os_str().as_encoded_bytes());
+    let before = store.read::<Entries>(name)?.0.remove(&key).unwrap_or_default();
+    let mut entry = before.clone();
+    change(&mut entry);
+    if entry != before {
+        Store::open(store.dir())?.update(name, |entries: &mut Entries| drop(entries.insert(key, entry)))?;
+    }
+    Ok(())
+}
+
+/// Before the file of an element is installed, with the digest of its content.
+pub(super) fn note(run: &Run<'_>, job: &Job, path: &Path, digest: Option<[u8; 32]>) -> io::Result<()> {
+    let Some((store, name)) = record_of(run, job).filter(|_| !run.effects.dry) else {
+        return Ok(());
+    };
+    let is_new = path.symlink_metadata().is_err();
+    update(&store, &name, path, |entry| entry.note(is_new, digest))
+}
+
+/// Removes the files of the set that no rule has any more.
+pub(super) fn remove_dropped(run: &mut Run<'_>, job: &Job) {
+    let Some((store, name)) = record_of(run, job) else {
+        return;
+    };
+    let rules = run.query.rules(Section::Copy);
+    let rules = rules.iter().filter(|rule| run.query.could_hold(&rule.class));
+    let destinations = rules.filter_map(|rule| rule.attrs.get("destination"));
+    let destinations = destinations.flat_map(|attr| run.query.iterate(attr.value.as_bstr()));
+    let wanted: HashSet<_> = destinations.map(|path| path.as_path().to_path_buf()).collect();
+    let entries = store.read::<Entries>(&name).map(|(entries, _)| entries);
+    for (key, entry) in entries.unwrap_or_default() {
+        let path = BString::from(Vec::unescape_bytes(&key));
+        let path = path.as_path();
+        if wanted.contains(path) {
+            continue;
+        }
+        if let Err(error) = remove(run, job, (&store, &name), path, &entry) {
+            run.effects
+                .report
+                .error(format_args!("Cannot remove {}: {error}", path.display()));
+            run.record(job, Outcome::Failed);
+        }
+    }
+}
+
+fn remove(run: &mut Run<'_>, job: &Job, (store, name): (&Store, &str), path: &Path, entry: &Copied) -> io::Result<()> {
+    let place = match Place::of(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(()),
+        place => place?,
+    };
+    if place.look()?.is_none() {
+        return Ok(());
+    }
+    let is_removed = ledger::remove(
+        run,
+        job,
+        (&place.dir, place.name(), path),
+        entry,
+        "is no longer in the list of its rule",
+    )?;
+    // The reason has been given once.
+    if !is_removed && !run.effects.dry {
+        let key = key_of(path.as_os_str().as_encoded_bytes());
+        Store::open(store.dir())?.update(name, |entries: &mut Entries| drop(entries.remove(&key)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! The directory `values` comes with the policy, so that no `update.conf` has to name it.
+
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use super::options::CopyOptions;
+use super::{purge, tree};
+use crate::{Job, Run};
+use dsau_policy::data::values_beside;
+use dsau_policy::{Attr, Attrs, Phase, Rule};
+use dsau_transfer::fsx::{Select, Source, SourceError};
+
+/// In the state directory: the values of this host come from a master. Others are never removed.
+const FETCHED: &str = "values-fetched";
+
+const ATTRIBUTES: [(&str, &str); 8] = [
+    ("recurse", "inf"),
+    ("type", "checksum"),
+    ("mode", "600"),
+    ("purge", "true"),
+    ("backup", "false"),
+    ("linktype", "copy"),
+    ("ignore", ".git"),
+    ("exclude", "*~"),
+];
+
+/// Does nothing unless the job has copied the policy.
+pub(super) fn fetch(
+    run: &mut Run<'_>,
+    job: &Job,
+    source: &mut dyn Source,
+    from: &Path,
+    to: &Path,
+) -> Result<(), SourceError> {
+    if run.query.phase != Phase::Update || !source.serves_values() {
+        return Ok(());
+    }
+    let inputs = run.query.machine.inputs();
+    let is_policy = to == inputs || to.canonicalize().is_ok_and(|to| inputs.canonicalize().ok() == Some(to));
+    let [Some(from), Some(to)] = [from, inputs].map(|dir| values_beside(&dir.join("cfagent.conf"))) else {
+        return Ok(());
+    };
+    if !is_policy || from == to && crate::sources::is_local(source.name().into()) {
+        return Ok(());
+    }
+    let store = run.effects.state.store().cloned();
+    let was_fetched = store.as_ref().is_some_and(|store| store.dir().join(FETCHED).exists());
+    let result = match source.manifest(&from, &Select::default()) {
+        Err(SourceError::Missing | SourceError::Refused(_)) if !was_fetched => return Ok(()),
+        Err(SourceError::Missing) => remove(run, job, &to).map_err(SourceError::from),
+        Err(error) => Err(error),
+        Ok(_) => {
+            if let Some(store) = store.filter(|_| !was_fetched && !run.effects.dry) {
+                store.update(FETCHED, |fetched: &mut bool| *fetched = true)?;
+            }
+            copy(run, job, source, (&from, &to))
+        }
+    };
+    match result {
+        Err(error) if !matches!(error, SourceError::Unreachable(_)) => {
+            tree::report_failure(run, job, source.name(), &from, &error);
+            Ok(())
+        }
+        other => other,
+    }
+}
+
+fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Path, &Path)) -> Result<(), SourceError> {
+    let attr = |(name, value): (&'static str, &str)| Attr {
+        name,
+        value: value.into(),
+        pos: job.rule.pos.clone(),
+    };
+    let kept = job
+        .rule
+        .attrs
+        .0
+        .iter()
+        .filter(|attr| matches!(attr.name, "server" | "action" | "failover"));
+    let attrs = Attrs(kept.cloned().chain(ATTRIBUTES.map(attr)).collect());
+    let [object, other] = [from, to].map(|path| path.as_os_str().as_encoded_bytes().into());
+    let rule = Rc::new(Rule {
+        attrs,
+        ..Rule::clone(&job.rule)
+    });
+    let job = Job {
+        rule,
+        id: job.id,
+        object,
+        other,
+    };
+    let mut options = CopyOptions::of(run, &job).map_err(|bad| io::Error::other(bad.0))?;
+    // The owner on the master may be an ordinary user here.
+    (options.owners_given, options.groups_given, options.is_values) = (true, true, true);
+    tree::copy(run, &job, &options, source, (from, to), None)
+}
+
+/// The master no longer has values.
+fn remove(run: &mut Run<'_>, job: &Job, dir: &Path) -> io::Result<()> {
+    let place = run.effects.files.place(dir)?;
+    if run.effects.files.look_at(&place)?.is_none() {
+        return Ok(());
+    }
+    if run.effects.dry {
+        run.effects.plan_removal(dir);
+    } else {
+        run.effects.report.inform(format_args!(
+            "Removing {}: it is no longer on the master",
+            dir.display()
+        ));
+        purge::remove(run, (&place.dir, place.name(), dir), 0)?;
+    }
+    run.record(job, crate::Outcome::Repaired);
+    Ok(())
+}

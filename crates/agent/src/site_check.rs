@@ -1,0 +1,140 @@
+//! Checks a whole site for all its hosts, without a master, a network or a command: `cfrun --check`.
+//!
+//! What only a host can tell is left open. A rule or template under such a class is wrong only if it is wrong for all hosts that may
+//! have the class.
+//!
+//! | file | owns |
+//! |---|---|
+//! | `tree` | the files of the site |
+//! | `policy` | the policy of a host, with placeholders for what it asks of the machine |
+//! | `host` | the values, rules and golden files of a host |
+//! | `output` | the golden files of a host as it would install them |
+
+mod host;
+mod output;
+mod policy;
+mod tree;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::io;
+use std::path::Path;
+
+use bstr::{BString, ByteSlice};
+
+use dsau_policy::{Outline, PolicyError, Pos};
+use host::Host;
+use policy::Policies;
+use tree::Tree;
+
+/// An error, and the hosts that it concerns. None: the site as a whole.
+pub struct Problem {
+    pub error: PolicyError,
+    pub hosts: Vec<String>,
+}
+
+pub struct Site {
+    tree: Tree,
+    outline: Outline,
+    groups: BTreeSet<String>,
+    hosts: Vec<String>,
+    /// The classes of the names of all hosts.
+    host_classes: HashSet<BString>,
+    policies: Policies,
+    renderings: RefCell<host::Renderings>,
+}
+
+/// What holds for all hosts that have the same classes and files.
+#[derive(Default)]
+struct Verdict {
+    errors: Vec<PolicyError>,
+    /// Errors under classes that only the host can evaluate, each with its rule or template.
+    doubts: Vec<(Pos, PolicyError)>,
+    /// The rules and templates under such classes that have no error.
+    passed: Vec<Pos>,
+}
+
+impl Site {
+    /// `dir` has `inputs`. Messages name files by their paths below it.
+    pub fn read(dir: &Path, hosts: Vec<String>) -> io::Result<Site> {
+        let mut tree = Tree::read(dir)?;
+        let outline = Outline::read("cfagent.conf", &mut tree);
+        let (groups, host_classes) = (outline.groups(), hosts.iter().flat_map(|name| host::own_classes(name)));
+        let mut site = Site {
+            host_classes: host_classes
+                .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
+                .collect(),
+            groups,
+            policies: Policies::default(),
+            renderings: RefCell::default(),
+            tree,
+            outline,
+            hosts,
+        };
+        site.add_members();
+        Ok(site)
+    }
+
+    /// The place of the first use of something that only a master with staging provides, and what that is.
+    pub fn needs_staging(&self) -> Option<(&str, &'static str)> {
+        self.tree
+            .needs_staging
+            .as_ref()
+            .map(|(place, what)| (place.as_str(), *what))
+    }
+
+    /// All errors, in the order of their places.
+    pub fn check(&self) -> Vec<Problem> {
+        let mut verdicts: HashMap<_, (Verdict, Vec<&String>)> = HashMap::new();
+        for name in &self.hosts {
+            let host = Host::new(self, name, false);
+            let (_, names) = verdicts.entry(host.key()).or_insert_with(|| (host.judge(), Vec::new()));
+            names.push(name);
+        }
+        let passed: BTreeSet<&Pos> = verdicts.values().flat_map(|(verdict, _)| &verdict.passed).collect();
+        let mut problems = BTreeMap::<(&Pos, &String), Problem>::new();
+        let errors = self.tree.errors();
+        let whole = errors.iter().map(|error| (error, &[][..]));
+        let of_hosts = verdicts.values().flat_map(|(verdict, names)| {
+            let doubts = verdict.doubts.iter().filter(|(pos, _)| !passed.contains(pos));
+            let errors = verdict.errors.iter().chain(doubts.map(|(_, error)| error));
+            errors.map(move |error| (error, names.as_slice()))
+        });
+        for (error, names) in whole.chain(of_hosts) {
+            let new = || Problem {
+                error: error.clone(),
+                hosts: Vec::new(),
+            };
+            let problem = problems.entry((&error.pos, &error.message)).or_insert_with(new);
+            problem.hosts.extend(names.iter().map(|name| (*name).clone()));
+        }
+        let mut problems: Vec<Problem> = problems.into_values().collect();
+        for problem in &mut problems {
+            problem.hosts.sort();
+            problem.hosts.dedup();
+        }
+        problems
+    }
+
+    /// Each value of a host at or below a name: its name, its text, and where it comes from.
+    pub fn explain(&self, name: &str, host: &str) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
+        Ok(Host::new(self, host, true).values(false)?.explain(name))
+    }
+
+    /// The place of the first rule or template of a host that agents without values would misread.
+    pub fn first_use_of_values(&self, host: &str) -> Option<Pos> {
+        Host::new(self, host, false).first_use_of_values()
+    }
+
+    /// Whether some host has a value of this name.
+    pub fn has_value(&self, name: &str) -> bool {
+        self.tree.value_names.contains(name)
+    }
+
+    /// Whether a template has this name in one of its tags.
+    pub fn has_template_name(&self, name: &str) -> bool {
+        self.tree
+            .templates()
+            .any(|template| template.names().any(|known| known == name))
+    }
+}

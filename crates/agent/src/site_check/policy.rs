@@ -1,0 +1,176 @@
+//! Loads the policy as a host would, without asking any machine. Hosts with the same classes share one.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bstr::{BStr, BString};
+
+use super::Site;
+use crate::BytesPath;
+use dsau_policy::facts::{self, HostFacts};
+use dsau_policy::{
+    CommandOutput, FileFacts, FileKind, Options, Phase, PolicyError, Program, World, load, relative_import,
+};
+
+/// What a function gets for the output of a command or the content of a file. A rule that has it is not checked any further.
+pub(super) const UNKNOWN: &str = "$(unknown)";
+/// Variables that a policy must set before it uses them.
+const REQUIRED: [&str; 4] = ["site", "faculty", "sysadm", "timezone"];
+
+pub(super) type Loaded = Rc<Result<Program, Vec<PolicyError>>>;
+
+/// What decides the policy of a host.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct PolicyKey {
+    pub groups: BTreeSet<String>,
+    /// The classes of its name that the policy asks for.
+    pub asked: BTreeSet<BString>,
+    /// Its name, if that matters otherwise.
+    pub name: Option<String>,
+    pub knows_values: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Policies {
+    loaded: RefCell<HashMap<PolicyKey, Loaded>>,
+    /// The system is taken to be that of this machine.
+    system: OnceCell<HostFacts>,
+}
+
+impl Site {
+    pub(super) fn policy(&self, key: &PolicyKey, name: &str) -> Loaded {
+        let mut loaded = self.policies.loaded.borrow_mut();
+        Rc::clone(
+            loaded
+                .entry(key.clone())
+                .or_insert_with(|| Rc::new(self.load(key, name))),
+        )
+    }
+
+    fn load(&self, key: &PolicyKey, name: &str) -> Result<Program, Vec<PolicyError>> {
+        let host = HostFacts {
+            short: name.split('.').next().unwrap_or_default().into(),
+            full: name.into(),
+            ..self.policies.system.get_or_init(HostFacts::of_system).clone()
+        };
+        let mut before = facts::initial_context(&host, &facts::now());
+        if !key.knows_values {
+            before.undefine(facts::VALUES_CLASS);
+        }
+        for name in REQUIRED.into_iter().filter(|name| self.has_value(name)) {
+            before.set(format!("global.{name}"), UNKNOWN);
+        }
+        let mut world = Nowhere {
+            site: self,
+            is_server: false,
+        };
+        let options = Options::default();
+        let update = load(
+            "update.conf".into(),
+            Phase::Update,
+            &options,
+            before.clone(),
+            &mut world,
+        )?;
+        let mut context = update.context;
+        for class in context.classes().iter().filter(|class| !before.has(class)) {
+            context.undefine(class);
+        }
+        // The outline has decided them.
+        for group in &self.groups {
+            if key.groups.contains(group) || before.has(group) {
+                context.define(group);
+            } else {
+                context.negate(group);
+            }
+        }
+        let main = load("cfagent.conf".into(), Phase::Main, &options, context, &mut world)?;
+        world.is_server = true;
+        load("cfservd.conf".into(), Phase::Server, &options, before, &mut world)?;
+        Ok(main)
+    }
+}
+
+/// A machine on which nothing runs, and about which nothing is known.
+struct Nowhere<'s> {
+    site: &'s Site,
+    /// cfservd.conf names programs that must exist.
+    is_server: bool,
+}
+
+fn unknown_output() -> io::Result<CommandOutput> {
+    Ok(CommandOutput {
+        text: UNKNOWN.into(),
+        ..CommandOutput::default()
+    })
+}
+
+impl World for Nowhere<'_> {
+    fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)> {
+        let (tree, name) = (&self.site.tree, relative_import(name));
+        let path = Path::new("inputs").join(name.as_path());
+        let shown = PathBuf::from(tree.name(path.as_os_str().as_encoded_bytes()));
+        // Only the host has such a file, or knows its name.
+        let is_open = name.starts_with(b"/") || name.contains(&b'$') || self.site.outline.has_variable_imports();
+        match std::fs::read(tree.dir.join(&path)) {
+            _ if name.starts_with(b"/") => Ok((shown, Vec::new())),
+            Err(_) if is_open => Ok((shown, Vec::new())),
+            read => read.map(|text| (shown, text)),
+        }
+    }
+
+    fn env(&self, _: &BStr) -> Option<BString> {
+        None
+    }
+
+    fn run(&mut self, _: &BStr, _: bool) -> io::Result<CommandOutput> {
+        unknown_output()
+    }
+
+    fn lstat(&self, _: &BStr) -> Option<FileFacts> {
+        self.is_server.then_some(FileFacts {
+            kind: FileKind::Plain,
+            atime: 0,
+            mtime: 0,
+            ctime: 0,
+        })
+    }
+
+    fn read_file(&self, _: &BStr, _: usize) -> io::Result<Vec<u8>> {
+        Ok(UNKNOWN.into())
+    }
+
+    fn user_exists(&self, _: &BStr) -> bool {
+        false
+    }
+
+    fn group_exists(&self, _: &BStr) -> bool {
+        false
+    }
+
+    fn in_netgroup(&self, _: &BStr) -> bool {
+        false
+    }
+
+    fn addresses(&self) -> Vec<IpAddr> {
+        Vec::new()
+    }
+
+    fn run_module(&mut self, _: &BStr, _: &BStr, _: &BStr) -> Option<io::Result<CommandOutput>> {
+        Some(Ok(CommandOutput::default()))
+    }
+
+    fn read_tcp(&mut self, _: &BStr, _: u16, _: &BStr, _: usize) -> io::Result<Vec<u8>> {
+        Ok(UNKNOWN.into())
+    }
+
+    fn random(&mut self, low: u64, _: u64) -> u64 {
+        low
+    }
+
+    fn verbose(&mut self, _: &str) {}
+}

@@ -1,0 +1,303 @@
+//! The files of a site, each read and parsed once.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::BytesPath;
+use dsau_base::template::{self, GoldenTemplate, TemplateError};
+use dsau_base::text::{error_text, read_to_limit};
+use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, member_groups};
+use dsau_policy::{PolicyError, PolicyFiles, Pos, canonify};
+use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
+
+pub(super) const ENCRYPTED: &[u8] = b".age";
+/// How the binary and the armored form of age begin.
+const AGE_HEADERS: [&[u8]; 2] = [b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----"];
+
+pub(super) struct Tree {
+    pub dir: PathBuf,
+    /// By their paths below `dir`.
+    pub entries: BTreeMap<BString, Entry>,
+    /// By class.
+    pub layers: BTreeMap<String, Vec<Result<Arc<Layer>, PolicyError>>>,
+    /// The names at the top of any layer.
+    pub value_names: BTreeSet<String>,
+    pub templates: BTreeMap<BString, Result<GoldenTemplate, PolicyError>>,
+    /// The groups whose members a template or a rule names, with the first file that does.
+    pub member_groups: BTreeMap<String, BString>,
+    /// Golden files that end in `.age` are decrypted.
+    pub has_secrets: bool,
+    pub needs_staging: Option<(String, &'static str)>,
+    /// The classes of all names in `values`, and of all directories of golden files.
+    pub directory_classes: HashSet<BString>,
+    class_names: RefCell<HashMap<BString, Rc<ClassNames>>>,
+    errors: Vec<PolicyError>,
+}
+
+/// The names in a directory that stand for classes.
+#[derive(Default)]
+pub(super) struct ClassNames {
+    /// By class. Each host looks up its own.
+    pub of_hosts: HashMap<BString, Vec<BString>>,
+    pub others: Vec<BString>,
+}
+
+impl Tree {
+    pub fn read(dir: &Path) -> io::Result<Tree> {
+        let mut tree = Tree {
+            dir: dir.into(),
+            entries: BTreeMap::new(),
+            layers: BTreeMap::new(),
+            value_names: BTreeSet::new(),
+            templates: BTreeMap::new(),
+            member_groups: BTreeMap::new(),
+            has_secrets: dir.join("recipients").exists(),
+            needs_staging: None,
+            directory_classes: HashSet::new(),
+            class_names: RefCell::default(),
+            errors: Vec::new(),
+        };
+        let select = Select {
+            recurse: u32::MAX,
+            ignore: WORK_FILES.map(BString::from).to_vec(),
+            ..Select::default()
+        };
+        let mut unread = Vec::new();
+        // With the dot, a tree that is a link is followed.
+        let entries = scan(&dir.join("."), &select, &mut |path, error| {
+            unread.push((path.to_owned(), error))
+        })?;
+        for (path, error) in unread.iter().filter(|(path, _)| is_of_site(path)) {
+            tree.errors.push(tree.error(path, error_text(error)));
+        }
+        tree.entries = entries.into_iter().map(|entry| (entry.path.clone(), entry)).collect();
+        let files = tree
+            .entries
+            .values()
+            .filter(|entry| entry.kind != Kind::Dir && is_of_site(&entry.path));
+        for (path, kind) in Vec::from_iter(files.map(|entry| (entry.path.clone(), entry.kind))) {
+            tree.add(path.as_bstr(), kind);
+        }
+        let directories = tree.entries.values().filter(|entry| entry.kind == Kind::Dir);
+        let directories = directories.filter_map(|entry| entry.path.rsplit_str("/").next());
+        tree.directory_classes = directories
+            .chain(tree.layers.keys().map(String::as_bytes))
+            .map(canonify)
+            .collect();
+        Ok(tree)
+    }
+
+    fn add(&mut self, path: &BStr, kind: Kind) {
+        if let Some(name) = path.strip_prefix(b"values/") {
+            self.add_values(path, name);
+        } else if path.starts_with(b"inputs/") {
+            let text = self.content(path, template::MAX_BYTES).unwrap_or_default();
+            self.note_members(path, &text, false);
+        } else if path.ends_with(TEMPLATE_SUFFIX) && kind == Kind::File {
+            let text = self.content(path, template::MAX_BYTES);
+            self.note_members(path, text.as_deref().unwrap_or_default(), true);
+            let compiled = text.and_then(|text| {
+                GoldenTemplate::compile(&self.name(path), &text).map_err(|error| self.template_error(path, error))
+            });
+            self.templates.insert(path.into(), compiled);
+        } else if let Some(plain) = path
+            .strip_suffix(ENCRYPTED)
+            .filter(|_| self.has_secrets && kind == Kind::File)
+        {
+            let checked = self.check_encrypted(path);
+            self.errors.extend(checked.err());
+            let twins = [plain.into(), [plain, TEMPLATE_SUFFIX].concat()].map(BString::from);
+            if let Some(twin) = twins.iter().find(|twin| self.entries.contains_key(*twin)) {
+                self.errors
+                    .push(self.error(path, format!("{} gives the same file; remove one", self.name(twin))));
+            }
+        }
+    }
+
+    fn add_values(&mut self, path: &BStr, name: &[u8]) {
+        let shown = self.name(path);
+        let layer = match ValueFile::of(name) {
+            Some(ValueFile::Toml { .. })
+                if self.entries.get(path).is_some_and(|entry| entry.target.contains(&b'/')) =>
+            {
+                Err(self.error(path, "a link in values must name a file beside it".into()))
+            }
+            Some(ValueFile::Toml { .. }) => self
+                .content(path, MAX_VALUE_FILE as u64)
+                .and_then(|text| Layer::parse(&shown, &text)),
+            Some(ValueFile::Secret {
+                name,
+                is_encrypted: true,
+                ..
+            }) => self
+                .check_encrypted(path)
+                .and_then(|()| Layer::secret(&shown, &name, None)),
+            Some(ValueFile::Secret { .. }) => {
+                let hint = "a directory of values has only secrets, NAME.age; other values belong in CLASS.toml";
+                Err(self
+                    .error(path, "the file is not encrypted".into())
+                    .with_hint(Some(hint.into())))
+            }
+            Some(ValueFile::Members) => Err(self.error(path, "the master writes this file itself".into())),
+            None => {
+                let lower = name.to_ascii_lowercase();
+                let is_meant = [".toml", ".yml", ".yaml", ".json", ".age"]
+                    .iter()
+                    .any(|kind| lower.contains_str(kind));
+                if is_meant && !name.starts_with(b".") {
+                    let hint = "values are in CLASS.toml, secrets in CLASS/NAME.age".to_string();
+                    self.errors
+                        .push(self.error(path, "no host reads this file".into()).with_hint(Some(hint)));
+                }
+                return;
+            }
+        };
+        let class = ValueFile::of(name)
+            .map(|file| file.class().to_string())
+            .unwrap_or_default();
+        self.add_layer(class, layer);
+    }
+
+    pub fn add_layer(&mut self, class: String, layer: Result<Layer, PolicyError>) {
+        self.value_names
+            .extend(layer.iter().flat_map(Layer::names).map(String::from));
+        self.layers.entry(class).or_default().push(layer.map(Arc::new));
+    }
+
+    fn note_members(&mut self, path: &BStr, text: &[u8], is_template: bool) {
+        for group in member_groups(text, is_template) {
+            self.member_groups.entry(group).or_insert_with(|| path.into());
+        }
+    }
+
+    /// Without the key, only the form can be checked.
+    fn check_encrypted(&mut self, path: &BStr) -> Result<(), PolicyError> {
+        self.needs_staging.get_or_insert((self.name(path), "secrets"));
+        if !self.has_secrets {
+            let hint = "'csync_wizard --enable secrets' on the master creates it".to_string();
+            return Err(self
+                .error(path, "there is no file 'recipients', so secrets are not enabled".into())
+                .with_hint(Some(hint)));
+        }
+        let content = self.content(path, 2 * template::MAX_BYTES)?;
+        if AGE_HEADERS
+            .iter()
+            .any(|header| content.trim_start().starts_with(header))
+        {
+            return Ok(());
+        }
+        let hint = "encrypt it with 'age -R recipients -o FILE'".to_string();
+        Err(self
+            .error(path, "the file is not in the format of age".into())
+            .with_hint(Some(hint)))
+    }
+
+    pub fn content(&self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
+        let file = dsau_base::sys::at::open_plain(&self.dir.join(path.as_path()));
+        let content = file.and_then(|file| read_to_limit(file, limit));
+        content.map_err(|error| self.error(path, format!("cannot read the file: {}", error_text(&error))))
+    }
+
+    /// For messages.
+    pub fn name(&self, path: &[u8]) -> String {
+        path.to_str_lossy().into_owned()
+    }
+
+    pub fn pos(&self, path: &[u8], line: usize) -> Pos {
+        Pos {
+            file: self.name(path).into(),
+            line: u32::try_from(line).unwrap_or(1),
+            col: 1,
+        }
+    }
+
+    pub fn error(&self, path: &[u8], message: String) -> PolicyError {
+        PolicyError {
+            pos: self.pos(path, 1),
+            message,
+            hint: None,
+            excerpt: None,
+        }
+    }
+
+    pub fn template_error(&self, path: &[u8], error: TemplateError) -> PolicyError {
+        match error {
+            TemplateError::Bad { line, column, what, .. } => {
+                let pos = Pos {
+                    col: u32::try_from(column).unwrap_or(1),
+                    ..self.pos(path, line)
+                };
+                PolicyError {
+                    pos,
+                    ..self.error(path, what)
+                }
+            }
+            other => self.error(path, other.to_string()),
+        }
+    }
+
+    /// Those that do not depend on a host. A template that no rule renders may have any content.
+    pub fn errors(&self) -> Vec<PolicyError> {
+        let layers = self.layers.values().flatten().filter_map(|layer| layer.as_ref().err());
+        self.errors.iter().chain(layers).cloned().collect()
+    }
+
+    pub fn templates(&self) -> impl Iterator<Item = &GoldenTemplate> {
+        self.templates.values().flatten()
+    }
+
+    /// `hosts` are the classes of the names of hosts.
+    pub fn class_names(&self, dir: &[u8], hosts: &HashSet<BString>) -> Rc<ClassNames> {
+        let list = || {
+            let names: Vec<BString> = if dir == b"values" {
+                self.layers.keys().map(|class| class.as_str().into()).collect()
+            } else {
+                let inside = Tree::below(&self.entries, dir)
+                    .filter(|(name, _, entry)| entry.kind == Kind::Dir && !name.contains(&b'/'));
+                inside.map(|(name, ..)| name.into()).collect()
+            };
+            let mut all = ClassNames::default();
+            for name in names {
+                match canonify(&name) {
+                    class if hosts.contains(&class) => all.of_hosts.entry(class).or_default().push(name),
+                    _ => all.others.push(name),
+                }
+            }
+            Rc::new(all)
+        };
+        Rc::clone(self.class_names.borrow_mut().entry(dir.into()).or_insert_with(list))
+    }
+
+    /// The entries below a directory, with their paths below it.
+    pub fn below<'t, T>(
+        all: &'t BTreeMap<BString, T>,
+        dir: &[u8],
+    ) -> impl Iterator<Item = (&'t BStr, &'t BString, &'t T)> + use<'t, T> {
+        let prefix = BString::from([dir, b"/"].concat());
+        let range = all.range(prefix.clone()..);
+        range.map_while(move |(path, one)| Some((path.strip_prefix(prefix.as_slice())?.as_bstr(), path, one)))
+    }
+}
+
+fn is_of_site(path: &[u8]) -> bool {
+    let top = path.split_str("/").next().unwrap_or_default();
+    [&b"inputs"[..], b"master_files", b"values"].contains(&top) || path.ends_with(TEMPLATE_SUFFIX)
+}
+
+impl PolicyFiles for Tree {
+    fn read(&mut self, name: &BStr) -> Option<Vec<u8>> {
+        fs::read(self.dir.join("inputs").join(name.as_path())).ok()
+    }
+
+    fn names(&mut self) -> Vec<BString> {
+        let files = Tree::below(&self.entries, b"inputs").filter(|(.., entry)| entry.kind != Kind::Dir);
+        files.map(|(name, ..)| name.into()).collect()
+    }
+}

@@ -1,0 +1,93 @@
+//! The master's age identity, and decryption by age(1). A revision keeps only the encrypted files.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use bstr::ByteSlice;
+
+use crate::Master;
+use crate::pushes::RECIPIENTS;
+use dsau_base::sys::replace;
+use dsau_base::text::{error_text, read_to_limit};
+use dsau_transfer::state::Store;
+
+/// The end of the name of an encrypted file.
+pub const SUFFIX: &str = ".age";
+/// The largest secret in bytes. A server keeps those of its revisions in memory.
+const MAX_SECRET: u64 = 16 << 20;
+/// In the records, which move with a package.
+const IDENTITY: &str = "age-identity";
+
+pub fn identity_file(master: &Master) -> PathBuf {
+    master.records().join(IDENTITY)
+}
+
+pub fn is_enabled(master: &Master) -> bool {
+    identity_file(master).exists()
+}
+
+/// Runs a program of age, which neither waits for a terminal nor for the network.
+fn age(program: &str, args: &[&std::ffi::OsStr], input: Stdio) -> io::Result<Vec<u8>> {
+    let mut command = Command::new(program);
+    command
+        .args(args)
+        .stdin(input)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| {
+        io::Error::other(format!(
+            "cannot run {program}: {}; install the package age",
+            error_text(&error)
+        ))
+    })?;
+    let output = child.stdout.take().map(|output| read_to_limit(output, MAX_SECRET));
+    let ended = child.wait_with_output()?;
+    let output = output.unwrap_or_else(|| Ok(Vec::new()))?;
+    if ended.status.success() {
+        return Ok(output);
+    }
+    // Later lines ask for a bug report. A quotation may be that of a file which is not encrypted.
+    let first = ended.stderr.lines().next().unwrap_or_default().to_str_lossy();
+    let cause = first.trim_start_matches("age: ").trim_start_matches("error: ");
+    let cause = cause.split(['"', '\'']).next().unwrap_or_default();
+    Err(io::Error::other(cause.trim_end_matches([':', ' ']).to_string()))
+}
+
+pub(crate) fn decrypt(master: &Master, encrypted: File) -> io::Result<Vec<u8>> {
+    let identity = identity_file(master);
+    if !identity.exists() {
+        return Err(io::Error::other(format!("{} does not exist", identity.display())));
+    }
+    age(
+        "age",
+        &["--decrypt".as_ref(), "--identity".as_ref(), identity.as_os_str()],
+        encrypted.into(),
+    )
+}
+
+/// Creates the identity unless it exists, and adds its public key to the recipients. Returns the path of these.
+pub fn enable(master: &Master) -> io::Result<PathBuf> {
+    let identity = identity_file(master);
+    if !is_enabled(master) {
+        let key = age("age-keygen", &[], Stdio::null())?;
+        Store::open(master.records())?;
+        replace(&identity, &key, 0o600)?;
+    }
+    let public = age("age-keygen", &["-y".as_ref(), identity.as_os_str()], Stdio::null())?;
+    let path = master.tree().join(RECIPIENTS);
+    let mut text = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            b"# Who can decrypt the secrets: one public key a line.\n".into()
+        }
+        read => read?,
+    };
+    if !text.lines().any(|line| line.trim() == public.trim()) {
+        text.extend(text.last().filter(|last| **last != b'\n').map(|_| b'\n'));
+        text.extend([b"# The master\n", public.trim(), b"\n"].concat());
+        fs::create_dir_all(master.tree())?;
+        replace(&path, &text, 0o644)?;
+    }
+    Ok(path)
+}

@@ -1,0 +1,85 @@
+//! The secrets of a revision: which files they are, their text, and whether the master knows who may get them.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Seek, Write};
+
+use bstr::{BStr, BString, ByteSlice};
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use super::frozen::class_of;
+use super::{GOLDEN, VALUES};
+use crate::Master;
+use crate::pushes::{Contents, ObjectKind, RECIPIENTS, TreeState, path_of};
+use crate::secrets::{self, SUFFIX};
+use dsau_base::text::error_text;
+use dsau_transfer::fsx::Entry;
+use dsau_transfer::wire::manifest_order;
+
+/// By the path without [`SUFFIX`]: the content, or why it cannot be had.
+#[derive(Default)]
+pub(super) struct Decrypted(pub BTreeMap<BString, Result<Vec<u8>, String>>);
+
+impl std::fmt::Debug for Decrypted {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl Decrypted {
+    /// Without secrets enabled, a golden file with the suffix is one like any other.
+    pub fn of(master: &Master, tree: &TreeState) -> Decrypted {
+        let is_enabled = secrets::is_enabled(master) || tree.get(RECIPIENTS.as_bytes()).is_some();
+        let contents = Contents::of(&master.records().join("pushes"));
+        let secret = |(key, object): (&String, &crate::pushes::TreeObject)| {
+            let path = path_of(key.strip_suffix(SUFFIX).filter(|_| object.kind == ObjectKind::File)?);
+            let top = path.split_str("/").next()?;
+            class_of(path.as_bstr()).filter(|_| top == VALUES.as_bytes() || top == GOLDEN.as_bytes() && is_enabled)?;
+            let content = File::open(contents.path(&object.digest)).and_then(|file| secrets::decrypt(master, file));
+            Some((path, content.map_err(|error| error_text(&error))))
+        };
+        Decrypted(tree.objects.iter().filter_map(secret).collect())
+    }
+
+    pub fn has_failures(&self) -> bool {
+        self.0.values().any(Result::is_err)
+    }
+
+    /// Gives the entries of secrets the names, sizes and digests of their contents.
+    pub fn apply(&self, entries: &mut Vec<Entry>) {
+        if self.0.is_empty() {
+            return;
+        }
+        entries.retain(|entry| !self.0.contains_key(&entry.path));
+        for entry in entries.iter_mut() {
+            let plain = entry.path.strip_suffix(SUFFIX.as_bytes());
+            if let Some((path, content)) = plain.and_then(|path| self.0.get_key_value(path.as_bstr())) {
+                let content = content.as_deref().ok();
+                entry.path = path.clone();
+                entry.size = content.map_or(0, |content| content.len() as u64);
+                entry.digest = content.map(dsau_base::digest::blake3);
+                entry.mark_secret();
+            }
+        }
+        entries.sort_by(|one, other| manifest_order(&one.path, &other.path));
+    }
+
+    /// Why a secret cannot be served.
+    pub fn failure(&self, path: &BStr) -> Option<String> {
+        let cause = self.0.get(path)?.as_ref().err()?;
+        Some(format!("the master cannot decrypt it: {cause}"))
+    }
+
+    /// The content as a file that is on no disk. `None` if the path is not that of a secret.
+    pub fn open(&self, path: &BStr) -> Option<io::Result<File>> {
+        let open = |content: &[u8]| {
+            let mut file = File::from(memfd_create(c"secret", MFdFlags::MFD_CLOEXEC)?);
+            file.write_all(content)?;
+            file.rewind().map(|()| file)
+        };
+        Some(match self.0.get(path)? {
+            Ok(content) => open(content),
+            Err(_) => Err(io::Error::other(self.failure(path).unwrap_or_default())),
+        })
+    }
+}

@@ -1,0 +1,229 @@
+//! One file of values.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bstr::ByteSlice;
+use serde_json::{Number, Value};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::error;
+use crate::{PolicyError, Pos};
+use dsau_base::text;
+
+/// The largest file of values, and the largest secret value, in bytes.
+pub const MAX_VALUE_FILE: usize = 4 << 20;
+/// Lists and tables within each other.
+const MAX_DEPTH: usize = 16;
+
+/// Text that no message may show.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(secret)")
+    }
+}
+
+pub(super) type Table = BTreeMap<String, Node>;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Kind {
+    /// A string, number or Boolean.
+    Single(Value),
+    /// `None` while it is encrypted.
+    Secret(Option<Secret>),
+    List(Arc<Vec<Node>>),
+    Table(Arc<Table>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Node {
+    pub kind: Kind,
+    pub pos: Pos,
+}
+
+impl Node {
+    /// `secret` gives the text that stands for a secret.
+    pub fn to_json(&self, secret: &dyn Fn(Option<&Secret>) -> String) -> Value {
+        match &self.kind {
+            Kind::Single(value) => value.clone(),
+            Kind::Secret(text) => secret(text.as_ref()).into(),
+            Kind::List(list) => list.iter().map(|node| node.to_json(secret)).collect(),
+            Kind::Table(table) => Value::Object(
+                table
+                    .iter()
+                    .map(|(key, node)| (key.clone(), node.to_json(secret)))
+                    .collect(),
+            ),
+        }
+    }
+
+    pub fn secrets(&self) -> Vec<&Node> {
+        match &self.kind {
+            Kind::Secret(_) => vec![self],
+            Kind::Table(table) => table.values().flat_map(Node::secrets).collect(),
+            Kind::Single(_) | Kind::List(_) => Vec::new(),
+        }
+    }
+
+    /// For messages.
+    pub fn shown(&self) -> String {
+        match self.to_json(&|_| "(secret)".into()) {
+            Value::String(text) if !text.contains(char::is_control) => text,
+            value => value.to_string(),
+        }
+    }
+
+    pub fn place(&self) -> String {
+        format!("{}:{}", self.pos.file, self.pos.line)
+    }
+}
+
+/// The values of one file.
+#[derive(Debug, Default)]
+pub struct Layer(pub(super) Table);
+
+fn start_of(file: &str) -> Pos {
+    Pos {
+        file: file.into(),
+        line: 1,
+        col: 1,
+    }
+}
+
+/// The text of a file as people save it.
+fn decode(pos: &Pos, bytes: &[u8]) -> Result<String, PolicyError> {
+    let at_line = |line: usize, message: String| {
+        let line = u32::try_from(line).unwrap_or(1);
+        error(&Pos { line, ..pos.clone() }, message)
+    };
+    if bytes.len() > MAX_VALUE_FILE {
+        return Err(error(pos, format!("the file exceeds {} MiB", MAX_VALUE_FILE >> 20)));
+    }
+    let text = text::read(bytes).map_err(|error| at_line(error.line(), error.to_string()))?;
+    let line_of = |at: usize| text[..at].find_iter("\n").count() + 1;
+    let decoded = text.to_str();
+    let decoded = decoded.map_err(|error| at_line(line_of(error.valid_up_to()), "the text is not UTF-8".into()))?;
+    match decoded.find('\0') {
+        Some(at) => Err(at_line(line_of(at), "the text contains a NUL byte".into())),
+        None => Ok(decoded.into()),
+    }
+}
+
+impl Layer {
+    /// `file` is its name in messages.
+    pub fn parse(file: &str, bytes: &[u8]) -> Result<Layer, PolicyError> {
+        let start = start_of(file);
+        let text = decode(&start, bytes)?;
+        let lines = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1));
+        let parser = Parser {
+            start,
+            lines: lines.collect(),
+        };
+        let table = DeTable::parse(&text).map_err(|wrong| {
+            let at = wrong.span().map_or(0, |span| span.start.min(text.len()));
+            let pos = parser.pos(at);
+            let line = text.lines().nth(pos.line as usize - 1).unwrap_or_default();
+            PolicyError {
+                hint: text::hint(line.as_bytes()),
+                excerpt: Some(text::whole_chars(line.as_bytes(), 0, 200).into()),
+                ..error(&pos, format!("invalid TOML: {}", wrong.message()))
+            }
+        })?;
+        parser.table(table.get_ref(), 0).map(Layer)
+    }
+
+    /// One secret, whose name is a path through tables. The last line end of its text is dropped.
+    pub fn secret(file: &str, name: &[&str], bytes: Option<&[u8]>) -> Result<Layer, PolicyError> {
+        let pos = start_of(file);
+        let text = bytes.map(|bytes| decode(&pos, bytes)).transpose()?;
+        let text = text.map(|text| text.strip_suffix('\n').unwrap_or(&text).to_string());
+        if text.as_ref().is_some_and(String::is_empty) {
+            return Err(error(&pos, "the secret is empty"));
+        }
+        if name.len() > MAX_DEPTH {
+            return Err(too_deep(&pos));
+        }
+        let (mut table, mut kind) = (Table::new(), Kind::Secret(text.map(Secret)));
+        for key in name.iter().rev() {
+            let pos = pos.clone();
+            table = Table::from([(key.to_string(), Node { kind, pos })]);
+            kind = Kind::Table(Arc::new(table.clone()));
+        }
+        Ok(Layer(table))
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+}
+
+fn too_deep(pos: &Pos) -> PolicyError {
+    error(pos, format!("lists and tables are nested more than {MAX_DEPTH} deep"))
+}
+
+struct Parser {
+    start: Pos,
+    /// The offset of each.
+    lines: Vec<usize>,
+}
+
+impl Parser {
+    fn pos(&self, at: usize) -> Pos {
+        let line = self.lines.partition_point(|start| *start <= at);
+        Pos {
+            line: line as u32,
+            col: (at - self.lines[line - 1]) as u32 + 1,
+            ..self.start.clone()
+        }
+    }
+
+    fn table(&self, table: &DeTable<'_>, depth: usize) -> Result<Table, PolicyError> {
+        let mut nodes = Table::new();
+        for (key, value) in table {
+            let pos = self.pos(key.span().start);
+            if key.get_ref().contains(char::is_control) {
+                return Err(error(&pos, "a key must not contain control characters"));
+            }
+            nodes.insert(key.get_ref().to_string(), self.node(value, pos, depth)?);
+        }
+        Ok(nodes)
+    }
+
+    fn node(&self, value: &Spanned<DeValue<'_>>, pos: Pos, depth: usize) -> Result<Node, PolicyError> {
+        let kind = match value.get_ref() {
+            DeValue::String(text) if text.contains('\0') => return Err(error(&pos, "a string must not contain NUL")),
+            DeValue::String(text) => Kind::Single(text.as_ref().into()),
+            // As a decimal number it would be another mode.
+            DeValue::Integer(number) if number.radix() == 8 => {
+                let hint = format!("write a mode as a string: \"{}\"", number.as_str());
+                return Err(error(&pos, "octal numbers are not supported").with_hint(Some(hint)));
+            }
+            DeValue::Integer(number) => {
+                let number = i64::from_str_radix(number.as_str(), number.radix());
+                Kind::Single(number.map_err(|_| error(&pos, "the number is out of range"))?.into())
+            }
+            // A version such as 1.10 stays as it is written.
+            DeValue::Float(number) => {
+                let exact = number.as_str().parse::<Number>().ok();
+                let exact = exact.filter(|exact| exact.to_string() == number.as_str());
+                Kind::Single(exact.map_or_else(|| number.as_str().into(), Value::Number))
+            }
+            DeValue::Boolean(truth) => Kind::Single((*truth).into()),
+            DeValue::Datetime(time) => Kind::Single(time.to_string().into()),
+            _ if depth >= MAX_DEPTH => return Err(too_deep(&pos)),
+            DeValue::Array(list) => {
+                let nodes = list
+                    .iter()
+                    .map(|one| self.node(one, self.pos(one.span().start), depth + 1));
+                Kind::List(Arc::new(nodes.collect::<Result<_, _>>()?))
+            }
+            DeValue::Table(table) => Kind::Table(Arc::new(self.table(table, depth + 1)?)),
+        };
+        Ok(Node { kind, pos })
+    }
+}

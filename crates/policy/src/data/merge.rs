@@ -1,0 +1,182 @@
+//! The values of one host. Tables are merged; anything else is replaced by a more specific class.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::layer::{Kind, Node, Table};
+use super::{Layer, Rank, error};
+use crate::PolicyError;
+
+#[derive(Clone, Debug, Default)]
+pub struct Values {
+    pub(super) root: Table,
+    /// The least specific first.
+    layers: Vec<(Rank, String, Arc<Layer>)>,
+}
+
+/// A value, and the class that has it.
+#[derive(Clone, Copy)]
+struct Candidate<'a> {
+    rank: Rank,
+    class: &'a str,
+    node: &'a Node,
+}
+
+impl Values {
+    /// Each layer comes with its class.
+    pub fn merge(mut layers: Vec<(Rank, String, Arc<Layer>)>) -> Result<Values, Vec<PolicyError>> {
+        layers.sort_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+        let tables: Vec<_> = layers
+            .iter()
+            .map(|(rank, class, layer)| (*rank, class.as_str(), &layer.0))
+            .collect();
+        let mut errors = Vec::new();
+        let root = merge_tables(&tables, "", &mut errors);
+        if errors.is_empty() {
+            Ok(Values { root, layers })
+        } else {
+            Err(errors)
+        }
+    }
+
+    /// Whether the host has no file of values.
+    pub fn is_empty(&self) -> bool {
+        self.layers.is_empty()
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.root.contains_key(name)
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.root.keys().map(String::as_str)
+    }
+
+    /// The texts of all secrets.
+    pub fn secrets(&self) -> BTreeSet<&str> {
+        let nodes = self.layers.iter().flat_map(|(_, _, layer)| layer.0.values());
+        let texts = nodes.flat_map(Node::secrets).filter_map(|node| match &node.kind {
+            Kind::Secret(text) => Some(text.as_ref()?.0.as_str()),
+            _ => None,
+        });
+        texts.collect()
+    }
+
+    /// Each value at or below a dotted name: its name, its text, and where it comes from.
+    pub fn explain(&self, name: &str) -> Vec<(String, String, String)> {
+        let mut lines = Vec::new();
+        if let Some((path, node)) = find(&self.root, name) {
+            self.explain_node(path, node, &mut lines);
+        }
+        lines
+    }
+
+    fn explain_node<'a>(&self, path: Vec<&'a str>, node: &'a Node, lines: &mut Vec<(String, String, String)>) {
+        if let Kind::Table(table) = &node.kind
+            && !table.is_empty()
+        {
+            for (key, node) in table.iter() {
+                self.explain_node([path.as_slice(), &[key]].concat(), node, lines);
+            }
+            return;
+        }
+        let others = self
+            .layers
+            .iter()
+            .rev()
+            .filter_map(|(_, _, layer)| at_path(&layer.0, &path));
+        let others = others.filter(|other| other.pos != node.pos);
+        let replaced: String = others
+            .map(|other| format!(", over {} in {}", other.shown(), other.place()))
+            .collect();
+        lines.push((path.join("."), node.shown(), node.place() + &replaced));
+    }
+}
+
+fn at_path<'a>(table: &'a Table, path: &[&str]) -> Option<&'a Node> {
+    let (first, rest) = path.split_first()?;
+    match table.get(*first)? {
+        node if rest.is_empty() => Some(node),
+        Node {
+            kind: Kind::Table(table),
+            ..
+        } => at_path(table, rest),
+        _ => None,
+    }
+}
+
+/// A key may contain dots itself.
+fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
+    table
+        .iter()
+        .find_map(|(key, node)| match (name.strip_prefix(key.as_str())?, &node.kind) {
+            ("", _) => Some((vec![key.as_str()], node)),
+            (rest, Kind::Table(inner)) => {
+                let (path, node) = find(inner, rest.strip_prefix('.')?)?;
+                Some(([&[key.as_str()], path.as_slice()].concat(), node))
+            }
+            _ => None,
+        })
+}
+
+fn merge_tables(tables: &[(Rank, &str, &Table)], prefix: &str, errors: &mut Vec<PolicyError>) -> Table {
+    let mut candidates = BTreeMap::<&String, Vec<Candidate<'_>>>::new();
+    for &(rank, class, table) in tables {
+        for (key, node) in table {
+            candidates.entry(key).or_default().push(Candidate { rank, class, node });
+        }
+    }
+    let merged = candidates.into_iter().filter_map(|(key, candidates)| {
+        let node = merge_nodes(&candidates, &format!("{prefix}{key}"), errors)?;
+        Some((key.clone(), node))
+    });
+    merged.collect()
+}
+
+fn merge_nodes(candidates: &[Candidate<'_>], name: &str, errors: &mut Vec<PolicyError>) -> Option<Node> {
+    let (winner, others) = candidates.split_last()?;
+    let is_rival = |other: &&Candidate<'_>| {
+        other.rank == winner.rank && (other.rank == Rank::Group || other.class == winner.class)
+    };
+    if let Some(rival) = others
+        .iter()
+        .filter(is_rival)
+        .find(|other| disagree(other.node, winner.node))
+    {
+        let message = format!(
+            "{name} is {} here, but {} in {}",
+            winner.node.shown(),
+            rival.node.shown(),
+            rival.node.place()
+        );
+        let hint = if rival.class == winner.class {
+            "remove one of them".into()
+        } else {
+            let (one, other) = (rival.class, winner.class);
+            format!("neither {one} nor {other} takes precedence: remove one, or set it in the file of the host")
+        };
+        errors.push(error(&winner.node.pos, message).with_hint(Some(hint)));
+    }
+    let tables = candidates.iter().rev().map_while(|one| match &one.node.kind {
+        Kind::Table(table) => Some((one.rank, one.class, table.as_ref())),
+        _ => None,
+    });
+    let mut tables: Vec<_> = tables.collect();
+    if tables.len() < 2 {
+        return Some(winner.node.clone());
+    }
+    tables.reverse();
+    Some(Node {
+        kind: Kind::Table(Arc::new(merge_tables(&tables, &format!("{name}."), errors))),
+        pos: winner.node.pos.clone(),
+    })
+}
+
+fn disagree(one: &Node, other: &Node) -> bool {
+    match (&one.kind, &other.kind) {
+        (Kind::Table(_), Kind::Table(_)) => false,
+        // A check without the key must come to the same result.
+        (Kind::Secret(_), _) | (_, Kind::Secret(_)) => true,
+        _ => one.to_json(&|_| String::new()) != other.to_json(&|_| String::new()),
+    }
+}

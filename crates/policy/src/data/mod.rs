@@ -1,0 +1,42 @@
+//! The values of a site: `values/CLASS.toml`, secrets in `values/CLASS/`, and the members of groups. See values(5).
+//!
+//! | file | owns |
+//! |---|---|
+//! | `layer` | one file as a tree of nodes with their places: [`Layer`] |
+//! | `directory` | which files a host reads, and in which order: [`Rank`] |
+//! | `merge` | the values of one host: [`Values`] |
+//! | `members` | the members of groups as a value |
+//! | `reference` | what `$(a.b)` stands for |
+//! | `quote` | a value as text within a command, a path or a regular expression |
+//! | `rules` | a rule once for each element of its lists |
+//! | `template` | what a template of a golden file sees |
+
+mod directory;
+mod layer;
+mod members;
+mod merge;
+mod quote;
+mod reference;
+mod rules;
+mod template;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use directory::read_layers;
+pub use directory::{MEMBERS_FILE, Rank, ValueFile, files_below, values_beside};
+pub use layer::{Layer, MAX_VALUE_FILE, Secret};
+pub use members::{Member, member_groups, members_file};
+pub use merge::Values;
+pub use rules::{ElementSet, Instances, Origin, UnknownReference, instantiate, unknown_references};
+pub use template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
+
+use crate::{PolicyError, Pos};
+
+fn error(pos: &Pos, message: impl Into<String>) -> PolicyError {
+    PolicyError {
+        pos: pos.clone(),
+        message: message.into(),
+        hint: None,
+        excerpt: None,
+    }
+}

@@ -1,0 +1,113 @@
+//! `--check` and `--explain`: a site in any directory, without calling a host.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use crate::tools::cf::site;
+use dsau_agent::site_check::Site;
+use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
+use dsau_base::text::{counted, did_you_mean, same_host};
+
+#[derive(clap::Args)]
+pub struct CheckOptions {
+    /// Check the policy, values and templates in DIR for each of its hosts; with -o, write their files. Needs no master
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["preview", "retry", "batch", "history", "rollback", "no_check", "no_freeze", "json", "file"])]
+    pub check: Option<PathBuf>,
+    /// With --check: print this value for each host, and where it comes from
+    #[arg(long, value_name = "NAME", requires = "check", conflicts_with = "output_dir")]
+    explain: Option<String>,
+}
+
+/// `named` are the hosts whose files or values are wanted; none means all.
+pub fn run(dir: &Path, options: &CheckOptions, named: &[String], output: Option<&Path>) -> Result<Exit, Fail> {
+    if !dir.join("inputs/cfagent.conf").exists() {
+        let fail = Fail::new(Exit::Failed, format!("{} has no inputs/cfagent.conf", dir.display()));
+        return Err(fail.hint("name the directory that has inputs and master_files"));
+    }
+    let listed = site::listed_hosts(dir)?;
+    let hosts = if named.is_empty() {
+        listed.clone()
+    } else {
+        named.iter().map(|name| find(name, &listed)).collect::<Result<_, _>>()?
+    };
+    if hosts.is_empty() {
+        let fail = Fail::new(
+            Exit::Failed,
+            format!("{} lists no host", dir.join("inputs/cfrun.hosts").display()),
+        );
+        return Err(fail.hint("a site is checked for the hosts in that file"));
+    }
+    let count = listed.len();
+    let site = site::read(dir, listed)?;
+    if let Some(name) = &options.explain {
+        return explain(&site, name, &hosts);
+    }
+    site::check(&site, dir, Exit::Failed)?;
+    if let Some(output) = output {
+        let written = write_files(&site, &hosts, output);
+        written
+            .map_err(|error| Fail::new(Exit::Failed, format!("cannot write to {}", output.display())).because(error))?;
+    }
+    stderr_line(&format!("cfrun: no errors for {}", counted(count, "host")));
+    Ok(Exit::Done)
+}
+
+/// The listed host with this full or short name.
+fn find(name: &str, listed: &[String]) -> Result<String, Fail> {
+    let short = |host: &str| host.split('.').next().unwrap_or_default().to_string();
+    let mut similar = listed
+        .iter()
+        .filter(|host| same_host(&short(host), name) || same_host(host, &short(name)));
+    let only = similar.next().filter(|_| similar.next().is_none());
+    let found = listed.iter().find(|host| same_host(host, name)).or(only);
+    found.cloned().ok_or_else(|| {
+        let fail = Fail::usage(format!("{name} is not the name of one host in cfrun.hosts"));
+        did_you_mean(name.as_bytes(), listed.iter().map(String::as_str))
+            .into_iter()
+            .fold(fail, Fail::hint)
+    })
+}
+
+fn write_files(site: &Site, hosts: &[String], output: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(output)?;
+    // Files of an earlier run would pass for those of this site.
+    if fs::read_dir(output)?.next().is_some() {
+        return Err(io::ErrorKind::DirectoryNotEmpty.into());
+    }
+    hosts
+        .iter()
+        .try_for_each(|host| site.write_files(host, &output.join(host)))
+}
+
+fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
+    let (mut out, mut is_found) = (Out::stdout(), false);
+    for host in hosts {
+        let values = site.explain(name, host).map_err(|errors| {
+            site::print(&errors);
+            Fail::new(Exit::Failed, format!("the values of {host} have errors"))
+        })?;
+        for (path, text, source) in values {
+            let host = if hosts.len() > 1 {
+                format!("{host}: ")
+            } else {
+                String::new()
+            };
+            let path = if path == name {
+                String::new()
+            } else {
+                format!("{path} = ")
+            };
+            let line = out.line(harmless(format!("{host}{path}{text}   {source}").as_bytes()));
+            line.map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))?;
+            is_found = true;
+        }
+    }
+    if is_found {
+        return Ok(Exit::Done);
+    }
+    let fail = Fail::new(Exit::Failed, format!("no value named {name}"));
+    Err(fail
+        .hint("'cfagent --explain' on a host knows its variables, and the values of classes that only it can evaluate"))
+}
