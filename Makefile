@@ -148,6 +148,7 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	put 644 share/templates/cfengine $(OPT)/share/cfengine/templates; \
 	put 644 share/templates/serviceguard $(OPT)/share/serviceguard/templates; \
 	put 644 share/examples $(OPT)/share/cfengine/examples; \
+	put 644 share/site $(OPT)/share/cfengine/site; \
 	put 644 share/doc $(OPT)/share/doc; \
 	put 644 share/mibs $(DESTDIR)/usr/share/snmp/mibs; \
 	put 755 init/init.d $(DESTDIR)$(INITD); \
