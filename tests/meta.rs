@@ -315,7 +315,7 @@ fn fan_out_options_are_documented_and_tested() {
 }
 
 /// Manual pages of other packages that ours may refer to.
-const FOREIGN_PAGES: &str = "chage apt-get awk bash chkconfig chmod corosync-qdevice corosync.conf crm_resource \
+const FOREIGN_PAGES: &str = "age chage apt-get awk bash chkconfig chmod corosync-qdevice corosync.conf crm_resource \
     crm_simulate cron crontab cut diff dnf dpkg drbd.conf find fnmatch fsck fstab getent git \
     glob gzip hostname hosts inotify ip journalctl journald.conf kill logger logrotate lvm \
     man mandoc mount netgroup nginx nslookup nsswitch.conf openat2 openssl passwd patch ps \
