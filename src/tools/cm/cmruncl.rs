@@ -10,10 +10,7 @@ use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::apply::may_miss_a_change;
-use dsau_cluster::control::{
-    Absent, ClusterNodes, Presence, can_be_fenced, distribute, presence, refuse_detached, run_cluster,
-};
-use dsau_cluster::node::protocol::NodeInfo;
+use dsau_cluster::control::{Absent, ClusterNodes, Presence, can_be_fenced, presence, refuse_detached, run_cluster};
 
 pub static TOOL: Tool = Tool {
     name: "cmruncl",
@@ -52,7 +49,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     named.iter().try_for_each(|node| site.check_node(node))?;
     if !named.is_empty() && !options.preview.test {
         // A node that is left out may have newer files, with other nodes.
-        super::connect_current(&site, &site.node_names(), &[])?;
+        super::connect_to_start(&site, &Vec::from_iter(named.iter().map(String::as_str)))?;
         site = Site::open(None)?;
         named.iter().try_for_each(|node| site.check_node(node))?;
     }
@@ -70,13 +67,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         refuse_running(&site.connect(&site.node_names()).0)?;
         return super::preview::cold_start(&site, &chosen)?.print(&TOOL);
     }
-    let nodes = super::connect_current(&site, &chosen, &chosen).map_err(|fail| {
-        if named.is_empty() {
-            fail.hint("to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'")
-        } else {
-            fail
-        }
-    })?;
+    let nodes = if named.is_empty() {
+        let hint = "to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'";
+        super::connect_to_start(&site, &chosen).map_err(|fail| fail.hint(hint))?
+    } else {
+        super::connect_current(&site, &chosen, &chosen)?
+    };
     refuse_running(&nodes)?;
     options.networks.check(&nodes, &site.cluster)?;
     let absent = if others.is_empty() {
@@ -108,20 +104,14 @@ fn refuse_running(nodes: &ClusterNodes) -> Result<(), Fail> {
 
 /// Fails if a node that is not to be started runs the cluster. If one may be running, the user must confirm the start.
 fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
-    let (nodes, _) = site.connect(others);
+    // A node that was removed or installed anew knows of no change, and runs no package of this cluster.
+    let nodes = super::connect_current(site, others, &[])?;
     refuse_running(&nodes)?;
     // The cluster would start them a second time.
     refuse_detached(&nodes, |_| true)
         .map_err(|error| super::fail(error).hint("include that node when starting the cluster"))?;
     let size = site.cluster.nodes.len();
-    // A node that was removed or installed anew knows of no change.
-    let is_member = |info: &NodeInfo| distribute::cluster_name(info).as_deref() == Some(site.cluster.name.as_str());
-    let answers = distribute::probe(&nodes)
-        .into_iter()
-        .flatten()
-        .filter(is_member)
-        .count();
-    let may_be_outdated = may_miss_a_change(size - others.len() + answers, size);
+    let may_be_outdated = may_miss_a_change(size - others.len() + nodes.members.len(), size);
     let others: Vec<_> = others.iter().filter_map(|name| site.cluster.node(name)).collect();
     let presence = presence(&others, &site.paths);
     let (mut silent, mut unfenced) = (Vec::new(), BTreeSet::new());

@@ -49,7 +49,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     super::audit(&TOOL, args);
     // The other nodes may have a newer configuration. Some of them may be down, as after a power failure.
-    let nodes = super::connect_current(&site, &site.node_names(), &chosen)?;
+    let nodes = super::connect_to_start(&site, &chosen)?;
     options.networks.check(&nodes, &site.cluster)?;
     let running = nodes.running().map(|(member, _)| member);
     if let Some(member) = running {

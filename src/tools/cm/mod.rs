@@ -40,6 +40,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
+use dsau_cluster::control::distribute::Standing;
 use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError, distribute};
 use dsau_cluster::engine::{Engine, EngineState, Runner};
 use dsau_cluster::files::unfenced_nodes;
@@ -365,27 +366,49 @@ pub(super) fn confirm(question: &str) -> Result<(), Fail> {
     }
 }
 
-/// Connects with nodes, and gives the newest configuration to those that missed a change. Those that are `needed` must answer
-/// and store it.
+/// Connects with the members among these nodes, and gives the newest configuration to those that missed a change. Those that are
+/// `needed` must answer and store it, even if they have none.
 pub(super) fn connect_current(site: &Site, names: &[&str], needed: &[&str]) -> Result<ClusterNodes, Fail> {
+    connect_members(site, names, needed, false)
+}
+
+/// As [`connect_current`] with all nodes, for a start of the `needed` ones.
+pub(super) fn connect_to_start(site: &Site, needed: &[&str]) -> Result<ClusterNodes, Fail> {
+    connect_members(site, &site.node_names(), needed, true)
+}
+
+fn connect_members(site: &Site, names: &[&str], needed: &[&str], is_start: bool) -> Result<ClusterNodes, Fail> {
     let (mut nodes, mut failed) = site.connect(names);
-    let probed = distribute::probe(&nodes);
-    let mut infos = Vec::new();
-    let mut reached = Vec::new();
-    for (member, info) in nodes.members.drain(..).zip(probed) {
-        match info {
-            Ok(info) => {
+    let (probed, mut infos, mut blank) = (distribute::probe(&nodes), Vec::new(), Vec::new());
+    for (member, info) in std::mem::take(&mut nodes.members).into_iter().zip(probed) {
+        let is_needed = needed.contains(&member.name.as_str());
+        match info.map(|info| (Standing::of(&info, &site.paths), info)) {
+            Ok((Standing::Member, info)) => {
                 infos.push(info);
-                reached.push(member);
+                nodes.members.push(member);
             }
+            Ok((Standing::Blank, info)) if is_needed => blank.push((member, info)),
+            Ok((Standing::Foreign, _)) if is_needed => return Err(ControlError::Foreign(member.name.clone()).into()),
+            Ok(_) => {}
             Err(error) => failed.push(error),
         }
     }
-    nodes.members = reached;
     if let Some(error) = failed.into_iter().find(|error| needed.contains(&error.node())) {
         return Err(ControlError::from(error).into());
     }
+    if let Some((member, _)) = blank.first().filter(|_| is_start) {
+        distribute::vouch_for(&nodes, &infos, &member.name).map_err(|error| {
+            fail(error).hint("start a configured node first, with 'cmruncl -n NODE', then the others")
+        })?;
+    }
+    for (member, info) in blank {
+        nodes.members.push(member);
+        infos.push(info);
+    }
     distribute::catch_up(&nodes, &infos, needed)?;
+    nodes
+        .members
+        .sort_by_key(|member| names.iter().position(|name| *name == member.name));
     Ok(nodes)
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::distribute::Standing;
 use super::formation::unrecorded;
 use crate::configuration::Configuration;
 use crate::engine::{EngineNode, EngineState, Votes};
@@ -63,7 +64,11 @@ pub fn presence<'a>(nodes: &[&'a Node], paths: &Paths) -> BTreeMap<&'a str, Pres
 
 /// Of two nodes that start at the same time, each asks only after its own Pacemaker has started, so at most one finds the other idle.
 fn is_idle(node: &Node, paths: &Paths) -> bool {
-    probe(node, paths).is_some_and(|info| !info.pacemaker && info.packages.is_empty())
+    probe(node, paths).is_some_and(|info| !may_start_packages(&info, paths) && info.packages.is_empty())
+}
+
+pub(super) fn may_start_packages(info: &NodeInfo, paths: &Paths) -> bool {
+    info.pacemaker && Standing::of(info, paths) != Standing::Blank
 }
 
 pub(super) fn probe(node: &Node, paths: &Paths) -> Option<Box<NodeInfo>> {

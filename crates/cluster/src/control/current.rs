@@ -121,8 +121,7 @@ fn fetch_newer(paths: &Paths, state: &EngineState, running: Option<u64>) -> Resu
 /// Fetches the files of a halted node if they are newer. Its vote may have given this node a quorum by an old list of nodes.
 pub(super) fn fetch_from_halted(paths: &Paths, name: &str, info: &NodeInfo) -> Result<(), ControlError> {
     let theirs = distribute::newest([info]).map(|(applied, _)| applied.generation);
-    let is_member = distribute::cluster_name(info) == Configuration::load(paths).map(|own| own.cluster.name.value);
-    if !is_member || theirs <= own_generation(paths) {
+    if distribute::Standing::of(info, paths) != distribute::Standing::Member || theirs <= own_generation(paths) {
         return Ok(());
     }
     let here = this_node();

@@ -2,12 +2,14 @@
 
 use std::time::SystemTime;
 
+use super::apply::may_miss_a_change;
 use super::{ClusterNodes, ControlError};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
 use crate::node::protocol::{ConfigFile, ConfigKind, NodeInfo, Reply, Request};
 use crate::node::{Member, MemberError};
 use crate::plan;
+use dsau_base::sys::Paths;
 
 /// What each connected node reports about itself, in the order of the nodes.
 pub fn probe(nodes: &ClusterNodes) -> Vec<Result<NodeInfo, MemberError>> {
@@ -82,9 +84,52 @@ fn applied(info: &NodeInfo) -> Option<Applied> {
 }
 
 /// The name of the cluster in which a node is configured.
-pub fn cluster_name(info: &NodeInfo) -> Option<String> {
+pub(super) fn cluster_name(info: &NodeInfo) -> Option<String> {
     let configuration = Configuration::read(&applied(info)?).ok()?;
     Some(configuration.cluster.name.value)
+}
+
+/// What a listed node is to the cluster of this node. It may have been reinstalled, or removed while this one was down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    Member,
+    /// In no cluster. Its Pacemaker, if any, has the sample configuration.
+    Blank,
+    /// In another cluster, which may have the same name.
+    Foreign,
+}
+
+impl Standing {
+    pub fn of(info: &NodeInfo, paths: &Paths) -> Standing {
+        let own = ConfigKind::AuthKey.read(paths);
+        let has_other_key = own.is_some() && info.auth_key.is_some() && info.auth_key != own;
+        match info.applied {
+            None if info.pacemaker && own.is_some() && info.auth_key == own => Standing::Member,
+            None => Standing::Blank,
+            Some(_) if has_other_key => Standing::Foreign,
+            Some(_) => Standing::Member,
+        }
+    }
+}
+
+/// Fails unless these members are certain that a blank node belongs to them. With their files, it would vote for their list of nodes.
+pub fn vouch_for(members: &ClusterNodes, infos: &[NodeInfo], blank: &str) -> Result<(), ControlError> {
+    let Some((newest, _)) = newest(infos) else {
+        return Ok(());
+    };
+    let cluster = Configuration::read(&newest)
+        .map_err(ControlError::Configuration)?
+        .cluster;
+    let listed = members
+        .members
+        .iter()
+        .filter(|member| cluster.node(&member.name).is_some());
+    if may_miss_a_change(listed.count(), cluster.nodes.len())
+        && !members.running().is_some_and(|(_, state)| state.quorate)
+    {
+        return Err(ControlError::NoWitnesses(blank.into()));
+    }
+    Ok(())
 }
 
 /// The newest configuration that any of the nodes has, and a node that has it. If both halves of a split cluster were changed, two
@@ -130,9 +175,7 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Re
                 cluster: configuration.cluster.name.to_string(),
             });
         }
-        // A node without files may have been removed by a change that these nodes have missed.
-        let is_stranger = info.applied.is_none() && !needed.contains(&member.name.as_str());
-        if is_stranger || applied(info).as_ref() == Some(&newest) {
+        if applied(info).as_ref() == Some(&newest) {
             continue;
         }
         let steps = [
@@ -153,6 +196,29 @@ pub fn catch_up(nodes: &ClusterNodes, infos: &[NodeInfo], needed: &[&str]) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn key_decides_who_is_a_member() {
+        let root = tempfile::tempdir().unwrap();
+        let paths = Paths::under(root.path());
+        let file = ConfigKind::AuthKey.path(&paths);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "own").unwrap();
+        for (key, has_files, expected) in [
+            ("own", true, Standing::Member),
+            ("own", false, Standing::Member),
+            ("other", true, Standing::Foreign),
+            ("sample", false, Standing::Blank),
+        ] {
+            let info = NodeInfo {
+                applied: has_files.then(String::new),
+                auth_key: Some(key.into()),
+                pacemaker: true,
+                ..NodeInfo::default()
+            };
+            assert_eq!(Standing::of(&info, &paths), expected, "{key}");
+        }
+    }
 
     #[test]
     fn configuration_of_more_nodes_wins_a_tie() {

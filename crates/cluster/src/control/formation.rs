@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::absent::{Absent, Presence, presence, probe};
+use super::absent::{Absent, Presence, may_start_packages, presence, probe};
 use super::{ControlError, current, detach};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineNode, EngineState, LocalRunner, Mode, attributes};
@@ -82,7 +82,7 @@ fn ask(
         return Ok(false);
     };
     match probe(node, paths) {
-        Some(info) if info.pacemaker => Ok(is_voter && info.packages.is_empty()),
+        Some(info) if may_start_packages(&info, paths) => Ok(is_voter && info.packages.is_empty()),
         Some(info) => {
             current::fetch_from_halted(paths, name, &info)?;
             detach::refuse_unknown(state, &info)?;

@@ -65,6 +65,10 @@ pub enum ControlError {
     /// The files of this node are older than those of the cluster.
     #[error("this node has an outdated configuration, and no node with the current one answers over ssh")]
     Outdated,
+    #[error("node {0} has no configuration, and too few other nodes answer to be sure that this one is current")]
+    NoWitnesses(String),
+    #[error("node {0} belongs to another cluster")]
+    Foreign(String),
     /// The others would take its packages over before it gives them up.
     #[error("Corosync on {0} keeps an earlier MEMBER_TIMEOUT until that node is halted and started again")]
     OutdatedCorosync(String),

@@ -86,14 +86,15 @@ fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
 }
 
 /// A Pacemaker that has been waiting since before its node got a new list of nodes would start packages without asking for those
-/// that it does not know.
+/// that it does not know, and fence those that were removed.
 fn drop_old_node_list(member: &Member) -> Result<(), ControlError> {
     let (Ok(state), Some(configuration)) = (Engine::new(member).state(), Configuration::load(&Paths::from_env()))
     else {
         return Ok(());
     };
-    let mut nodes = configuration.cluster.nodes.iter();
-    if !state.quorate && !state.nodes.is_empty() && nodes.any(|node| state.node(&node.name).is_none()) {
+    let listed = BTreeSet::from_iter(configuration.cluster.nodes.iter().map(|node| node.name.as_str()));
+    let known = BTreeSet::from_iter(state.nodes.iter().map(|node| node.name.as_str()));
+    if !state.quorate && !known.is_empty() && known != listed {
         member.ask(&Request::StopPacemaker)?;
         member.ask(&Request::StopCorosync)?;
     }

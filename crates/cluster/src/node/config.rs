@@ -12,7 +12,7 @@ impl ConfigKind {
     pub const ALL: [ConfigKind; 3] = [ConfigKind::Applied, ConfigKind::Corosync, ConfigKind::AuthKey];
 
     /// The file in force; while a command is changing it, the previous version.
-    pub(super) fn read(self, paths: &Paths) -> Option<Vec<u8>> {
+    pub(crate) fn read(self, paths: &Paths) -> Option<Vec<u8>> {
         let path = self.path(paths);
         fs::read(beside(&path, "previous")).or_else(|_| fs::read(&path)).ok()
     }
