@@ -323,3 +323,29 @@ fn push_waits_for_another_agent() {
     client.file("go", "", 0o644);
     assert!(first.wait().unwrap().success() && push.wait().unwrap().success());
 }
+
+#[test]
+fn change_by_a_method_is_watched() {
+    let client = client("");
+    let control = "control: moduledirectory = ( W/modules ) actionsequence = ( methods )";
+    client.policy(
+        "cfagent.conf",
+        &format!("{control}\nmethods: any:: Put(a) action=put\n{SERVICE}"),
+    );
+    let method = "control: MethodName = ( Put ) MethodParameters = ( name ) actionsequence = ( copy )
+        copy: W/golden/$(name).conf dest=W/etc/$(name).conf type=checksum";
+    client.file(
+        "modules/put",
+        &method.replace("W/", &format!("{}/", client.w().display())),
+        0o600,
+    );
+    assert_ran(&run(&client), 0, "");
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&client.run(&["-n"]), 0, "Need to reload service app");
+    assert_ran(&run(&client), 0, "Reloaded service app");
+    client.file("golden/a.conf", "typo\n", 0o644);
+    for _ in 0..2 {
+        assert_ran(&run(&client), 1, "validation failed");
+        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
+    }
+}

@@ -5,9 +5,12 @@
 //! | `bundle` | the file format of calls and answers |
 //! | `spool` | `rpc_in` and `rpc_out`, the directories of these files |
 //! | `called` | the call that a run carries out: `cfagent -Z DIGEST` |
+//! | `watched` | the journals of the caller's services, which record the changes of a method too |
 
 pub mod bundle;
 mod called;
 pub mod spool;
+mod watched;
 
 pub use called::{Called, is_return};
+pub use watched::Watched;

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
-use bstr::BString;
+use bstr::{BString, ByteSlice};
 
-use super::super::method_call::Called;
+use super::super::method_call::spool::{self, SpoolDir};
+use super::super::method_call::{Called, Watched};
 use super::{AgentRun, EarlyExit};
 use dsau_policy::Phase;
 
@@ -22,8 +23,13 @@ impl AgentRun<'_> {
             }
         };
         let file = called.policy.0.to_string_lossy().into_owned();
+        let mut loan = None;
         if !called.is_apart() {
             self.open_state()?;
+            let parts = self.parts()?;
+            let borrowed = SpoolDir::open(&spool::incoming(parts.paths), false, None)
+                .and_then(|dir| Ok((Watched::borrow(&dir, &digest.to_str_lossy(), &parts.state.undo())?, dir)));
+            loan = Some(borrowed.map_err(|why| self.fail_method(&why))?);
         }
         let parts = self.parts()?;
         if let Err(error) = called.enter() {
@@ -47,7 +53,11 @@ impl AgentRun<'_> {
             return Err(EarlyExit(1));
         }
         self.called = Some(called);
-        self.phase(program, Phase::Method)?;
+        let result = self.phase(program, Phase::Method);
+        if let Some((watched, dir)) = loan {
+            watched.give_back(&dir).map_err(|why| self.fail_method(&why))?;
+        }
+        result?;
         let counts = self.counts;
         if let Some(Err(error)) = self.called.take().map(|called| called.finish(counts)) {
             let report = &mut self.parts()?.report;
@@ -55,5 +65,12 @@ impl AgentRun<'_> {
             return Err(EarlyExit(1));
         }
         Ok(())
+    }
+
+    fn fail_method(&mut self, why: &str) -> EarlyExit {
+        if let Ok(parts) = self.parts() {
+            parts.report.error(why);
+        }
+        EarlyExit(1)
     }
 }

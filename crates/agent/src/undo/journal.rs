@@ -44,6 +44,8 @@ struct State {
     /// The log of this run; opened by the first change.
     log: Option<Undo>,
     lock: Option<File>,
+    /// The agent that has started this one holds the lock.
+    is_borrowed: bool,
     /// The paths that this run changed, or would change in a dry run.
     touched: BTreeSet<PathBuf>,
     /// Those of a revision since [`Journal::take_recent`].
@@ -71,6 +73,23 @@ impl Journal {
     pub fn new(dir: PathBuf, scope: Scope) -> Journal {
         let (scope, state) = (RefCell::new(Rc::new(scope)), RefCell::default());
         Journal(Rc::new(Shared { dir, scope, state }))
+    }
+
+    /// The journal of the agent that has called this method.
+    pub fn borrowed(dir: PathBuf, scope: Scope) -> Journal {
+        let journal = Journal::new(dir, scope);
+        journal.0.state.borrow_mut().is_borrowed = true;
+        journal
+    }
+
+    /// A method has changed these paths. Later changes go to a new log, so that a revert finds all in their order.
+    pub fn note_borrower(&self, paths: impl ExactSizeIterator<Item = PathBuf>, cause: &str) {
+        if paths.len() > 0 {
+            let mut state = self.0.state.borrow_mut();
+            state.touched.extend(paths);
+            state.causes.insert(cause.into());
+            state.log = None;
+        }
     }
 
     pub fn dir(&self) -> &Path {
@@ -143,7 +162,7 @@ impl Journal {
     /// Keeps other agents out until the journal is dropped; runs with `-K` do not take the lock of the agent.
     pub fn lock(&self) -> io::Result<()> {
         let mut state = self.0.state.borrow_mut();
-        if state.lock.is_some() {
+        if state.lock.is_some() || state.is_borrowed {
             return Ok(());
         }
         let is_new = !self.dir().is_dir();

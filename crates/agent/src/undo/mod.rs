@@ -30,6 +30,7 @@ mod scope;
 mod store;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -74,6 +75,8 @@ struct Inner {
     journals: Vec<Journal>,
     /// The lock key of the current promise, for the journals.
     cause: String,
+    /// The escaped paths whose content is not saved.
+    secrets: BTreeSet<String>,
 }
 
 impl Undo {
@@ -104,6 +107,17 @@ impl Undo {
 
     pub fn detach(&self, journal: &Journal) {
         self.0.borrow_mut().journals.retain(|other| !other.is_same(journal));
+    }
+
+    /// The attached journals of watched paths.
+    pub fn service_journals(&self) -> Vec<Journal> {
+        let is_of_service = |journal: &&Journal| matches!(*journal.scope(), Scope::Below(_));
+        self.0.borrow().journals.iter().filter(is_of_service).cloned().collect()
+    }
+
+    /// See [`Undo::set_cause`].
+    pub fn cause(&self) -> String {
+        self.0.borrow().cause.clone()
     }
 
     /// Names the promise that makes the next changes. The closure is called only if there are journals.
@@ -147,6 +161,10 @@ impl Undo {
     /// This run undoes another one.
     pub(super) fn set_undo_of(&self, run: u32) {
         self.0.borrow_mut().header.undo_of = Some(run);
+    }
+
+    pub fn set_secrets(&self, paths: BTreeSet<String>) {
+        self.0.borrow_mut().secrets = paths;
     }
 
     pub fn set_limits(&self, limits: Limits) {

@@ -1,6 +1,7 @@
 //! What an action calls before and after it changes an object: the entries of the undo log and of the attached journals.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +11,7 @@ use super::content::{self, KeepMethod};
 use super::record::LogLine;
 use super::{ExpectedFile, FileState, Journal, ObjectState, OldContent, Perms, Scope, Undo, hex};
 use dsau_transfer::fsx::{Backup, Dir, Meta, Place, Wanted};
+use dsau_transfer::state::key_of;
 
 /// A change that was logged and is about to be made.
 #[derive(Debug)]
@@ -273,8 +275,12 @@ impl Undo {
         }
         // A sync for each temporary file would make `tidy:` many times slower.
         let is_unsynced = way == KeepMethod::Small && self.0.borrow().is_for_revision;
+        let secrets =
+            |all: &BTreeSet<String>| !all.is_empty() && all.contains(&key_of(path.as_os_str().as_encoded_bytes()));
+        let is_secret = secrets(&self.0.borrow().secrets);
         let n = self.write(at_once && !is_unsynced, |open| {
             let keep = match &was {
+                Some(_) if is_secret => OldContent::Lost("it had a secret".into()),
                 Some(meta) => open.keep((dir, name, meta), &state, way, is_unsynced)?,
                 None => OldContent::Whole,
             };

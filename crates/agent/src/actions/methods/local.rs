@@ -7,7 +7,7 @@ use bstr::{BString, ByteSlice};
 use super::method_rule::MethodRule;
 use crate::method_call::bundle::{Call, MAX_DEPTH, Reply};
 use crate::method_call::spool::SpoolDir;
-use crate::method_call::{bundle, spool};
+use crate::method_call::{Watched, bundle, spool};
 use crate::{Query, Run};
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -59,8 +59,11 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
         &call.client
     };
     let name = spool::file_name(client, b"localhost", &call.name, &digest);
-    spool_dir.put(name.as_bstr(), &bytes)?;
-    let result = start(run, call, &digest);
+    let undo = run.effects.state.undo();
+    let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;
+    let result = spool_dir.put(name.as_bstr(), &bytes);
+    let result = result.and_then(|()| start(run, call, &digest));
+    watched.take_back(&spool_dir, &undo);
     let answer = spool_dir.read(spool::reply_name(name.as_bstr()).as_bstr());
     spool_dir.remove(name.as_bstr());
     spool_dir.remove(spool::reply_name(name.as_bstr()).as_bstr());

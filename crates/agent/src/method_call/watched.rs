@@ -1,0 +1,94 @@
+//! Lends the journals of the caller's services to a method, through a file beside the call. The method returns the paths that it
+//! has changed in the same file.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use bstr::{BString, ByteSlice};
+use serde::{Deserialize, Serialize};
+
+use super::spool::SpoolDir;
+use crate::undo::{Journal, Scope, Undo};
+
+/// Paths as `OsString`, which need not be UTF-8.
+#[derive(Serialize, Deserialize)]
+struct Loan {
+    dir: OsString,
+    scope: Vec<OsString>,
+    touched: Vec<OsString>,
+}
+
+pub struct Watched {
+    name: BString,
+    journals: Vec<Journal>,
+}
+
+fn file_name(digest: &str) -> BString {
+    format!("{digest}.watched").into()
+}
+
+fn read(spool: &SpoolDir, name: &BString) -> std::io::Result<Vec<Loan>> {
+    Ok(serde_json::from_slice(&spool.read(name.as_bstr())?)?)
+}
+
+impl Watched {
+    /// For the caller, before the method starts.
+    pub fn lend(spool: &SpoolDir, digest: &str, undo: &Undo, is_dry: bool) -> Result<Watched, String> {
+        let (name, journals) = (file_name(digest), undo.service_journals());
+        for journal in journals.iter().filter(|_| !is_dry) {
+            let locked = journal.lock();
+            locked.map_err(|error| format!("{}: {error}", journal.dir().display()))?;
+        }
+        undo.flush();
+        let watched = Watched { name, journals };
+        watched.write(spool, |_| Vec::new())?;
+        Ok(watched)
+    }
+
+    /// For the caller, after the method has ended. One that was killed has still left its changes in the journals.
+    pub fn take_back(self, spool: &SpoolDir, undo: &Undo) {
+        for (journal, loan) in self.journals.iter().zip(read(spool, &self.name).unwrap_or_default()) {
+            journal.note_borrower(loan.touched.into_iter().map(PathBuf::from), &undo.cause());
+        }
+        spool.remove(self.name.as_bstr());
+    }
+
+    /// For the method, before its first change.
+    pub fn borrow(spool: &SpoolDir, digest: &str, undo: &Undo) -> Result<Watched, String> {
+        let name = file_name(digest);
+        let loans = match read(spool, &name) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            loans => loans.map_err(|error| format!("{name}: {error}"))?,
+        };
+        let journal = |loan: Loan| {
+            let scope = Scope::Below(loan.scope.into_iter().map(PathBuf::from).collect());
+            Journal::borrowed(loan.dir.into(), scope)
+        };
+        let journals: Vec<Journal> = loans.into_iter().map(journal).collect();
+        journals.iter().for_each(|journal| undo.attach(journal));
+        Ok(Watched { name, journals })
+    }
+
+    /// For the method, after its last change.
+    pub fn give_back(self, spool: &SpoolDir) -> Result<(), String> {
+        self.write(spool, |journal| {
+            journal.take_touched().into_iter().map(Into::into).collect()
+        })
+    }
+
+    fn write(&self, spool: &SpoolDir, touched: impl Fn(&Journal) -> Vec<OsString>) -> Result<(), String> {
+        if self.journals.is_empty() {
+            return Ok(());
+        }
+        let loan = |journal: &Journal| Loan {
+            dir: journal.dir().into(),
+            scope: match &*journal.scope() {
+                Scope::Below(paths) => paths.iter().map(Into::into).collect(),
+                Scope::Everything => Vec::new(),
+            },
+            touched: touched(journal),
+        };
+        let text = serde_json::to_vec(&Vec::from_iter(self.journals.iter().map(loan)));
+        spool.put(self.name.as_bstr(), &text.map_err(|error| error.to_string())?)
+    }
+}
