@@ -155,7 +155,7 @@ pub trait Manager {
         Ok(())
     }
 
-    /// Removes the links that start a service whose start script no longer exists.
+    /// Removes the links, or the failed state, of a service whose start script or unit no longer exists.
     fn forget_if_removed(&mut self) -> Result<(), Failed> {
         Ok(())
     }

@@ -373,6 +373,15 @@ impl Manager for Systemd {
         Ok(())
     }
 
+    fn forget_if_removed(&mut self) -> Result<(), Failed> {
+        self.status()?;
+        if !self.family.main.exists() {
+            // Fails for a unit that systemd has forgotten already.
+            let _ = self.systemctl("reset-failed", [&self.family.main]);
+        }
+        Ok(())
+    }
+
     /// `sshd -t` fails without /run/sshd, which exists only while the service runs. At the start systemd sets owner and mode.
     fn prepare_validation(&self) {
         for name in self.family.main.text("RuntimeDirectory").split_whitespace() {

@@ -21,9 +21,10 @@ pub(super) struct RevertedFiles {
 /// A change that is not reverted, with the reason; without one, its directory is missing and may come back with the object.
 type Pending = (NetChange, Option<String>);
 
-/// The next update phase fetches the policy in any case.
+/// The next update phase fetches the policy and its values in any case.
 pub(super) fn is_shown(paths: &Paths, change: &NetChange) -> bool {
-    !change.is_backup() && !change.path().starts_with(paths.inputs())
+    let (path, inputs) = (change.path(), paths.inputs());
+    !change.is_backup() && !path.starts_with(&inputs) && !path.starts_with(inputs.with_file_name("values"))
 }
 
 /// Whether an attempt in the next run may succeed.

@@ -198,6 +198,12 @@ impl Trial {
         }
     }
 
+    pub fn note_secret(&mut self, path: &Path) {
+        if let Some(open) = &mut self.open {
+            open.record.secrets.insert(key_of(path.as_os_str().as_encoded_bytes()));
+        }
+    }
+
     /// A service has rejected a change.
     pub fn note_revert(&mut self, object: &dyn std::fmt::Display) {
         if let Some(open) = &mut self.open {

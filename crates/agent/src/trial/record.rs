@@ -31,6 +31,8 @@ pub(super) struct Record {
     pub has_triggered_processes: bool,
     /// What a revert does not take back: `packages nginx`.
     pub irreversible: BTreeSet<String>,
+    /// The files that it has installed with a secret, escaped. A revert keeps no copy of them.
+    pub secrets: BTreeSet<String>,
     /// A run has gone through the whole policy.
     pub is_applied: bool,
     /// Its journal is full, and records no further runs.

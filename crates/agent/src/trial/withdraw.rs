@@ -218,13 +218,16 @@ impl Withdrawal {
             .iter_mut()
             .filter(|(_, record)| record.reverted.is_none())
         {
+            undo.set_secrets(record.secrets.clone());
             let changes = generations.journal(generation).net_changes(undo).unwrap_or_else(|_| {
                 generations.set_incomplete(Some(generation));
                 Vec::new()
             });
             let services = changes_for(paths, &marked.goals, &changes);
             let mut removed: Vec<PathBuf> = changes.iter().map(NetChange::path).collect();
-            let files = RevertedFiles::of(paths, changes)?;
+            let files = RevertedFiles::of(paths, changes);
+            undo.set_secrets(BTreeSet::new());
+            let files = files?;
             removed.retain(|path| !path.exists());
             let has_removals = |goal: &Goal| {
                 let scope = goal.service.spec.scope(paths);

@@ -211,6 +211,9 @@ fn stage(
         Received::Written(staged) => staged.digest(),
         Received::InMemory(_) => None,
     };
+    if copy.is_secret(item) {
+        run.effects.state.trial.note_secret(&place.path);
+    }
     let digests = digest
         .filter(|_| run.effects.report.wants_digests() && !copy.is_secret(item))
         .map(|digest| (old_digest(Some(&place)), Digest(digest)));

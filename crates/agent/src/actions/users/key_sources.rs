@@ -132,7 +132,9 @@ impl User<'_, '_> {
     }
 
     pub(super) fn report_keys(&mut self, added: usize, removed: usize) {
+        let is_irreversible = self.is_irreversible;
         self.report(CHANGE, &format!("authorized keys: {added} added, {removed} removed"));
+        self.is_irreversible = is_irreversible;
     }
 
     /// Returns how many keys are added and removed.

@@ -107,6 +107,8 @@ struct User<'a, 'r> {
     /// `action=warn`
     warns: bool,
     differs: bool,
+    /// It differs in more than the content of key files, which is all that a journal can revert.
+    is_irreversible: bool,
     errors: Vec<UserError>,
 }
 
@@ -204,6 +206,7 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
         shared,
         warns,
         differs: false,
+        is_irreversible: false,
         errors: Vec::new(),
     };
     if let Err(error) = user.converge() {
@@ -213,7 +216,11 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
         let revoked = user.revoke_groups();
         user.attempt(revoked);
     }
+    let is_reversible = !user.is_irreversible && user.errors.is_empty();
     let User { differs, errors, .. } = user;
+    if let Some(promise) = run.effects.begun.get_mut(&job.id) {
+        promise.is_reversible = is_reversible;
+    }
     managed_files::note_account(run, &job.object);
     let change = (job.object.clone(), Rc::as_ptr(&job.rule).addr());
     let has_changed = run.effects.accounts.changed.contains(&change);
@@ -458,7 +465,7 @@ impl User<'_, '_> {
     }
 
     fn report_on(&mut self, object: String, (done, needed, kind): Verb, details: &str) {
-        self.differs = true;
+        (self.differs, self.is_irreversible) = (true, true);
         let (what, detail) = match details {
             "" => (object.clone(), String::new()),
             _ if kind == ChangeKind::Changed => (format!("{object}: {details}"), details.to_string()),

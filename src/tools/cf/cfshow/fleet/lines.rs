@@ -100,7 +100,7 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
     lines
 }
 
-/// Hosts that made the same changes are listed together. `by_revision` keeps those of different revisions apart: the same words may
+/// Hosts that made the same changes are listed together, with the time of the first and of the last. `by_revision` keeps those of different revisions apart: the same words may
 /// stand for different contents.
 fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> {
     let mut lines = Vec::new();
@@ -123,7 +123,10 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
         let revision = revision
             .map(|number| format!(" (revision {number})"))
             .unwrap_or_default();
-        lines.push(format!("     {} {}{revision}:", age(now - at), names(hosts)));
+        let times = hosts.iter().filter_map(|host| host.last_change.as_ref());
+        let mut ages = vec![age(now - times.map(|last| last.at).min().unwrap_or(*at)), age(now - at)];
+        ages.dedup();
+        lines.push(format!("     {} {}{revision}:", ages.join(" to "), names(hosts)));
         lines.extend(notes.iter().take(MAX_CHANGES).map(|note| format!("       {note}")));
         if notes.len() > MAX_CHANGES {
             lines.push(format!("       and {} more", notes.len() - MAX_CHANGES));
