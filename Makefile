@@ -120,6 +120,7 @@ demo-ha:
 
 bench:
 	benches/policy
+	benches/site
 	benches/converged_run
 	benches/sync
 	benches/scale

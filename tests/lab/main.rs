@@ -33,6 +33,7 @@ mod rollout_days;
 mod run_service;
 mod selftest;
 mod services;
+mod site;
 mod sixteen;
 mod ssh_config;
 mod stdin;

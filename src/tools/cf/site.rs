@@ -25,7 +25,8 @@ pub fn listed_hosts(dir: &Path) -> Result<Vec<String>, Fail> {
 
 /// Messages name its files by their paths below `dir`.
 pub fn read(dir: &Path, hosts: Vec<String>) -> Result<Site, Fail> {
-    Site::read(dir, hosts).map_err(|error| Fail::new(Exit::Failed, format!("cannot read {}", dir.display())).because(error))
+    Site::read(dir, hosts)
+        .map_err(|error| Fail::new(Exit::Failed, format!("cannot read {}", dir.display())).because(error))
 }
 
 /// The error, with the hosts in its message.
@@ -41,7 +42,13 @@ pub fn print(errors: &[PolicyError]) {
     let has_excerpt = std::io::stderr().is_terminal();
     for error in errors.iter().take(MAX_PROBLEMS) {
         let excerpt = error.excerpt.clone().filter(|_| has_excerpt);
-        stderr_line(&dsau_policy::format_error(&PolicyError { excerpt, ..error.clone() }, true));
+        stderr_line(&dsau_policy::format_error(
+            &PolicyError {
+                excerpt,
+                ..error.clone()
+            },
+            true,
+        ));
     }
     if errors.len() > MAX_PROBLEMS {
         stderr_line(&format!("and {} more", errors.len() - MAX_PROBLEMS));
@@ -55,5 +62,8 @@ pub fn check(site: &Site, dir: &Path, exit: Exit) -> Result<(), Fail> {
         return Ok(());
     }
     print(&errors);
-    Err(Fail::new(exit, format!("the site in {} has {}", dir.display(), counted(errors.len(), "error"))))
+    Err(Fail::new(
+        exit,
+        format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
+    ))
 }

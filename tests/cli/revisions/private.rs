@@ -152,7 +152,8 @@ fn push_warns_when_a_private_file_is_exposed() {
         site.chmod(&format!("master_files/{dir}/key"), 0o600);
     }
     let warnings = || {
-        let stderr = String::from_utf8(site.cfrun(&[]).success().get_output().stderr.clone()).unwrap();
+        let stderr =
+            String::from_utf8(site.cfrun(&["--allow-readable"]).success().get_output().stderr.clone()).unwrap();
         let lines = stderr
             .lines()
             .filter_map(|line| line.strip_prefix("cfrun: warning: master_files/"));
@@ -177,6 +178,68 @@ fn push_warns_when_a_private_file_is_exposed() {
             lasting[1]
         ]
     );
+}
+
+#[test]
+fn lost_mode_needs_a_rule_or_consent() {
+    let (site, key) = (Site::staged(1), "master_files/all/etc/key");
+    site.write(key, SECRET);
+    site.chmod(key, 0o640);
+    site.cfrun(&[]).success();
+    site.chmod(key, 0o644);
+    site.cfrun(&[]).code(1).stderr(contains("--allow-readable"));
+    assert_eq!(
+        site.connect(0).manifest(&site.path(key), &all()).unwrap()[0].mode,
+        0o640
+    );
+    let copy = "control: actionsequence = ( copy files )\ncopy: /m/master_files dest=/ classdirs=true server=m";
+    site.write(
+        "inputs/cfagent.conf",
+        &format!("{copy}\nfiles: /etc/key mode=640 action=fixplain"),
+    );
+    site.cfrun(&[]).success();
+}
+
+#[test]
+fn values_and_secrets_reach_only_their_class() {
+    testkit::needs!("age");
+    let site = Site::staged(2);
+    let stranger = Host::new("127.0.0.9");
+    site.server.host.meets(&stranger);
+    master::secrets::enable(&site.master()).unwrap();
+    site.write("values/web.toml", "port = 80");
+    for path in ["values/web/password.age", "master_files/all/key.age"] {
+        site.write(path, "");
+        let mut age = Command::new("age");
+        age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
+        age.write_stdin(SECRET).assert().success();
+    }
+    site.cfrun(&[]).success();
+    for (path, readers) in [
+        ("values/web.toml", 1),
+        ("values/web/password", 1),
+        ("master_files/all/key", 2),
+    ] {
+        let path = site.path(path);
+        let entry = site.connect(0).manifest(&path, &all()).unwrap().remove(0);
+        for (at, host) in [&site.clients[0].host, &site.clients[1].host, &stranger]
+            .into_iter()
+            .enumerate()
+        {
+            assert_eq!(
+                disclosures(&site, host, &path, &entry) > 0,
+                at < readers,
+                "{path:?} {at}"
+            );
+        }
+    }
+    assert_eq!(site.get(0, "values/web/password").unwrap(), SECRET);
+    let mut search = Command::new("grep");
+    search
+        .args(["-rqs", SECRET])
+        .arg(site.server.host.root.path())
+        .assert()
+        .failure();
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The values of a site: `values/CLASS.toml`, secrets in `values/CLASS/`, and the members of groups. See values(5).
+//! The values of a site: `values/CLASS.toml`, secrets in `values/CLASS/`, and the members of groups. See cfvalues(5).
 //!
 //! | file | owns |
 //! |---|---|
@@ -19,8 +19,6 @@ mod quote;
 mod reference;
 mod rules;
 mod template;
-#[cfg(test)]
-mod tests;
 
 pub(crate) use directory::read_layers;
 pub use directory::{MEMBERS_FILE, Rank, ValueFile, files_below, values_beside};

@@ -8,6 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::imports::{Guard, matches_import};
 use super::{Group, Outline};
 use crate::ast::{Call, Value};
+use crate::facts::VALUES_CLASS;
 use crate::{ClassExpr, Context, canonify, ranges};
 use dsau_base::text::same_host;
 
@@ -290,7 +291,11 @@ impl<'a> HostClasses<'a> {
 
     pub(super) fn passes(&self, guard: &Guard) -> Membership {
         let (pattern, file) = match guard {
-            Guard::Class(class) => return self.holds(class, &|_| None),
+            // A file that is only kept from older agents still says who belongs to its groups.
+            Guard::Class(class) => {
+                let is_current = |name: &BStr| (name == VALUES_CLASS).then_some(Membership::Yes);
+                return self.holds(class, &|_| None).max(self.holds(class, &is_current));
+            }
             Guard::VariableImport { pattern, file } => (pattern.as_bstr(), file.as_bstr()),
         };
         let imports_as = |name: &str| {

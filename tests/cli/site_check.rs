@@ -1,0 +1,114 @@
+//! `cfrun --check` on a git clone of the example site, without privileges.
+
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use assert_cmd::assert::{Assert, OutputAssertExt};
+use predicates::str::contains;
+
+const SETUP: &str = r#"set -e
+mkdir site; cd site; cp -r "$PROJECT/share/site/." .
+for name in cf.main update.conf cfagent.conf cfservd.conf; do
+    "$CRENDER" -D POLICYHOST_NAME=m.example.com -D DEFAULT_CLIENT_DNS_DOMAIN=example.com -D CFSERVD_DOMAIN_LIST=*.example.com \
+        -o inputs/$name "$PROJECT/share/templates/cfengine/$name.template"
+done
+echo 'copy: any:: $(master_files) dest=/ classdirs=true server=$(policyhost)
+import: dsau_values:: cf.site' >>inputs/cf.main
+printf '%s.example.com\n' lb web1 web2 >inputs/cfrun.hosts
+age-keygen 2>/dev/null | age-keygen -y >recipients
+mkdir values/web; echo hunter2 | age -R recipients -o values/web/db_password.age
+git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm site
+cd ..; git clone -q site clone; ln "$CFRUN" cfrun 2>/dev/null || cp "$CFRUN" cfrun; chmod 777 ."#;
+
+struct Clone(tempfile::TempDir);
+
+impl Clone {
+    fn new() -> Clone {
+        let top = tempfile::tempdir().unwrap();
+        let program = |name: &str| assert_cmd::cargo::cargo_bin(name).canonicalize().unwrap();
+        let mut setup = Command::new("sh");
+        setup.args(["-c", SETUP]).current_dir(&top);
+        setup.env("PROJECT", support::project()).env("CFRUN", program("dsau"));
+        setup.env("CRENDER", env!("CARGO_BIN_EXE_crender")).assert().success();
+        Clone(top)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join("clone").join(name)
+    }
+
+    fn check(&self, args: &[&str]) -> Assert {
+        let mut command = Command::new(self.0.path().join("cfrun"));
+        if support::user().uid.is_root() {
+            command.uid(65534).gid(65534);
+        }
+        command
+            .current_dir(self.path(""))
+            .args(["--check", "."])
+            .args(args)
+            .assert()
+    }
+}
+
+#[test]
+fn example_passes_and_is_explained() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    let text = "\u{feff}# On Windows\r\nvhosts.shop.max_body = \"50m\"\r\n";
+    let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    fs::write(clone.path("values/web2.toml"), utf16).unwrap();
+    clone.check(&[]).success().stderr("cfrun: no errors for 3 hosts\n");
+    let explained = clone.check(&["--explain", "vhosts.shop.max_body", "web2"]).success();
+    explained.stdout("50m   values/web2.toml:2, over 10m in values/web.toml:6\n");
+    clone.check(&["-o", "../out"]).success();
+    let read = |path: &str| fs::read_to_string(clone.path("../out").join(path)).unwrap();
+    assert!(read("web1.example.com/etc/nginx/conf.d/shop.conf").contains("10m"));
+    assert!(read("web2.example.com/etc/nginx/conf.d/shop.conf").contains("50m"));
+    assert!(read("lb.example.com/etc/nginx/conf.d/balancer.conf").contains("# web2"));
+    clone.check(&["-o", "../out"]).code(1).stderr(contains("not empty"));
+}
+
+#[test]
+fn bad_input_is_named_with_its_hosts() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    let (template, deep) = ("master_files/web/etc/x.cftemplate", "[".repeat(20) + &"]".repeat(20));
+    let (deep, large) = (format!("x = {deep}"), "#".repeat(5 << 20));
+    let web = "(on web[1-2]";
+    for (name, added, place, hosts) in [
+        ("values/web2.toml", "\nx = ", "values/web2.toml:2:", "(on web2"),
+        ("values/web2.toml", "vhosts = 1", "values/web2.toml:1:", "(on web2"),
+        ("values/web2.toml", &deep, "values/web2.toml:1:", "(on web2"),
+        ("values/web2.toml", &large, "values/web2.toml:1:", "(on web2"),
+        ("values/web2.toml", "vhosts.'..'.name = 'x'", "cf.site:21:", "(on web2"),
+        ("values/web2.yml", "x: 1", "values/web2.yml:1:", ""),
+        ("values/web/plain.age", "hunter2", "values/web/plain.age:1:", ""),
+        (template, "\n{{prot}}", "x.cftemplate:2:", web),
+        (template, "{{packages}}", "x.cftemplate:1:", web),
+        (template, "{{#if gzip}}", "x.cftemplate:1:", web),
+        (template, "{{#each members.wbe}}{{/each}}", "x.cftemplate:1:", web),
+        ("inputs/cf.site", "files: web:: /x action=fixal", "cf.site:35:", web),
+        ("inputs/cf.site", "directories: web:: /$(prot)", "cf.site:35:", web),
+        (
+            "inputs/cf.site",
+            "directories: web:: /$(db_password)",
+            "cf.site:35:",
+            web,
+        ),
+    ] {
+        let (path, old) = (clone.path(name), fs::read(clone.path(name)).ok());
+        fs::write(&path, [old.as_deref().unwrap_or_default(), added.as_bytes()].concat()).unwrap();
+        clone.check(&[]).code(1).stderr(contains(place)).stderr(contains(hosts));
+        old.map_or_else(|| fs::remove_file(&path), |old| fs::write(&path, old))
+            .unwrap();
+    }
+    let policy = fs::read_to_string(clone.path("inputs/cf.site")).unwrap() + "classes: any:: blue = ( web1 )";
+    fs::write(clone.path("inputs/cf.site"), policy).unwrap();
+    fs::write(clone.path("values/blue.toml"), "gzip = true").unwrap();
+    let refused = clone.check(&[]).code(1).stderr(contains("(on web1"));
+    refused.stderr(contains("blue.toml:1")).stderr(contains("web.toml:1"));
+    fs::write(clone.path("values/web1.toml"), "gzip = true").unwrap();
+    clone.check(&[]).success();
+}

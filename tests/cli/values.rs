@@ -1,0 +1,147 @@
+//! Values in the rules and templates of an agent, `unless=`, and the modes of `files:` at a copy.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use support::agent::{Client, Ran};
+
+fn values(client: &Client, name: &str, text: &str) {
+    let path = client.work().join("values").join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+}
+
+fn client(all: &str, rules: &str) -> Client {
+    let client = Client::new();
+    values(&client, "all.toml", all);
+    let control = "control: actionsequence = ( directories copy editfiles files shellcommands )";
+    client.policy("cfagent.conf", &format!("{control}\n{rules}\n"));
+    client
+}
+
+#[track_caller]
+fn run(client: &Client, status: i32) -> String {
+    let Ran { status: got, out, err } = client.run(&["-K", "-I", "--exit-status"]);
+    assert_eq!(got, status, "{out}\n{err}");
+    out + &err
+}
+
+fn names(client: &Client, dir: &str) -> Vec<String> {
+    let entries = fs::read_dir(client.w().join(dir)).unwrap();
+    let mut names = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
+    names.sort();
+    names
+}
+
+#[test]
+fn more_specific_class_wins() {
+    let client = client(
+        "t = { a = 1, b = 1, c = 1 }\nlist = [1, 2]\nversion = 1.10",
+        "classes: any:: web = ( any )\ncopy: any:: W/t.cftemplate dest=W/out",
+    );
+    values(&client, "linux.toml", "t = { b = 2, c = 2 }");
+    values(&client, "web.toml", "\u{feff}t.c = 3\r\nlist = [3]\r\n");
+    values(&client, "other.toml", "t.a = 4");
+    client.file("t.cftemplate", "{{json t}} {{join list}} {{version}}", 0o644);
+    run(&client, 0);
+    assert_eq!(client.read("out"), r#"{"a":1,"b":2,"c":3} 3 1.10"#);
+}
+
+#[test]
+fn value_stays_one_argument() {
+    let texts = [
+        "", "a b", "it's", "\"", "$(host)", "${HOME}", "`id`", "a:b", "; false", "*", "\\", "a\nb", "#", "é",
+    ];
+    for text in texts {
+        let client = client(
+            &format!("v = {}", serde_json::json!(text)),
+            r#"shellcommands: any:: "W/log $(v)"
+                                    "W/log '$(v)'"
+                                    'W/log "$(v)"'"#,
+        );
+        client.file("log", "#!/bin/sh\nprintf '%s<%s>' $# \"$1\" >>\"${0%/*}/out\"\n", 0o755);
+        run(&client, 0);
+        assert_eq!(client.read("out"), format!("1<{text}>").repeat(3));
+    }
+}
+
+#[test]
+fn value_cannot_leave_its_directory() {
+    for text in ["..", "../x", "a/../../x", "*", "", "a\nb"] {
+        let all = format!("v = [{}]", serde_json::json!(text));
+        let client = client(&all, "directories: any:: W/top/$(v)/made");
+        assert!(run(&client, 1).contains("cannot be used"), "{text}");
+        assert_eq!(client.snapshot(), [""; 0], "{text}");
+    }
+}
+
+#[test]
+fn list_repeats_a_line() {
+    let rule = r#"editfiles: any:: { W/out AutoCreate AppendIfNoSuchLine "$(admins.name) $(admins.shell)" }"#;
+    let client = client(
+        r#"admins = [{ name = "ann", shell = "a:b" }, { name = "bob", shell = "$(host)" }]"#,
+        rule,
+    );
+    run(&client, 0);
+    assert_eq!(client.read("out"), "ann a:b\nbob $(host)\n");
+}
+
+#[test]
+fn file_goes_with_its_element() {
+    let client = client(
+        "[v.a]\nn = 1\n[v.b]\nn = 2\n[v.c]\nn = 3",
+        "copy: any:: W/t.cftemplate dest=W/out/$(v).conf",
+    );
+    client.file("t.cftemplate", "{{v}} {{v.n}}", 0o644);
+    client.file("out/own.conf", "", 0o644);
+    run(&client, 0);
+    assert_eq!(client.read("out/b.conf"), "b 2");
+    client.file("out/c.conf", "edited", 0o644);
+    values(&client, "all.toml", "[v.a]\nn = 1");
+    client.run(&["-K"]);
+    assert_eq!(names(&client, "out"), ["a.conf", "c.conf", "own.conf"]);
+    values(&client, "all.toml", "v = {}");
+    client.run(&["-K"]);
+    assert_eq!(names(&client, "out"), ["c.conf", "own.conf"]);
+}
+
+#[test]
+fn secret_is_used_and_not_shown() {
+    let client = client(
+        "",
+        r#"copy: any:: W/t.cftemplate dest=W/out
+           shellcommands: any:: "/bin/echo $(password) | /usr/bin/tee W/seen""#,
+    );
+    values(&client, "all/password", "hunter2\n");
+    client.file("t.cftemplate", "{{password}}", 0o644);
+    let preview = client.run(&["-n", "--diff", "-v", "--json"]);
+    let said = run(&client, 0) + &preview.out + &preview.err;
+    assert!(!said.contains("hunter2") && said.contains("(secret)"), "{said}");
+    assert_eq!([client.read("out"), client.read("seen")], ["hunter2", "hunter2\n"]);
+    assert_eq!(fs::metadata(client.w().join("out")).unwrap().mode() & 0o777, 0o600);
+}
+
+#[test]
+fn files_rule_decides_the_mode_of_a_copy() {
+    let client = client(
+        "",
+        r#"copy: any:: W/in dest=W/out type=checksum validate="/bin/sh -c '/usr/bin/stat -c %a $0 >W/staged' %s"
+           files: any:: W/out mode=640 action=fixplain"#,
+    );
+    client.file("in", "text", 0o644);
+    run(&client, 0);
+    assert_eq!(client.read("staged"), "640\n");
+    assert_eq!(run(&client, 0), "");
+}
+
+#[test]
+fn unless_is_observed_before_and_after() {
+    let rule = |command: &str| format!(r#"shellcommands: any:: "{command}" unless="/usr/bin/test -e W/done""#);
+    let idle = client("", &rule("/bin/true"));
+    run(&idle, 1);
+    let client = client("", &rule("/bin/mkdir W/done"));
+    assert!(client.run(&["-n"]).out.contains("mkdir") && client.snapshot().is_empty());
+    run(&client, 0);
+    assert_eq!(names(&client, ""), ["done"]);
+    assert_eq!([run(&client, 0), client.run(&["-n"]).out], ["", ""]);
+}
