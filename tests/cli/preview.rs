@@ -224,8 +224,7 @@ fn later_rules_see_what_earlier_ones_would_do() {
         "a: content updated",
         "a: created (file, mode 644)",
         "a: renamed to a.cfdisabled",
-        "n/two: created (file, mode 640)",
-        "n/two: mode changed from 640 to 700",
+        "n/two: created (file, mode 700)",
         "n: created (directory, mode 755)",
         "n: mode changed from 755 to 700",
     ];

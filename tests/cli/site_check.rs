@@ -79,13 +79,14 @@ fn bad_input_is_named_with_its_hosts() {
     let web = "(on web[1-2]";
     for (name, added, place, hosts) in [
         ("values/web2.toml", "\nx = ", "values/web2.toml:2:", "(on web2"),
-        ("values/web2.toml", "vhosts = 1", "values/web2.toml:1:", "(on web2"),
+        ("values/web2.toml", "vhosts = 1", "vhost.cftemplate:3:", "(on web2"),
         ("values/web2.toml", &deep, "values/web2.toml:1:", "(on web2"),
         ("values/web2.toml", &large, "values/web2.toml:1:", "(on web2"),
         ("values/web2.toml", "vhosts.'..'.name = 'x'", "cf.site:21:", "(on web2"),
         ("values/web2.yml", "x: 1", "values/web2.yml:1:", ""),
         ("values/web/plain.age", "hunter2", "values/web/plain.age:1:", ""),
         (template, "\n{{prot}}", "x.cftemplate:2:", web),
+        (template, "{{#if web2}}{{prot}}{{/if}}", "x.cftemplate:1:", "(on web2"),
         (template, "{{packages}}", "x.cftemplate:1:", web),
         (template, "{{#if gzip}}", "x.cftemplate:1:", web),
         (template, "{{#each members.wbe}}{{/each}}", "x.cftemplate:1:", web),

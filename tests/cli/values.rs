@@ -145,3 +145,67 @@ fn unless_is_observed_before_and_after() {
     assert_eq!(names(&client, ""), ["done"]);
     assert_eq!([run(&client, 0), client.run(&["-n"]).out], ["", ""]);
 }
+
+#[test]
+fn value_never_becomes_code_or_a_parent() {
+    for (value, rule) in [
+        ("a; b", r#"shellcommands: any:: "/bin/sh -c 'echo $(v)'""#),
+        (
+            "a; b",
+            r#"shellcommands: any:: "/bin/sh -ec 'echo $(v)'" useshell=false"#,
+        ),
+        ("a; b", r#"shellcommands: any:: "/bin/echo `echo $(v)`""#),
+        (
+            "a; b",
+            "control: actionsequence = ( methods )\nmethods: any:: M($(v)) action=m",
+        ),
+        ("", "directories: any:: W/top/.$(v)"),
+        (".", "directories: any:: W/top/$(v)$(v)/made"),
+    ] {
+        let client = client(&format!("v = '{value}'"), rule);
+        assert!(run(&client, 1).contains("cannot be used"), "{rule}");
+    }
+}
+
+#[test]
+fn element_does_not_hide_the_host() {
+    let client = client(
+        "port = 80\nlimit = '9'\n[v.a]\nport = '10'",
+        "copy: any:: W/t.cftemplate dest=W/$(v)",
+    );
+    client.file("t.cftemplate", "{{port}} {{@root.port}} {{gt port limit}}", 0o644);
+    run(&client, 0);
+    assert_eq!(client.read("a"), "10 80 true");
+}
+
+#[test]
+fn file_with_a_secret_is_never_quoted() {
+    let client = client("", "copy: any:: W/t.cftemplate dest=W/out");
+    values(&client, "all/password", "hunter2\n");
+    client.file("t.cftemplate", "{{password}}\n", 0o644);
+    run(&client, 0);
+    fs::remove_dir_all(client.work().join("values/all")).unwrap();
+    for rule in [
+        r#"editfiles: any:: { W/out Append "x" }"#,
+        "copy: any:: W/t.cftemplate dest=W/out",
+        r#"copy: any:: W/t.cftemplate dest=W/out validate="/bin/cat W/out %s; false""#,
+    ] {
+        client.file("t.cftemplate", "plain\n", 0o644);
+        let control = "control: actionsequence = ( copy editfiles )";
+        client.policy("cfagent.conf", &format!("{control}\n{rule}"));
+        let said = client.run(&["-Kn", "--diff"]).out;
+        assert!(said.contains("has a secret") && !said.contains("hunter2"), "{said}");
+    }
+}
+
+#[test]
+fn copy_leaves_what_a_files_rule_excludes() {
+    let client = client(
+        "",
+        "copy: any:: W/in dest=W/out recurse=inf\nfiles: any:: W/out mode=644 action=fixall recurse=inf exclude=private",
+    );
+    client.file("in/private/key", "key", 0o600);
+    run(&client, 0);
+    let key = fs::metadata(client.w().join("out/private/key")).unwrap();
+    assert_eq!(key.mode() & 0o777, 0o600);
+}

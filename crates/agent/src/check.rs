@@ -100,5 +100,6 @@ pub fn run(command: &Command) -> Result<Vec<String>, Failed> {
         Ok(outcome) => Exit::Status(outcome.status),
         Err(error) => Exit::NotStarted(plain(&error.to_string())),
     };
+    crate::redaction::remove_secret_files(&mut output);
     Err(Failed { exit, output })
 }

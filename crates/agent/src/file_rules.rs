@@ -44,7 +44,7 @@ impl FileRules {
                 _ => continue,
             };
             let recurse = match value("recurse").to_ascii_lowercase().as_slice() {
-                _ if ignores || rule.attrs.get("ignore").is_some() => 0,
+                _ if ignores || ["ignore", "xdev"].iter().any(|name| rule.attrs.get(name).is_some()) => 0,
                 b"inf" | b"*" => usize::MAX,
                 levels => levels.to_str_lossy().trim().parse().unwrap_or(0),
             };
@@ -103,7 +103,8 @@ impl FileRule {
         let rest = names.as_path();
         let below = BStr::new(rest.as_os_str().as_encoded_bytes());
         let is_selected = || {
-            !any_matches(&self.exclude, below)
+            let mut above = below.find_iter("/").map(|end| &below[..end]).chain([below]);
+            !above.any(|path| any_matches(&self.exclude, path))
                 && (self.include.is_empty() || !is_dir && any_matches(&self.include, below))
         };
         let is_kind = if is_dir { self.has_directories } else { self.has_files };

@@ -1,24 +1,84 @@
-//! Takes the secrets of a host out of what programs print.
+//! Takes the secrets of a host out of what programs print, and remembers which of its files have had one.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
 
-use bstr::ByteSlice;
+use bstr::{ByteSlice, ByteVec};
 
+use dsau_base::sys::{Paths, at};
+use dsau_base::text::read_to_limit;
+use dsau_transfer::state::{Store, key_of};
+
+/// In the state directory: the escaped paths. None is ever dropped, because a revert may bring its secret back.
+const FILES: &str = "secret-files";
 /// Shorter lines of a secret would be found everywhere.
 const MIN_LENGTH: usize = 4;
+/// The same for the lines of a file and their parts, most of which are no secret.
+const MIN_LENGTH_IN_FILE: usize = 8;
+const MAX_FILE: u64 = 1 << 20;
 
 #[derive(Default)]
 pub struct Redaction {
     /// The longest first.
     lines: Vec<String>,
+    files: BTreeSet<String>,
+}
+
+fn recorded_files(paths: &Paths) -> BTreeSet<String> {
+    Store::peek(&paths.state().join(FILES))
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+}
+
+/// For the output of a failed check, which may quote any file: takes out the lines of those with a secret, and what follows the name
+/// of a setting in them.
+pub fn remove_secret_files(output: &mut [String]) {
+    let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
+    let files = recorded_files(&Paths::from_env());
+    let texts = Vec::from_iter(files.iter().filter_map(|key| Some(read(key).ok()?.into_string_lossy())));
+    let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
+    let parts = lines.flat_map(|line| {
+        let setting = line.split_once(['=', ':', ' ', '\t']).map_or(line, |(_, rest)| rest);
+        [line, setting.trim_matches(['=', ' ', '\t', '"', '\'', ';', ','])]
+    });
+    let mut redaction = Redaction::default();
+    redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
+    for line in output {
+        *line = redaction.text(std::mem::take(line));
+    }
 }
 
 impl Redaction {
     pub fn add<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
         let lines = secrets.into_iter().flat_map(str::lines).map(str::trim);
-        self.lines
-            .extend(lines.filter(|line| line.len() >= MIN_LENGTH).map(String::from));
+        for line in lines.filter(|line| line.len() >= MIN_LENGTH) {
+            let json = serde_json::Value::from(line).to_string();
+            self.lines.push(line.into());
+            self.lines
+                .extend((json.len() > line.len() + 2).then(|| json[1..json.len() - 1].into()));
+        }
         self.lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
+    }
+
+    pub fn load_files(&mut self, paths: &Paths) {
+        self.files.append(&mut recorded_files(paths));
+    }
+
+    /// Before a file gets a secret. Without a store, only this run knows of it.
+    pub fn add_file(&mut self, path: &Path, store: Option<&Store>) -> io::Result<()> {
+        let key = key_of(path.as_os_str().as_encoded_bytes());
+        if let Some(store) = store.filter(|_| !self.files.contains(&key)) {
+            store.update(FILES, |files: &mut BTreeSet<String>| files.extend([key.clone()]))?;
+        }
+        self.files.insert(key);
+        Ok(())
+    }
+
+    pub fn has_file(&self, path: impl AsRef<[u8]>) -> bool {
+        !self.files.is_empty() && self.files.contains(&key_of(path.as_ref()))
     }
 
     pub fn bytes<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {

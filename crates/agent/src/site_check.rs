@@ -40,6 +40,8 @@ pub struct Site {
     hosts: Vec<String>,
     /// The classes of the names of all hosts.
     host_classes: HashSet<BString>,
+    /// Hosts that differ only in their names may differ in their errors.
+    names_matter: bool,
     policies: Policies,
     renderings: RefCell<host::Renderings>,
 }
@@ -65,6 +67,7 @@ impl Site {
                 .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
                 .collect(),
             groups,
+            names_matter: false,
             policies: Policies::default(),
             renderings: RefCell::default(),
             tree,
@@ -72,6 +75,7 @@ impl Site {
             hosts,
         };
         site.add_members();
+        site.names_matter = site.tree.has_variable_index || site.has_template_for_names();
         Ok(site)
     }
 
@@ -118,7 +122,7 @@ impl Site {
 
     /// Each value of a host at or below a name: its name, its text, and where it comes from.
     pub fn explain(&self, name: &str, host: &str) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
-        Ok(Host::new(self, host, true).values(false)?.explain(name))
+        Ok(Host::new(self, host, true).values(host::Assumed::None)?.explain(name))
     }
 
     /// The place of the first rule or template of a host that agents without values would misread.

@@ -57,6 +57,14 @@ pub struct SequenceEntry {
     pub pos: Pos,
 }
 
+impl SequenceEntry {
+    /// Whether it names this action, with or without classes.
+    pub fn is_of(&self, action: &str) -> bool {
+        let word = self.text.split(|byte| *byte == b'.').next();
+        word.is_some_and(|word| word.eq_ignore_ascii_case(action.as_bytes()))
+    }
+}
+
 /// A policy that is ready to run.
 #[derive(Debug, Default)]
 pub struct Program {

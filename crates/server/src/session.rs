@@ -158,6 +158,11 @@ impl Session {
         self.features & REVISIONS != 0
     }
 
+    /// Whether the client has the feature `values`, and so knows what a secret is.
+    pub(super) fn values(&self) -> bool {
+        self.features & dsau_transfer::wire::VALUES != 0
+    }
+
     /// Whether replies are packed.
     pub(crate) fn packed(&self) -> bool {
         self.features & PACKED != 0

@@ -212,7 +212,7 @@ fn values_and_secrets_reach_only_their_class() {
         site.write(path, "");
         let mut age = Command::new("age");
         age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
-        age.write_stdin(SECRET).assert().success();
+        age.write_stdin(format!("{SECRET} {path}")).assert().success();
     }
     site.cfrun(&[]).success();
     for (path, readers) in [
@@ -233,7 +233,10 @@ fn values_and_secrets_reach_only_their_class() {
             );
         }
     }
-    assert_eq!(site.get(0, "values/web/password").unwrap(), SECRET);
+    assert_eq!(
+        site.get(0, "values/web/password").unwrap(),
+        format!("{SECRET} values/web/password.age")
+    );
     let mut search = Command::new("grep");
     search
         .args(["-rqs", SECRET])

@@ -65,7 +65,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
-    let test = run.query.value(job, "unless").map(|line| Test::of(line, &command));
+    let test = test_line(&run.query, job).map(|line| Test::of(line, &command));
     match test.as_ref().map(Test::run) {
         None
         | Some(Err(Failed {
@@ -185,6 +185,20 @@ fn work(run: &mut Run<'_>, job: &Job) {
     let success = exit.is_none();
     owed_commands::conclude(run, job, exit.map(|exit| Failed { exit, output }));
     conclude(run, job, success);
+}
+
+/// A list of the policy that the command and its test both name advances in step.
+fn test_line(query: &Query<'_>, job: &Job) -> Option<BString> {
+    let (command, test) = (
+        job.rule.promiser.as_bstr(),
+        job.rule.attrs.get("unless")?.value.as_bstr(),
+    );
+    let mut pairs = query.iterate_tied(command, test);
+    pairs.retain(|(command, _)| *command == job.object);
+    match pairs.pop() {
+        Some((_, line)) if pairs.is_empty() && !query.splits_itself(test) => Some(line),
+        _ => Some(query.expand(test)),
+    }
 }
 
 /// The command of `unless=`: it succeeds if there is nothing to do.

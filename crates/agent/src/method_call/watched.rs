@@ -33,7 +33,7 @@ fn read(spool: &SpoolDir, name: &BString) -> std::io::Result<Vec<Loan>> {
 
 impl Watched {
     /// For the caller, before the method starts.
-    pub fn lend(spool: &SpoolDir, digest: &str, undo: &Undo, is_dry: bool) -> Result<Watched, String> {
+    pub(crate) fn lend(spool: &SpoolDir, digest: &str, undo: &Undo, is_dry: bool) -> Result<Watched, String> {
         let (name, journals) = (file_name(digest), undo.service_journals());
         for journal in journals.iter().filter(|_| !is_dry) {
             let locked = journal.lock();
@@ -46,7 +46,7 @@ impl Watched {
     }
 
     /// For the caller, after the method has ended. One that was killed has still left its changes in the journals.
-    pub fn take_back(self, spool: &SpoolDir, undo: &Undo) {
+    pub(crate) fn take_back(self, spool: &SpoolDir, undo: &Undo) {
         for (journal, loan) in self.journals.iter().zip(read(spool, &self.name).unwrap_or_default()) {
             journal.note_borrower(loan.touched.into_iter().map(PathBuf::from), &undo.cause());
         }
@@ -54,7 +54,7 @@ impl Watched {
     }
 
     /// For the method, before its first change.
-    pub fn borrow(spool: &SpoolDir, digest: &str, undo: &Undo) -> Result<Watched, String> {
+    pub(crate) fn borrow(spool: &SpoolDir, digest: &str, undo: &Undo) -> Result<Watched, String> {
         let name = file_name(digest);
         let loans = match read(spool, &name) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -70,7 +70,7 @@ impl Watched {
     }
 
     /// For the method, after its last change.
-    pub fn give_back(self, spool: &SpoolDir) -> Result<(), String> {
+    pub(crate) fn give_back(self, spool: &SpoolDir) -> Result<(), String> {
         self.write(spool, |journal| {
             journal.take_touched().into_iter().map(Into::into).collect()
         })

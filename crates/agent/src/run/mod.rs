@@ -65,6 +65,7 @@ impl<'a> Run<'a> {
     /// For one phase.
     pub fn new(mut parts: RunParts<'a>, phase: Phase, mut program: Program) -> Run<'a> {
         parts.report.redaction.add(program.context.values().secrets());
+        parts.report.redaction.load_files(parts.paths);
         program.rules.extend(program.sets.iter().map(ElementSet::rule));
         let modules = |entry: &dsau_policy::SequenceEntry| entry.text.starts_with(b"module:");
         let mut query = Query {
@@ -78,6 +79,9 @@ impl<'a> Run<'a> {
             dead_servers: HashMap::new(),
             sources: Some(parts.sources),
             abort_classes: Vec::new(),
+            has_files: program.sequence.iter().any(|entry| entry.is_of("files"))
+                && parts.options.just.is_empty()
+                && parts.options.avoid.is_empty(),
             has_modules: program.sequence.iter().any(modules),
             rules: program.rules.into_iter().map(Rc::new).collect(),
             sections: HashMap::new(),

@@ -40,6 +40,8 @@ pub struct Query<'a> {
     pub(super) abort_classes: Vec<BString>,
     /// The action sequence has a module.
     pub(super) has_modules: bool,
+    /// It has `files`, and no option selects actions.
+    pub has_files: bool,
     /// In a dry run: classes that depend on the result of a command.
     pub(super) tentative: HashSet<BString>,
     /// The current promise has `classdirs=true`.

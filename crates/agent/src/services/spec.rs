@@ -61,7 +61,10 @@ pub struct PathRules {
 
 fn has_any(tops: impl IntoIterator<Item = PathBuf>, changed: &BTreeSet<PathBuf>) -> bool {
     let scope = Scope::below(tops);
-    changed.iter().any(|path| scope.contains(path))
+    // A directory above them may have been renamed.
+    changed
+        .iter()
+        .any(|path| scope.contains(path) || scope.is_inside(path) && !path.is_symlink())
 }
 
 /// The name under which the state of a service is kept; the same for all its names. `None` for an invalid name.

@@ -408,8 +408,9 @@ impl Manager for Systemd {
             return Vec::new();
         }
         // The lines of the service itself, or else those of systemd about it.
-        Some(about("_SYSTEMD_UNIT"))
-            .filter(|lines| !lines.is_empty())
-            .unwrap_or_else(|| about("UNIT"))
+        let own = Some(about("_SYSTEMD_UNIT")).filter(|lines| !lines.is_empty());
+        let mut lines = own.unwrap_or_else(|| about("UNIT"));
+        crate::redaction::remove_secret_files(&mut lines);
+        lines
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::policy::{Loaded, PolicyKey, UNKNOWN};
-use super::tree::Tree;
+use super::tree::{ENCRYPTED, Tree};
 use super::{Site, Verdict};
 use dsau_base::template::{Data, GoldenTemplate};
 use dsau_base::text::did_you_mean;
@@ -52,12 +52,23 @@ pub(super) struct Host<'s> {
     key: PolicyKey,
 }
 
+/// Which of the classes that only the host can evaluate give it values.
+#[derive(Clone, Copy)]
+pub(super) enum Assumed<'c> {
+    None,
+    One(&'c BStr),
+    /// They fill the gaps that the other classes leave.
+    All,
+}
+
 /// The policy of a host with its values.
 pub(super) struct Prepared {
     pub rules: Vec<Rule>,
     pub context: Context,
     errors: Vec<PolicyError>,
     has_modules: bool,
+    /// The action sequence has `files`.
+    pub has_files: bool,
 }
 
 /// A file or directory that a rule copies.
@@ -99,6 +110,15 @@ impl Site {
         let layer = Layer::parse("(members)", data::members_file(&members).as_bytes());
         self.tree.add_layer("all".into(), layer);
     }
+
+    /// Whether a template does more with the name of its host than to print it. Any variable may contain that name.
+    pub(super) fn has_template_for_names(&self) -> bool {
+        let mut arguments = self.tree.templates().flat_map(GoldenTemplate::arguments);
+        arguments.any(|name| {
+            let is_variable = ["host", "fqhost", "domain"].contains(&name) || self.outline.assigns(name);
+            is_variable || self.host_classes.contains(name.as_bytes().as_bstr())
+        })
+    }
 }
 
 impl<'s> Host<'s> {
@@ -133,7 +153,7 @@ impl<'s> Host<'s> {
         let named = self
             .classes
             .own()
-            .filter(|class| self.site.tree.directory_classes.contains(*class));
+            .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class));
         let mut named: Vec<BString> = named.map(BString::from).collect();
         named.sort();
         (self.key.clone(), groups.collect(), named)
@@ -182,13 +202,23 @@ impl<'s> Host<'s> {
             .filter_map(|name| Some((self.rank(name)?, name)))
     }
 
-    pub fn values(&self, with_possible: bool) -> Result<Values, Vec<PolicyError>> {
+    /// The classes with values that only the host can evaluate.
+    fn possible_classes(&self) -> Vec<BString> {
+        let names = self.site.tree.class_names(b"values", &self.site.host_classes);
+        let possible = self.candidates(&names).filter(|(rank, _)| *rank == Rank::Possible);
+        possible.map(|(_, class)| class.clone()).collect()
+    }
+
+    pub fn values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
         let (mut layers, mut errors) = (Vec::new(), Vec::new());
         let names = self.site.tree.class_names(b"values", &self.site.host_classes);
-        for (rank, class) in self
-            .candidates(&names)
-            .filter(|(rank, _)| with_possible || *rank != Rank::Possible)
-        {
+        for (rank, class) in self.candidates(&names) {
+            let rank = match assumed {
+                _ if rank != Rank::Possible => rank,
+                Assumed::All => rank,
+                Assumed::One(one) if one == class => Rank::System,
+                Assumed::One(_) | Assumed::None => continue,
+            };
             for layer in self.site.tree.layers.get(&*class.to_str_lossy()).into_iter().flatten() {
                 match layer {
                     Ok(layer) => layers.push((rank, class.to_string(), layer.clone())),
@@ -208,11 +238,37 @@ impl<'s> Host<'s> {
         self.site.policy(&self.key, self.name)
     }
 
+    /// The policy may be that of a similar host.
+    fn personalize(&self, context: &mut Context) {
+        let other = context.get("fqhost").unwrap_or_default().to_string();
+        if other != self.name {
+            let is_host = |class: &BString| self.site.host_classes.contains(class);
+            for class in own_classes(&other).iter().filter(|class| is_host(class)) {
+                context.undefine(class);
+            }
+            for class in own_classes(self.name).iter().filter(|class| is_host(class)) {
+                context.define(class);
+            }
+            context.set("host", self.name.split('.').next().unwrap_or_default());
+            context.set("fqhost", self.name);
+        }
+    }
+
     pub fn prepare(&self) -> Result<Prepared, Vec<PolicyError>> {
+        self.prepare_with(Assumed::All)
+    }
+
+    fn prepare_with(&self, assumed: Assumed<'_>) -> Result<Prepared, Vec<PolicyError>> {
         let policy = self.policy();
         let program: &Program = policy.as_ref().as_ref().map_err(Clone::clone)?;
         let mut context = program.context.clone();
-        context.set_values(self.values(true)?);
+        if self.site.names_matter {
+            self.personalize(&mut context);
+            for name in FACTS.iter().filter(|name| !self.site.has_value(name)) {
+                context.set(*name, UNKNOWN);
+            }
+        }
+        context.set_values(self.values(assumed)?);
         let rules = program
             .rules
             .iter()
@@ -224,39 +280,55 @@ impl<'s> Host<'s> {
             context,
             errors: made.errors,
             has_modules,
+            has_files: program.sequence.iter().any(|entry| entry.is_of("files")),
         })
     }
 
-    pub fn judge(&self) -> Verdict {
-        let mut prepared = match self.prepare() {
-            Ok(prepared) => prepared,
-            Err(errors) => {
-                return Verdict {
-                    errors,
-                    ..Verdict::default()
-                };
-            }
-        };
-        let mut verdict = Verdict {
-            errors: std::mem::take(&mut prepared.errors),
-            ..Verdict::default()
-        };
-        let mut note = |membership, subject: Pos, error: Option<PolicyError>| match (membership, error) {
-            (Membership::Yes, error) => verdict.errors.extend(error),
-            (_, Some(error)) => verdict.doubts.push((subject, error)),
-            (_, None) => verdict.passed.push(subject),
-        };
-        for rule in prepared.rules.iter().filter(|_| !self.site.tree.layers.is_empty()) {
-            note(
-                self.holds(&rule.class),
+    /// Each rule and template, whether the host has it, and its error.
+    fn examine(&self, prepared: &Prepared) -> Vec<(Pos, Membership, Option<PolicyError>)> {
+        let rules = prepared.rules.iter().filter(|_| !self.site.tree.layers.is_empty());
+        let examined = |rule: &Rule| {
+            (
                 rule.pos.clone(),
-                self.rule_error(rule, &prepared),
-            );
-        }
-        for source in self.sources(&prepared) {
+                self.holds(&rule.class),
+                self.rule_error(rule, prepared),
+            )
+        };
+        let mut all = Vec::from_iter(rules.map(examined));
+        for source in self.sources(prepared) {
             for path in self.templates_of(&source, &prepared.context) {
-                let error = self.template_error(path.as_bstr(), &source, &prepared);
-                note(source.membership, self.site.tree.pos(&path, 1), error);
+                let error = self.template_error(path.as_bstr(), &source, prepared);
+                all.push((self.site.tree.pos(&path, 1), source.membership, error));
+            }
+        }
+        all
+    }
+
+    pub fn judge(&self) -> Verdict {
+        let mut verdict = Verdict::default();
+        let prepared = match self.prepare() {
+            Ok(prepared) => prepared,
+            Err(errors) => return Verdict { errors, ..verdict },
+        };
+        let mut examined = self.examine(&prepared);
+        verdict.errors = prepared.errors;
+        // An error is none if the values of one class that the host may have remove it.
+        for class in self.possible_classes() {
+            if examined.iter().any(|(.., error)| error.is_some())
+                && let Ok(other) = self.prepare_with(Assumed::One(class.as_bstr()))
+            {
+                let mut failing = self.examine(&other);
+                failing.retain(|(.., error)| error.is_some());
+                for (subject, _, error) in &mut examined {
+                    error.take_if(|_| failing.iter().all(|(other, ..)| other != subject));
+                }
+            }
+        }
+        for (subject, membership, error) in examined {
+            match (membership, error) {
+                (Membership::Yes, error) => verdict.errors.extend(error),
+                (_, Some(error)) => verdict.doubts.push((subject, error)),
+                (_, None) => verdict.passed.push(subject),
             }
         }
         verdict
@@ -264,7 +336,7 @@ impl<'s> Host<'s> {
 
     fn rule_error(&self, rule: &Rule, prepared: &Prepared) -> Option<PolicyError> {
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.clone()) {
-            return Some(error);
+            return Some(error).filter(|error| !error.message.contains(UNKNOWN));
         }
         let unknown = data::unknown_references(rule, &prepared.context)
             .into_iter()
@@ -392,7 +464,7 @@ impl<'s> Host<'s> {
     /// `Ok(None)` for a link or a secret, which only the host resolves.
     fn template(&self, path: &BStr, rule: &Rule) -> Result<Option<&'s GoldenTemplate>, PolicyError> {
         let tree = &self.site.tree;
-        let encrypted = BString::from([path, super::tree::ENCRYPTED].concat());
+        let encrypted = BString::from([path, ENCRYPTED].concat());
         let is_behind_link = || {
             path.find_iter("/").any(|end| {
                 tree.entries
@@ -455,6 +527,14 @@ impl<'s> Host<'s> {
                     .message
                     .strip_prefix("no value for {{")
                     .and_then(|rest| rest.strip_suffix("}}"));
+                // What only the host knows may decide which branch is taken, or which key is looked up.
+                let is_nowhere = |name: &str| {
+                    let top = name.split('.').next().unwrap_or(name);
+                    !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
+                };
+                if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
+                    return None;
+                }
                 let hint = name.and_then(|name| self.hint_for(name));
                 Some(error.with_hint(hint))
             });
@@ -495,10 +575,15 @@ impl<'s> Host<'s> {
                         |template: &GoldenTemplate| template.names().any(|name| prepared.context.values().has(name));
                     !source.is_class_directory || template.is_some_and(has_value)
                 };
-                let path = self
-                    .templates_of(source, &prepared.context)
-                    .into_iter()
-                    .find(uses_values)?;
+                let tree = &self.site.tree;
+                let own = BString::from([&source.path, ENCRYPTED].concat());
+                let files = Tree::below(&tree.entries, &source.path).map(|(_, path, _)| path);
+                let mut files = files.chain(tree.entries.get_key_value(&own).map(|(path, _)| path));
+                let secret = files
+                    .find(|path| tree.has_secrets && path.ends_with(ENCRYPTED))
+                    .cloned();
+                let mut templates = self.templates_of(source, &prepared.context).into_iter();
+                let path = templates.find(uses_values).or(secret)?;
                 Some(self.site.tree.pos(&path, 1))
             })
         };

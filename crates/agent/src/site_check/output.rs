@@ -38,7 +38,7 @@ impl Host<'_> {
         let rules = prepared
             .rules
             .iter()
-            .filter(|rule| self.holds(&rule.class) == Membership::Yes);
+            .filter(|rule| prepared.has_files && self.holds(&rule.class) == Membership::Yes);
         let file_rules = FileRules::of(rules, &prepared.context);
         let (entries, mut all) = (&self.site.tree.entries, Vec::new());
         for source in self.sources(&prepared) {

@@ -34,6 +34,8 @@ pub(super) struct Tree {
     pub member_groups: BTreeMap<String, BString>,
     /// Golden files that end in `.age` are decrypted.
     pub has_secrets: bool,
+    /// The policy has a reference such as `$(ids[$(host)])`.
+    pub has_variable_index: bool,
     pub needs_staging: Option<(String, &'static str)>,
     /// The classes of all names in `values`, and of all directories of golden files.
     pub directory_classes: HashSet<BString>,
@@ -59,6 +61,7 @@ impl Tree {
             templates: BTreeMap::new(),
             member_groups: BTreeMap::new(),
             has_secrets: dir.join("recipients").exists(),
+            has_variable_index: false,
             needs_staging: None,
             directory_classes: HashSet::new(),
             class_names: RefCell::default(),
@@ -95,11 +98,17 @@ impl Tree {
     }
 
     fn add(&mut self, path: &BStr, kind: Kind) {
-        if let Some(name) = path.strip_prefix(b"values/") {
+        if kind == Kind::Link && path.ends_with(ENCRYPTED) && self.has_secrets {
+            let error = self.error(path, "a secret cannot be a link".into());
+            self.errors
+                .push(error.with_hint(Some("copy the encrypted file".into())));
+        } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
         } else if path.starts_with(b"inputs/") {
             let text = self.content(path, template::MAX_BYTES).unwrap_or_default();
             self.note_members(path, &text, false);
+            let is_indexed = |line: &[u8]| !line.trim_start().starts_with(b"#") && line.contains_str("[$");
+            self.has_variable_index |= text.lines().any(is_indexed);
         } else if path.ends_with(TEMPLATE_SUFFIX) && kind == Kind::File {
             let text = self.content(path, template::MAX_BYTES);
             self.note_members(path, text.as_deref().unwrap_or_default(), true);

@@ -30,6 +30,10 @@ pub struct GoldenTemplate {
 #[derive(Default)]
 struct Uses {
     names: BTreeSet<String>,
+    /// Those that follow `@root`.
+    rooted: BTreeSet<String>,
+    /// Those that a helper gets.
+    arguments: BTreeSet<String>,
     /// The first line of each.
     conditions: BTreeMap<String, usize>,
     depth: usize,
@@ -43,6 +47,7 @@ struct Place {
     /// Names are those of an element, not of the host.
     is_nested: bool,
     is_condition: bool,
+    is_argument: bool,
 }
 
 impl GoldenTemplate {
@@ -68,6 +73,7 @@ impl GoldenTemplate {
                 depth: 0,
                 is_nested: false,
                 is_condition: false,
+                is_argument: false,
             };
             let mut adapt = |template: &mut Template| uses.template(template, lines, place);
             partials::register(&mut engine, &index.to_string(), part, STACK_BYTES, &mut adapt)
@@ -101,6 +107,11 @@ impl GoldenTemplate {
         self.uses.names.iter().map(String::as_str)
     }
 
+    /// The names on which it may depend whether the template can be rendered; the others are only printed.
+    pub fn arguments(&self) -> impl Iterator<Item = &str> {
+        self.uses.arguments.iter().map(String::as_str)
+    }
+
     /// The names that conditions ask of the host, with their lines. One without a value is false.
     pub fn conditions(&self) -> impl Iterator<Item = (&str, usize)> {
         self.uses.conditions.iter().map(|(name, line)| (name.as_str(), *line))
@@ -108,7 +119,7 @@ impl GoldenTemplate {
 
     pub fn render(&self, data: &Data) -> Result<Vec<u8>, TemplateError> {
         let render = || {
-            let (context, mut out) = (Context::from(data.to_json()), Limited(Vec::new()));
+            let (context, mut out) = (Context::from(data.to_json(&self.uses.rooted)), Limited(Vec::new()));
             self.budget.reset();
             partials::start();
             for (index, lines) in self.parts.iter().enumerate() {
@@ -225,12 +236,14 @@ impl Uses {
             "not" | "and" | "or" => Some((typed::TRUTH, usize::MAX)),
             "eq" | "ne" if place.is_condition => Some((typed::OPTIONAL_OPERAND, 2)),
             "eq" | "ne" => Some((typed::OPERAND, 2)),
+            "gt" | "gte" | "lt" | "lte" => Some((typed::NUMBER, 2)),
             "each" if call.inverse.is_some() => Some((typed::OPTIONAL_ELEMENTS, 1)),
             "each" => Some((typed::ELEMENTS, 1)),
             _ => None,
         };
         let place = Place {
             depth: place.depth + 1,
+            is_argument: true,
             is_condition: place.is_condition || check.is_some_and(|(helper, _)| helper == typed::TRUTH),
             ..place
         };
@@ -246,7 +259,7 @@ impl Uses {
     fn parameter(&mut self, parameter: &mut Parameter, place: Place) {
         self.depth = self.depth.max(place.depth);
         match parameter {
-            Parameter::Path(Path::Relative((segments, _))) => {
+            Parameter::Path(Path::Relative((segments, written))) => {
                 let names = segments.iter().filter_map(|segment| match segment {
                     PathSeg::Named(name) => Some(name.clone()),
                     _ => None,
@@ -254,7 +267,13 @@ impl Uses {
                 if let Some(name) = names.clone().next().filter(|_| place.is_condition && !place.is_nested) {
                     self.conditions.entry(name).or_insert(place.line);
                 }
+                self.arguments.extend(names.clone().filter(|_| place.is_argument));
                 self.names.extend(names);
+                let mut names = segments.iter_mut().filter(|_| written.starts_with("@root"));
+                if let Some(PathSeg::Named(name)) = names.find(|segment| matches!(segment, PathSeg::Named(_))) {
+                    self.rooted.insert(name.clone());
+                    name.insert_str(0, typed::OF_HOST);
+                }
             }
             // For `lookup`.
             Parameter::Literal(Value::String(name)) => drop(self.names.insert(name.clone())),

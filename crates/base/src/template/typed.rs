@@ -1,7 +1,7 @@
 //! The data of a golden template, and the helpers that know its types. Handlebars itself would print a table as `[object]`, and take
 //! the text `false` for true.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -18,6 +18,9 @@ pub(super) const ELEMENTS: &str = "as elements";
 pub(super) const OPTIONAL_ELEMENTS: &str = "as optional elements";
 pub(super) const OPERAND: &str = "as operand";
 pub(super) const OPTIONAL_OPERAND: &str = "as optional operand";
+pub(super) const NUMBER: &str = "as number";
+/// Before a name of the host that follows `@root`.
+pub(super) const OF_HOST: &str = "\0host ";
 
 /// Members that are no values begin with NUL.
 const HIDDEN: char = '\0';
@@ -36,6 +39,8 @@ pub struct Data {
     values: Map<String, Value>,
     lists: Map<String, Value>,
     unknown: BTreeSet<String>,
+    /// The value and the list of each name before an element has replaced them.
+    replaced: BTreeMap<String, [Option<Value>; 2]>,
 }
 
 impl Data {
@@ -46,6 +51,16 @@ impl Data {
 
     pub fn has(&self, name: &str) -> bool {
         self.values.contains_key(name)
+    }
+
+    /// See [`Data::set_unknown`].
+    pub fn is_unknown(&self, name: &str) -> bool {
+        self.unknown.contains(name)
+    }
+
+    fn replace(&mut self, name: &str, value: Value) {
+        let old = [self.values.insert(name.into(), value), self.lists.remove(name)];
+        self.replaced.entry(name.into()).or_insert(old);
     }
 
     /// A text that is a list too, where one is needed.
@@ -64,17 +79,26 @@ impl Data {
     /// Makes a name stand for one element of its list or table, and the template the body of a loop over them.
     pub fn set_element(&mut self, name: &str, key: Option<&str>, mut element: Value) {
         if let Value::Object(fields) = &mut element {
-            fields.iter().for_each(|(name, field)| self.set(name, field.clone()));
+            fields
+                .iter()
+                .for_each(|(name, field)| self.replace(name, field.clone()));
             fields.extend(key.map(|key| (KEY.into(), key.into())));
         }
         self.values.extend(key.map(|key| (KEY.into(), key.into())));
         self.values.insert(ELEMENT.into(), element.clone());
-        self.set(name, key.filter(|_| !element.is_object()).map_or(element, Value::from));
+        self.replace(name, key.filter(|_| !element.is_object()).map_or(element, Value::from));
     }
 
-    pub(super) fn to_json(&self) -> Value {
-        let mut root = self.values.clone();
-        root.insert(LISTS.into(), self.lists.clone().into());
+    /// `rooted` are the names that follow `@root`.
+    pub(super) fn to_json(&self, rooted: &BTreeSet<String>) -> Value {
+        let (mut root, mut lists) = (self.values.clone(), self.lists.clone());
+        for name in rooted {
+            let current = || [self.values.get(name).cloned(), self.lists.get(name).cloned()];
+            let [value, list] = self.replaced.get(name).map_or_else(current, Clone::clone);
+            root.extend(value.map(|value| (format!("{OF_HOST}{name}"), value)));
+            lists.extend(list.map(|list| (format!("{OF_HOST}{name}"), list)));
+        }
+        root.insert(LISTS.into(), lists.into());
         root.insert(UNKNOWN.into(), Value::from_iter(self.unknown.iter().cloned()));
         root.into()
     }
@@ -95,7 +119,7 @@ type Work = fn(&Call<'_, '_>) -> Result<Value, String>;
 struct Typed(Work, Budget);
 
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
-    let helpers: [(&str, Work); 12] = [
+    let helpers: [(&str, Work); 13] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
         (TRUTH, |call| {
             Ok(call.optional(0)?.is_some_and(|value| is_true(&value)).into())
@@ -105,6 +129,11 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
             call.optional(0)?.map_or(Ok(Value::Null), |_| elements(call))
         }),
         (OPERAND, |call| call.required(0).map(operand)),
+        (NUMBER, |call| {
+            let value = call.required(0)?;
+            let number = value.as_str().and_then(|text| text.trim().parse().ok());
+            Ok(number.map_or(value, Value::Number))
+        }),
         (OPTIONAL_OPERAND, |call| {
             Ok(operand(call.optional(0)?.unwrap_or(false.into())))
         }),

@@ -4,7 +4,7 @@ use std::io;
 
 use super::{Kind, Notice, Operator, Prepared, PushError, Request};
 use crate::pushes::Retention;
-use crate::staging::{Review, Warning};
+use crate::staging::Review;
 
 impl Prepared<'_> {
     pub(super) fn prepare_live(&mut self, request: &Request<'_>, operator: &mut dyn Operator) -> Result<(), PushError> {
@@ -28,8 +28,7 @@ impl Prepared<'_> {
         let (before, frozen) = (log.newest()?, log.freeze(Retention::History)?);
         drop(log);
         let mut review = Review::of_modes(&before, &frozen);
-        let opened = review.take_opened(|paths| operator.stay_private(paths));
-        review.warnings.extend(opened.into_iter().map(Warning::Readable));
+        review.opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
         let left = before.left_on_clients(&frozen);
         if !left.is_empty() {

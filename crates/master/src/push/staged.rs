@@ -100,9 +100,9 @@ impl Prepared<'_> {
         if !review.refusals.is_empty() {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }
-        let opened = review.take_opened(|paths| operator.stay_private(paths));
+        let opened = review.opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
-        if !opened.is_empty() && request.kind == Kind::Push {
+        if !opened.is_empty() {
             request.settle(Doubt::Readable(opened), operator)?;
         }
         if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {

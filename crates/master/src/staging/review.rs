@@ -6,7 +6,7 @@ mod refusal;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 use bstr::{BStr, BString, ByteSlice};
@@ -23,7 +23,7 @@ use crate::secrets::SUFFIX;
 use audience::Privacy;
 pub use directories::{Directory, Owner};
 use dsau_policy::Outline;
-use dsau_policy::data::Layer;
+use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
 pub use refusal::Refusal;
 
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
@@ -34,6 +34,10 @@ const MANY_DELETIONS: usize = 10;
 pub enum Warning {
     /// Its mode now lets everybody read it.
     Readable(BString),
+    /// The same, but a rule keeps it private on the hosts.
+    ReadableOnMaster(BString),
+    /// A file of values whose name is that of no host and no class.
+    UnownedValues(BString),
     /// It has moved from a private directory to one that all hosts get.
     Published { from: BString, to: BString },
     /// It lies below a class that only clients can evaluate.
@@ -46,6 +50,14 @@ impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Warning::Readable(path) => write!(f, "{path} was private and will become readable by every user"),
+            Warning::ReadableOnMaster(path) => write!(
+                f,
+                "{path} stays private on the hosts, but its mode now lets the users of this master read it"
+            ),
+            Warning::UnownedValues(file) => write!(
+                f,
+                "{file} is named after no known host or class; every host gets it, and probably none uses it"
+            ),
             Warning::Unowned(file) => write!(
                 f,
                 "{file} is private, but is served to every host: its directory belongs to no host or group"
@@ -89,33 +101,51 @@ fn directory(path: &BString) -> Option<&BStr> {
         .map(ByteSlice::as_bstr)
 }
 
+/// The path of a golden file below the directory of its class, without the suffix of a template.
+fn place_of(path: &BString) -> &[u8] {
+    let rest = path.splitn_str(3, "/").last().unwrap_or_default();
+    rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
+}
+
 impl Review {
     /// What holds with or without staging: files whose mode has opened.
     pub fn of_modes(old: &TreeState, new: &TreeState) -> Review {
-        let opened = golden_files(new)
-            .into_keys()
-            .filter(|path| old.is_private(path) && !new.is_private(path));
+        let (before, after) = (golden_files(old), golden_files(new));
+        // Git also loses the mode of a file that was renamed, moved to another class, or made a template.
+        let gone = before
+            .iter()
+            .filter(|(path, _)| old.is_private(path) && !after.contains_key(*path));
+        let (places, digests): (HashSet<_>, HashSet<_>) = gone.map(|(path, digest)| (place_of(path), *digest)).unzip();
+        let was_private = |path: &BString, digest: &str| match before.get(path) {
+            Some(_) => old.is_private(path),
+            None => places.contains(place_of(path)) || digests.contains(digest),
+        };
+        let opened = after
+            .iter()
+            .filter(|(path, digest)| !new.is_private(path) && was_private(path, digest));
+        let opened = opened.map(|(path, _)| path.clone());
         Review {
             warnings: opened.map(Warning::Readable).collect(),
             ..Review::default()
         }
     }
 
-    /// Removes the files whose mode has opened from the warnings. Returns them without those that `stay_private` by a rule.
-    pub fn take_opened(&mut self, stay_private: impl FnOnce(&[BString]) -> Vec<BString>) -> Vec<BString> {
-        let mut opened = Vec::new();
-        self.warnings.retain(|warning| match warning {
-            Warning::Readable(path) => {
-                opened.push(path.clone());
-                false
-            }
-            _ => true,
-        });
-        let private = if opened.is_empty() {
-            Vec::new()
-        } else {
-            stay_private(&opened)
+    /// The files whose mode has opened, without those that `stay_private` on the hosts by a rule.
+    pub fn opened(&mut self, stay_private: impl FnOnce(&[BString]) -> Vec<BString>) -> Vec<BString> {
+        let path = |warning: &Warning| match warning {
+            Warning::Readable(path) => Some(path.clone()),
+            _ => None,
         };
+        let mut opened = Vec::from_iter(self.warnings.iter().filter_map(path));
+        if opened.is_empty() {
+            return opened;
+        }
+        let private = stay_private(&opened);
+        for warning in &mut self.warnings {
+            if let Some(path) = path(warning).filter(|path| private.contains(path)) {
+                *warning = Warning::ReadableOnMaster(path);
+            }
+        }
         opened.retain(|path| !private.contains(path));
         opened
     }
@@ -212,7 +242,8 @@ impl Staging<'_> {
         let mut inputs = Inputs::frozen(frozen, &contents);
         let outline = Outline::read("cfagent.conf", &mut inputs);
         let groups = outline.groups();
-        for finding in Privacy::new(frozen, Site::new(&outline, &groups, targets), &inputs).findings() {
+        let privacy = Privacy::new(frozen, Site::new(&outline, &groups, targets), &inputs);
+        for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {
             review.warnings.extend(finding.warning);
             review.refusals.extend(finding.refusal);
         }

@@ -47,6 +47,7 @@ pub struct RevisionView {
     /// The revisions that the host had before, the latest first, each with its end.
     earlier: Vec<(Arc<FrozenTree>, i64)>,
     access: Access,
+    hides_secrets: bool,
 }
 
 /// A directory or host as a class name in lower case.
@@ -69,7 +70,14 @@ impl RevisionView {
             assignment,
             tree,
             earlier,
+            hides_secrets: false,
         }
+    }
+
+    /// For a client that would show a secret like any other file.
+    pub fn without_secrets(self) -> Self {
+        let hides_secrets = true;
+        RevisionView { hides_secrets, ..self }
     }
 
     pub fn revision(&self) -> &Revision {
@@ -94,7 +102,7 @@ impl RevisionView {
 
     fn is_entrusted(&self, class: &BStr) -> bool {
         let host = self.assignment.snapshot.targets.known_host(&self.assignment.host);
-        self.access.is_entrusted(class, host)
+        !self.hides_secrets && self.access.is_entrusted(class, host)
     }
 
     fn is_served(&self, directory: &BStr) -> bool {

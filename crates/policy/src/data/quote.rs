@@ -14,6 +14,8 @@ pub(super) enum Syntax {
     Shell,
     /// A command that is split at blanks.
     Words,
+    /// The argument of a method, which may put it anywhere.
+    Argument,
 }
 
 /// `before` and `after` are the expanded text around the value. An error completes "the value cannot be used".
@@ -24,7 +26,11 @@ pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) ->
         _ if is_command && !value.is_empty() && value.chars().all(is_safe) => Ok(value.into()),
         _ if !is_command && value.contains(['\n', '\r']) => Err("here: it has several lines"),
         Syntax::Plain => Ok(value.into()),
-        Syntax::Path => path(value, before).map(|()| value.into()),
+        Syntax::Argument if value.chars().all(is_safe) => {
+            path(value, b"", if value.is_empty() { b"x" } else { b"" }).map(|()| value.into())
+        }
+        Syntax::Argument => Err("as the argument of a method, which would not quote it"),
+        Syntax::Path => path(value, before, after).map(|()| value.into()),
         Syntax::Regex => Ok(value
             .chars()
             .flat_map(|c| r"\.[()*+?{|^$".contains(c).then_some('\\').into_iter().chain([c]))
@@ -35,31 +41,39 @@ pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) ->
     quoted.map_err(|why| format!("'{}' cannot be used {why}", visible(value.as_bytes())))
 }
 
-fn path(value: &str, before: &[u8]) -> Result<(), &'static str> {
-    let is_whole_name = before.is_empty() || before.ends_with(b"/");
-    if value.split('/').any(|name| name == "." || name == "..") {
-        Err("in a path: it has the component '.' or '..'")
+fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
+    let (start, end) = (before.rsplit_str("/").next(), after.split_str("/").next());
+    // The components to which the value contributes.
+    let names = [start.unwrap_or_default(), value.as_bytes(), end.unwrap_or_default()].concat();
+    if names.split_str("/").any(|name| name == b"." || name == b"..") {
+        Err("in a path: it gives the component '.' or '..'")
     } else if value.contains(['*', '?', '[']) {
         Err("in a path: it has a wildcard")
-    } else if value.is_empty() && is_whole_name
-        || !before.is_empty() && !value.is_empty() && value.trim_matches('/').is_empty()
-    {
+    } else if names.is_empty() || !before.is_empty() && !value.is_empty() && value.trim_matches('/').is_empty() {
         Err("in a path: it leaves a name empty")
     } else {
         Ok(())
     }
 }
 
+const CODE: &str = "in the argument of -c, which another program reads as code";
+
+fn introduces_code(word: &[u8]) -> bool {
+    matches!(word, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic)) || word == b"--command"
+}
+
 /// The quote that is open at the end of a command line, and the text before that quote.
 fn open_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
     const UNSAFE: &str = "at this place of a command: it would have to be quoted within a substitution";
-    let (mut open, mut at, mut substitutions) = (None, 0, 0);
+    let (mut open, mut at, mut substitutions, mut in_backquotes) = (None, 0, 0, false);
     while at < line.len() {
         match (open.map(|(quote, _)| quote), &line[at..]) {
             (Some('\''), [b'\'', ..]) | (Some('"'), [b'"', ..]) => open = None,
             (Some('\''), _) => {}
-            (_, [b'\\'] | [b'$']) | (_, [b'`', ..]) | (None, [b'<', b'<', ..]) => return Err(UNSAFE),
+            (_, [b'\\'] | [b'$']) | (None, [b'<', b'<', ..]) => return Err(UNSAFE),
             (_, [b'\\', ..]) => at += 1,
+            (_, [b'`', ..]) => in_backquotes = !in_backquotes,
+            _ if in_backquotes => {}
             (_, [b'$', b'(' | b'{', ..]) => substitutions += 1,
             (_, [b')' | b'}', ..]) if substitutions > 0 => substitutions -= 1,
             (None, [quote @ (b'\'' | b'"'), ..]) => open = Some((char::from(*quote), &line[..at])),
@@ -67,7 +81,11 @@ fn open_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
         }
         at += 1;
     }
-    if substitutions > 0 { Err(UNSAFE) } else { Ok(open) }
+    if substitutions > 0 || in_backquotes {
+        Err(UNSAFE)
+    } else {
+        Ok(open)
+    }
 }
 
 /// Ends an open quote around a word, and opens it again.
@@ -78,10 +96,15 @@ fn outside_quotes(word: &str, open: Option<(char, &[u8])>) -> String {
 fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
     let open = open_quote(before)?;
     let option = open.and_then(|(_, before)| before.fields().last());
-    if option.is_some_and(|option| option.starts_with(b"-") && option.ends_with(b"c")) {
-        return Err("in the argument of -c, which another program reads as code");
+    if option.is_some_and(introduces_code) {
+        return Err(CODE);
     }
-    Ok(outside_quotes(&format!("'{}'", value.replace('\'', r"'\''")), open))
+    let word = value.replace('\'', r"'\''");
+    // A command must begin with a slash.
+    Ok(match word.strip_prefix('/').filter(|_| before.is_empty()) {
+        Some(rest) => format!("/'{rest}'"),
+        None => outside_quotes(&format!("'{word}'"), open),
+    })
 }
 
 /// The reference to an environment variable, as a part of one word. The shell fails if it is not set.
@@ -94,10 +117,12 @@ pub(super) fn environment_variable(name: &str, before: &[u8]) -> Result<String, 
 
 fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str> {
     let split = |middle: &str| process::split(&[before, middle.as_bytes(), after].concat());
-    let wanted: Vec<BString> = split("\0")
-        .iter()
-        .map(|word| word.replace("\0", value).into())
-        .collect();
+    let words = split("\0");
+    let is_code = |pair: &[BString]| introduces_code(&pair[0]) && pair[1].contains(&0) && pair[1] != "\0";
+    if words.windows(2).any(is_code) {
+        return Err(CODE);
+    }
+    let wanted: Vec<BString> = words.iter().map(|word| word.replace("\0", value).into()).collect();
     let mut forms = ["", "\"", "'"]
         .into_iter()
         .map(|quote| format!("{quote}{value}{quote}"));

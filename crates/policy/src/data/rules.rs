@@ -315,6 +315,9 @@ impl<'v> Repeater<'v> {
             Body::Edit(_) => return self.edit(choices).map(Body::Edit),
             Body::Link { to, .. } => vec![(to, Syntax::Path)],
             Body::Restart(line) => vec![(line, command)],
+            Body::Call(args) if written.section == Section::Methods => {
+                args.iter_mut().map(|arg| (arg, Syntax::Argument)).collect()
+            }
             Body::Call(args) => args.iter_mut().map(|arg| (arg, Syntax::Plain)).collect(),
             Body::Pairs(pairs) if pairs.iter().any(|pair| names_value(&pair.1, self.context, 0)) => {
                 return Err(format!("values cannot be used in {}:", written.section.name()).into());

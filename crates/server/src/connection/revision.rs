@@ -91,7 +91,12 @@ impl Connection<'_> {
             Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
             Served::Revision(assignment, cached) => {
                 let view = self.context.catalog.view(assignment, !self.session.revisions());
-                *cached = Some(Arc::new(view.map_err(|error| unavailable(&error))?));
+                let view = view.map_err(|error| unavailable(&error))?;
+                *cached = Some(Arc::new(if self.session.values() {
+                    view
+                } else {
+                    view.without_secrets()
+                }));
                 Ok(cached.clone())
             }
         }

@@ -215,7 +215,7 @@ fn stage(
         run.effects.state.trial.note_secret(&place.path);
     }
     let digests = digest
-        .filter(|_| run.effects.report.wants_digests() && !copy.is_secret(item))
+        .filter(|_| run.effects.report.wants_digests())
         .map(|digest| (old_digest(Some(&place)), Digest(digest)));
     match old.filter(Meta::is_file) {
         Some(old) => run.effects.show(&shown, diff::mode(old.mode(), mode)),

@@ -53,7 +53,7 @@ pub(super) fn preview(
             None => run.effects.show(shown, [format!("new file mode {mode:o}")]),
         }
     }
-    if run.effects.report.wants_digests() && !copy.is_secret(item) {
+    if run.effects.report.wants_digests() {
         let after = fsx::digest_of(new.as_slice().chain(reader)).map(Digest)?;
         let before = match files.changed(shown) {
             Some(planned) => planned.digest()?.map(Digest),
@@ -81,9 +81,6 @@ pub(super) fn diff_with_old(
     let content = place
         .filter(|_| old.is_some())
         .and_then(|place| files.read(place).ok()?);
-    if copy.is_secret(item) {
-        return run.effects.show_diff(&shown, diff::secret(&shown), &[]);
-    }
     let mut modes = vec![item.entry.mode, new_mode(copy, item)];
     modes.extend(old.map(|old| old.mode()));
     // Whatever its mode, every client can read the policy.

@@ -155,6 +155,14 @@ pub(super) fn copy(
     if top.entry.kind == Kind::File && !options.warn {
         elements::note(run, job, to, top.entry.digest)?;
     }
+    for item in items
+        .iter()
+        .filter(|item| item.entry.kind == Kind::File && copy.is_secret(item))
+    {
+        let store = run.effects.state.store().filter(|_| !run.effects.dry);
+        let path = copy.target_path(item.rel.as_ref());
+        run.effects.report.redaction.add_file(&path, store)?;
+    }
     let wanted = plan(run, &copy, &items);
     if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
         ledger.record(&copy, &items, &wanted)?;
@@ -172,7 +180,7 @@ fn apply_file_rules(run: &Run<'_>, options: &CopyOptions, to: &Path, items: &mut
         run.query.all_rules().iter().map(|rule| &**rule),
         run.query.current_context(),
     );
-    if rules.is_empty() || options.is_values {
+    if rules.is_empty() || options.is_values || !run.query.has_files {
         return;
     }
     for item in items

@@ -9,7 +9,8 @@ use super::refusal::{Cause, Refusal};
 use super::{Owner, Warning};
 use crate::groups::{Inputs, addresses_of};
 use crate::pushes::{ObjectKind, TreeState};
-use crate::staging::frozen::{below, private_files, top_names};
+use crate::staging::VALUES;
+use crate::staging::frozen::{below, private_files, top_names, value_classes};
 use crate::staging::hosts::MACHINE_DIRECTORIES;
 use crate::staging::hosts::access::{Access, Site, is_address_class, network_key};
 use crate::staging::hosts::names::{is_in_domain_or_network, is_nameless, own_directories};
@@ -23,6 +24,22 @@ pub(super) struct Finding {
     pub private_files: usize,
     pub warning: Option<Warning>,
     pub refusal: Option<Refusal>,
+}
+
+impl Finding {
+    fn new(directory: BString, owner: Owner, private_files: usize, checked: Result<Option<Warning>, Cause>) -> Finding {
+        let (warning, cause) = checked.map_or_else(|cause| (None, Some(cause)), |warning| (warning, None));
+        Finding {
+            refusal: cause.map(|cause| Refusal {
+                directory: directory.clone(),
+                cause,
+            }),
+            directory,
+            owner,
+            private_files,
+            warning,
+        }
+    }
 }
 
 /// One tree with its policy and the hosts.
@@ -65,22 +82,28 @@ impl<'a> Privacy<'a> {
         let finding = |directory: BString| {
             let files = private.remove(&directory).unwrap_or_default();
             let owner = self.owner(directory.as_bstr());
-            let (warning, cause) = match self.check(directory.as_bstr(), owner, &files) {
-                Ok(warning) => (warning, None),
-                Err(cause) => (None, Some(cause)),
-            };
-            Finding {
-                refusal: cause.map(|cause| Refusal {
-                    directory: directory.clone(),
-                    cause,
-                }),
-                directory,
-                owner,
-                private_files: files.len(),
-                warning,
-            }
+            let checked = self.check(directory.as_bstr(), owner, &files);
+            Finding::new(directory, owner, files.len(), checked)
         };
         top_names(self.tree).filter(is_directory).map(finding).collect()
+    }
+
+    /// As [`Privacy::findings`], for the files `values/CLASS.toml`.
+    pub fn findings_about_values(&self) -> Vec<Finding> {
+        let finding = |class: BString| {
+            let file = BString::from(format!("{VALUES}/{class}.toml"));
+            self.tree.get(&file).filter(|_| !class.starts_with(b"."))?;
+            let private = Vec::from_iter(self.tree.is_private(&file).then(|| file.clone()));
+            let owner = self.owner(class.as_bstr());
+            let checked = match owner {
+                Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
+                Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
+                Owner::Unknown => Ok(Some(Warning::UnownedValues(file))),
+                _ => self.check(class.as_bstr(), owner, &private),
+            };
+            Some(Finding::new(class, owner, private.len(), checked))
+        };
+        value_classes(self.tree).into_iter().filter_map(finding).collect()
     }
 
     /// Why the master cannot tell which hosts get the secrets of a class.

@@ -33,6 +33,10 @@ impl fmt::Display for Refusal {
         let directory = &self.directory;
         let doubt = format!("cannot determine who may read master_files/{directory}");
         match &self.cause {
+            Cause::UnknownOwner(file) if file.starts_with(b"values/") => write!(
+                f,
+                "cannot determine who may read {file}: it is private, and {directory} is not a known host or group"
+            ),
             Cause::UnknownOwner(file) => write!(
                 f,
                 "{doubt}: {file} is private, and {directory} is not a known host or group"
