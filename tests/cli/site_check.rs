@@ -82,7 +82,7 @@ fn bad_input_is_named_with_its_hosts() {
         ("values/web2.toml", "vhosts = 1", "vhost.cftemplate:3:", "(on web2"),
         ("values/web2.toml", &deep, "values/web2.toml:1:", "(on web2"),
         ("values/web2.toml", &large, "values/web2.toml:1:", "(on web2"),
-        ("values/web2.toml", "vhosts.'..'.name = 'x'", "cf.site:21:", "(on web2"),
+        ("values/web2.toml", "vhosts.'../x'.name = 'x'", "cf.site:21:", "(on web2"),
         ("values/web2.yml", "x: 1", "values/web2.yml:1:", ""),
         ("values/web/plain.age", "hunter2", "values/web/plain.age:1:", ""),
         (template, "\n{{prot}}", "x.cftemplate:2:", web),
