@@ -160,6 +160,7 @@ fn value_never_becomes_code_or_a_parent() {
             "control: actionsequence = ( methods )\nmethods: any:: M($(v)) action=m",
         ),
         ("", "directories: any:: W/top/.$(v)"),
+        ("", r#"editfiles: any:: { W/file DeleteLinesContaining "$(v)" }"#),
         (".", "directories: any:: W/top/$(v)$(v)/made"),
     ] {
         let client = client(&format!("v = '{value}'"), rule);

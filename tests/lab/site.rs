@@ -136,10 +136,11 @@ impl Site<'_> {
         });
         self.answers("blog", "blog on web1");
 
-        let foreign = "echo x | age -r $(age-keygen | age-keygen -y) -o values/web/db_password.age; ! cfrun 2>&1";
+        let foreign =
+            "echo x | age -r $(age-keygen | age-keygen -y) -o values/web/x.age; ! cfrun 2>&1; rm values/web/x.age";
         let refusal = self.ok(foreign);
         assert!(
-            refusal.contains("db_password.age") && refusal.contains("web[1-2]"),
+            refusal.contains("x.age: cannot decrypt") && refusal.contains("web[1-2]"),
             "{refusal}"
         );
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use bstr::{ByteSlice, ByteVec};
+use bstr::{BString, ByteSlice, ByteVec};
 
 use dsau_base::sys::{Paths, at};
 use dsau_base::text::read_to_limit;
@@ -17,12 +17,15 @@ const FILES: &str = "secret-files";
 const MIN_LENGTH: usize = 4;
 /// The same for the lines of a file and their parts, most of which are no secret.
 const MIN_LENGTH_IN_FILE: usize = 8;
+/// Output is cut at some length, so the start of a secret that is longer than a line of PEM is also searched for in pieces.
+const LONG: usize = 80;
+const MAX_PIECES: usize = 1024;
 const MAX_FILE: u64 = 1 << 20;
 
 #[derive(Default)]
 pub struct Redaction {
     /// The longest first.
-    lines: Vec<String>,
+    lines: Vec<BString>,
     files: BTreeSet<String>,
 }
 
@@ -33,34 +36,51 @@ fn recorded_files(paths: &Paths) -> BTreeSet<String> {
         .unwrap_or_default()
 }
 
-/// For the output of a failed check, which may quote any file: takes out the lines of those with a secret, and what follows the name
-/// of a setting in them.
+/// For the output of a failed check.
 pub fn remove_secret_files(output: &mut [String]) {
-    let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
-    let files = recorded_files(&Paths::from_env());
-    let texts = Vec::from_iter(files.iter().filter_map(|key| Some(read(key).ok()?.into_string_lossy())));
-    let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
-    let parts = lines.flat_map(|line| {
-        let setting = line.split_once(['=', ':', ' ', '\t']).map_or(line, |(_, rest)| rest);
-        [line, setting.trim_matches(['=', ' ', '\t', '"', '\'', ';', ','])]
-    });
-    let mut redaction = Redaction::default();
-    redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
+    let redaction = Redaction::of_files(&Paths::from_env());
     for line in output {
         *line = redaction.text(std::mem::take(line));
     }
 }
 
 impl Redaction {
+    /// For a program that may quote any file: the lines of those with a secret, what follows the name of a setting in them, and their
+    /// words that are not plain ones.
+    pub fn of_files(paths: &Paths) -> Redaction {
+        let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
+        let files = recorded_files(paths);
+        let texts = Vec::from_iter(files.iter().filter_map(|key| Some(read(key).ok()?.into_string_lossy())));
+        let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
+        let separators = ['=', ' ', '\t', '"', '\'', ';', ',', ':', '@'];
+        let is_plain = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase() || "_-/.".contains(c));
+        let parts = lines.flat_map(|line| {
+            let setting = line.split_once(separators).map_or(line, |(_, rest)| rest);
+            let words = line.split(separators).skip(1).filter(move |word| !is_plain(word));
+            words.chain([line, setting.trim_matches(separators)])
+        });
+        let mut redaction = Redaction::default();
+        redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
+        redaction
+    }
+
     pub fn add<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
         let lines = secrets.into_iter().flat_map(str::lines).map(str::trim);
         for line in lines.filter(|line| line.len() >= MIN_LENGTH) {
             let json = serde_json::Value::from(line).to_string();
-            self.lines.push(line.into());
+            self.lines.extend([line, &json[1..json.len() - 1]].map(BString::from));
+            let pieces = line.as_bytes().chunks_exact(MIN_LENGTH_IN_FILE).take(MAX_PIECES);
             self.lines
-                .extend((json.len() > line.len() + 2).then(|| json[1..json.len() - 1].into()));
+                .extend(pieces.filter(|_| line.len() > LONG).map(BString::from));
         }
-        self.lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
+        self.lines
+            .sort_by(|one, other| (other.len(), other).cmp(&(one.len(), one)));
+        self.lines.dedup();
+    }
+
+    /// The escaped paths of the files that have had a secret.
+    pub fn files(&self) -> &BTreeSet<String> {
+        &self.files
     }
 
     pub fn load_files(&mut self, paths: &Paths) {

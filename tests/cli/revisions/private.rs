@@ -192,6 +192,10 @@ fn lost_mode_needs_a_rule_or_consent() {
         site.connect(0).manifest(&site.path(key), &all()).unwrap()[0].mode,
         0o640
     );
+    fs::rename(site.path(key), site.path("master_files/all/etc/renamed")).unwrap();
+    site.write("master_files/all/etc/renamed", "edited");
+    site.cfrun(&[]).code(1).stderr(contains("etc/renamed"));
+    fs::rename(site.path("master_files/all/etc/renamed"), site.path(key)).unwrap();
     let copy = "control: actionsequence = ( copy files )\ncopy: /m/master_files dest=/ classdirs=true server=m";
     site.write(
         "inputs/cfagent.conf",

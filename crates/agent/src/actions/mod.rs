@@ -21,6 +21,7 @@ mod tidy;
 mod users;
 
 use super::action::{Action, ActionTable};
+pub(crate) use users::account_error;
 
 /// Every action, by its word in the action sequence.
 pub static ACTIONS: &[&Action] = &[

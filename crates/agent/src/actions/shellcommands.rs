@@ -1,5 +1,6 @@
 //! `shellcommands`: runs commands.
 
+use std::cell::OnceCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use crate::action::iterate;
 use crate::check::{self, Exit, Failed};
 use crate::commands::{label, number, surround};
 use crate::event::{ChangeKind, program_of};
+use crate::redaction::Redaction;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, owed_commands};
 use dsau_base::diag::plain;
 use dsau_base::sys::process::{Argv, Command, run_until};
@@ -122,12 +124,13 @@ fn work(run: &mut Run<'_>, job: &Job) {
         id(command.gid),
     ));
     let mark = label(&job.object);
-    let report = &mut run.effects.report;
+    let (report, paths, of_files) = (&mut run.effects.report, run.query.paths, OnceCell::new());
     let mut output = Vec::new();
     let result = run_until(&command, &mut |line| {
         if line.contains_str(DIE) {
             return ControlFlow::Break(());
         }
+        let line = &of_files.get_or_init(|| Redaction::of_files(paths)).bytes(line);
         check::push_line(&mut output, &report.redaction.bytes(line));
         if preview {
             show_preview(report, mark, line);

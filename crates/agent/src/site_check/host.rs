@@ -202,17 +202,33 @@ impl<'s> Host<'s> {
             .filter_map(|name| Some((self.rank(name)?, name)))
     }
 
+    /// Its files of values. One whose name nothing shows to be a class may be misspelled, or that of a host that is not listed.
+    fn value_classes(&self) -> Vec<(Rank, BString)> {
+        let Site { tree, outline, .. } = self.site;
+        let may_be_class = |class: BString| {
+            self.classes.has(class.as_bstr()) == Membership::Unknown
+                || tree.defined_words.contains(&class)
+                || outline.may_set_any_variable()
+        };
+        let names = tree.class_names(b"values", &self.site.host_classes);
+        let all = self
+            .candidates(&names)
+            .filter(|(rank, name)| *rank != Rank::Possible || may_be_class(canonify(name)));
+        all.map(|(rank, name)| (rank, name.clone())).collect()
+    }
+
     /// The classes with values that only the host can evaluate.
     fn possible_classes(&self) -> Vec<BString> {
-        let names = self.site.tree.class_names(b"values", &self.site.host_classes);
-        let possible = self.candidates(&names).filter(|(rank, _)| *rank == Rank::Possible);
-        possible.map(|(_, class)| class.clone()).collect()
+        let possible = self
+            .value_classes()
+            .into_iter()
+            .filter(|(rank, _)| *rank == Rank::Possible);
+        possible.map(|(_, class)| class).collect()
     }
 
     pub fn values(&self, assumed: Assumed<'_>) -> Result<Values, Vec<PolicyError>> {
         let (mut layers, mut errors) = (Vec::new(), Vec::new());
-        let names = self.site.tree.class_names(b"values", &self.site.host_classes);
-        for (rank, class) in self.candidates(&names) {
+        for (rank, class) in self.value_classes() {
             let rank = match assumed {
                 _ if rank != Rank::Possible => rank,
                 Assumed::All => rank,
@@ -337,6 +353,15 @@ impl<'s> Host<'s> {
     fn rule_error(&self, rule: &Rule, prepared: &Prepared) -> Option<PolicyError> {
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.clone()) {
             return Some(error).filter(|error| !error.message.contains(UNKNOWN));
+        }
+        if let Some(message) = crate::actions::account_error(rule, &prepared.context) {
+            let (pos, hint, excerpt) = (rule.pos.clone(), None, None);
+            return Some(PolicyError {
+                pos,
+                message,
+                hint,
+                excerpt,
+            });
         }
         let unknown = data::unknown_references(rule, &prepared.context)
             .into_iter()

@@ -36,6 +36,8 @@ pub(super) struct Tree {
     pub has_secrets: bool,
     /// The policy has a reference such as `$(ids[$(host)])`.
     pub has_variable_index: bool,
+    /// The words of the lines of the policy that may define classes during a run.
+    pub defined_words: HashSet<BString>,
     pub needs_staging: Option<(String, &'static str)>,
     /// The classes of all names in `values`, and of all directories of golden files.
     pub directory_classes: HashSet<BString>,
@@ -62,6 +64,7 @@ impl Tree {
             member_groups: BTreeMap::new(),
             has_secrets: dir.join("recipients").exists(),
             has_variable_index: false,
+            defined_words: HashSet::new(),
             needs_staging: None,
             directory_classes: HashSet::new(),
             class_names: RefCell::default(),
@@ -108,6 +111,15 @@ impl Tree {
             let text = self.content(path, template::MAX_BYTES).unwrap_or_default();
             self.note_members(path, &text, false);
             let is_indexed = |line: &[u8]| !line.trim_start().starts_with(b"#") && line.contains_str("[$");
+            let defines = |line: &&[u8]| {
+                let line = line.to_ascii_lowercase();
+                ["define", "addclasses", "addinstallable", "failover"]
+                    .iter()
+                    .any(|word| line.contains_str(word))
+            };
+            let words = text.lines().filter(defines);
+            let words = words.flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
+            self.defined_words.extend(words.map(BString::from));
             self.has_variable_index |= text.lines().any(is_indexed);
         } else if path.ends_with(TEMPLATE_SUFFIX) && kind == Kind::File {
             let text = self.content(path, template::MAX_BYTES);

@@ -52,7 +52,7 @@ impl fmt::Display for Warning {
             Warning::Readable(path) => write!(f, "{path} was private and will become readable by every user"),
             Warning::ReadableOnMaster(path) => write!(
                 f,
-                "{path} stays private on the hosts, but its mode now lets the users of this master read it"
+                "{path} stays private on the hosts, but is now readable by the users of this master"
             ),
             Warning::UnownedValues(file) => write!(
                 f,
@@ -101,24 +101,48 @@ fn directory(path: &BString) -> Option<&BStr> {
         .map(ByteSlice::as_bstr)
 }
 
-/// The path of a golden file below the directory of its class, without the suffix of a template.
+/// The files whose modes a copy may take over, with their digests.
+fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
+    let is_source = |key: &str| key.contains('/') && !key.starts_with("inputs/") && !key.starts_with("values/");
+    let files = tree
+        .objects
+        .iter()
+        .filter(|(key, object)| object.kind == ObjectKind::File && is_source(key));
+    files
+        .map(|(key, object)| (path_of(key), object.digest.as_str()))
+        .collect()
+}
+
+/// The path of a file without the directory of its class, and without the suffix of a template.
 fn place_of(path: &BString) -> &[u8] {
-    let rest = path.splitn_str(3, "/").last().unwrap_or_default();
+    let parts = if directory(path).is_some() { 3 } else { 1 };
+    let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
     rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
+}
+
+fn directory_of(path: &BString) -> &[u8] {
+    place_of(path).rsplit_once_str("/").unwrap_or_default().0
 }
 
 impl Review {
     /// What holds with or without staging: files whose mode has opened.
     pub fn of_modes(old: &TreeState, new: &TreeState) -> Review {
-        let (before, after) = (golden_files(old), golden_files(new));
-        // Git also loses the mode of a file that was renamed, moved to another class, or made a template.
-        let gone = before
-            .iter()
-            .filter(|(path, _)| old.is_private(path) && !after.contains_key(*path));
-        let (places, digests): (HashSet<_>, HashSet<_>) = gone.map(|(path, digest)| (place_of(path), *digest)).unzip();
+        let (before, after) = (sources(old), sources(new));
+        // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
+        let private = || before.iter().filter(|(path, _)| old.is_private(path));
+        let places: HashSet<_> = private().map(|(path, _)| place_of(path)).collect();
+        let empty = blake3::hash(b"").to_hex();
+        let digests: HashSet<_> = private()
+            .map(|(_, digest)| *digest)
+            .filter(|digest| *digest != empty.as_str())
+            .collect();
+        let gone = private().filter(|(path, _)| !after.contains_key(*path));
+        let directories: HashSet<_> = gone.map(|(path, _)| directory_of(path)).collect();
         let was_private = |path: &BString, digest: &str| match before.get(path) {
             Some(_) => old.is_private(path),
-            None => places.contains(place_of(path)) || digests.contains(digest),
+            None => {
+                places.contains(place_of(path)) || digests.contains(digest) || directories.contains(directory_of(path))
+            }
         };
         let opened = after
             .iter()

@@ -11,6 +11,8 @@ pub(super) enum Syntax {
     Plain,
     Path,
     Regex,
+    /// A text or pattern that chooses lines or files.
+    Selector,
     Shell,
     /// A command that is split at blanks.
     Words,
@@ -25,7 +27,10 @@ pub(super) fn quote(value: &str, syntax: Syntax, before: &[u8], after: &[u8]) ->
     let quoted = match syntax {
         _ if is_command && !value.is_empty() && value.chars().all(is_safe) => Ok(value.into()),
         _ if !is_command && value.contains(['\n', '\r']) => Err("here: it has several lines"),
-        Syntax::Plain => Ok(value.into()),
+        Syntax::Regex | Syntax::Selector if value.is_empty() => {
+            Err("in a pattern: it is empty; an empty list stands for none")
+        }
+        Syntax::Plain | Syntax::Selector => Ok(value.into()),
         Syntax::Argument if value.chars().all(is_safe) => {
             path(value, b"", if value.is_empty() { b"x" } else { b"" }).map(|()| value.into())
         }

@@ -99,6 +99,20 @@ impl<'v> Resolver<'v, '_> {
             let key = self.name(segment.text)?;
             let has_fields =
                 |table: &super::layer::Table| table.values().all(|node| matches!(node.kind, Kind::Table(_)));
+            let has_field = |node: &Node| matches!(&node.kind, Kind::Table(fields) if fields.contains_key(&key));
+            if let Kind::Table(table) = &node.kind
+                && !segment.is_index
+                && table.contains_key(&key)
+                && has_fields(table)
+                && table.values().any(has_field)
+            {
+                let message = format!(
+                    "{key} is both an element of {path} ({}) and a field of one",
+                    node.place()
+                );
+                let hint = format!("write {path}[{key}] for the element, or {path}[$({path})].{key} for the field");
+                return Err(Stop::Error(message, Some(hint)));
+            }
             let is_field = match &node.kind {
                 Kind::List(_) => !segment.is_index,
                 Kind::Table(table) => !segment.is_index && !table.contains_key(&key) && has_fields(table),

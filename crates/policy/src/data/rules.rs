@@ -239,7 +239,11 @@ impl<'v> Repeater<'v> {
         let mut attrs = Vec::new();
         for (attr, from) in rule.attrs.0.into_iter().zip(&written.attrs.0) {
             if REPEATABLE.contains(&attr.name) {
-                attrs.extend(self.each(choices, &mut |this, choices| this.attribute(from, choices))?);
+                // An empty list must not take the groups beside it along.
+                let parts = if attr.name == "groups" { usize::MAX } else { 1 };
+                for part in from.value.splitn_str(parts, ",") {
+                    attrs.extend(self.each(choices, &mut |this, choices| this.attribute_with(from, part, choices))?);
+                }
             } else {
                 attrs.push(attr);
             }
@@ -287,20 +291,24 @@ impl<'v> Repeater<'v> {
     }
 
     fn attribute(&mut self, attr: &'v Attr, choices: &[Choice<'v>]) -> Result<Attr, Stop<'v>> {
+        self.attribute_with(attr, &attr.value, choices)
+    }
+
+    fn attribute_with(&mut self, attr: &'v Attr, text: &[u8], choices: &[Choice<'v>]) -> Result<Attr, Stop<'v>> {
         self.pos = &attr.pos;
         let syntax = match attr.name {
             "unless" => self.own_command_syntax(),
             "validate" | "health" => Syntax::Shell,
             "destination" | "watch" | "home" | "shell" | "sshkeyfile" | "passwordfile" | "chdir" | "chroot"
             | "repository" => Syntax::Path,
-            "include" | "exclude" if self.rule.section == Section::Processes => Syntax::Regex,
+            "pattern" | "include" | "exclude" | "ignore" => Syntax::Selector,
             // It decides how the other values are quoted.
             "useshell" if names_value(&attr.value, self.context, 0) => {
-                return Err(format!("useshell= cannot be a value").into());
+                return Err("useshell= cannot be a value".to_string().into());
             }
             _ => Syntax::Plain,
         };
-        let value = self.text(&attr.value, syntax, choices, attr.name == "unless")?;
+        let value = self.text(text, syntax, choices, attr.name == "unless")?;
         if attr.name == "validate" && value.find_iter("%s").count() > attr.value.find_iter("%s").count() {
             return Err("a value in validate= must not contain %s".to_string().into());
         }
@@ -376,6 +384,7 @@ impl<'v> Repeater<'v> {
             "ReplaceAll" | "ReplaceFirst" => Syntax::Regex,
             name if name.contains("File") => Syntax::Path,
             name if name.contains("Match") => Syntax::Regex,
+            name if name.ends_with("Containing") || name.ends_with("Starting") => Syntax::Selector,
             _ => Syntax::Plain,
         };
         let arg = self.text(&command.arg, syntax, choices, false)?;

@@ -47,7 +47,7 @@ use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
 use authorized_keys::Keys;
 use database::{Account, Database};
 use directory::Directory;
-use dsau_policy::{Rule, Section};
+use dsau_policy::{Context, Rule, Section};
 use error::UserError;
 use rule::{Attributes, State};
 use sshd_reload::Loaded;
@@ -141,6 +141,25 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     }
     // The key file of one account can be the source of another.
     managed_files::note_changes(run);
+}
+
+/// What is wrong on any machine with the name or the keys that values have given to a rule.
+pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
+    rule.origin.as_ref().filter(|_| rule.section == Section::Users)?;
+    let is_known = |text: &BString| !text.contains_str("$(") && !text.contains_str("${");
+    let names = context.iterate(rule.promiser.as_bstr());
+    if let Some(name) = names.iter().find(|name| is_known(name) && !rule::is_name(name)) {
+        return Some(format!("user {name}: {}", UserError::Name));
+    }
+    let keys = rule
+        .attrs
+        .all("sshkey")
+        .map(|attr| context.expand(attr.value.as_bstr()));
+    let why = keys
+        .filter(is_known)
+        .find_map(|line| key::Key::parse_named(&line).err())?;
+    let place = "sshkey".into();
+    Some(format!("user {}: {}", names.first()?, UserError::Key { place, why }))
 }
 
 /// Records the settings that sshd has read, before a rule changes its files.

@@ -111,7 +111,11 @@ impl Promise<'_, '_> {
     fn recover(&mut self, owed: Option<Change>) -> io::Result<()> {
         let name = &self.spec.name;
         let spared = users::managed_files(self.run, &self.watch.journal);
-        let reverted = self.watch.journal.revert(&self.run.effects.undo(), &spared)?;
+        let undo = self.run.effects.undo();
+        undo.set_secrets(self.run.effects.report.redaction.files().clone());
+        let reverted = self.watch.journal.revert(&undo, &spared);
+        undo.set_secrets(BTreeSet::new());
+        let reverted = reverted?;
         let effects = &mut self.run.effects;
         if !reverted.restored.is_empty() {
             effects
