@@ -25,6 +25,7 @@ const DIRECTORIES: &[(&str, &str, u32)] = &[
         0o644,
     ),
     ("share/examples/", "/opt/dsau/share/cfengine/examples/", 0o644),
+    ("share/site/", "/opt/dsau/share/cfengine/site/", 0o644),
     ("share/doc/", "/opt/dsau/share/doc/", 0o644),
     ("share/mibs/", "/usr/share/snmp/mibs/", 0o644),
     ("init/init.d/", "/usr/sbin/init.d/", 0o755),
