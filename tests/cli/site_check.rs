@@ -124,3 +124,19 @@ fn bad_input_is_named_with_its_hosts() {
     fs::write(clone.path("values/web1.toml"), "gzip = true").unwrap();
     clone.check(&[]).success();
 }
+
+#[test]
+fn lint_has_the_errors_of_the_site() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    fs::write(clone.path("master_files/web/etc/x.cftemplate"), "{{prot}}").unwrap();
+    let policy = clone.path("inputs/cfagent.conf");
+    let linted = support::agent::Client::new().run(&["--lint", "-f", policy.to_str().unwrap()]);
+    let finding = linted.out.lines().find(|line| line.contains("x.cftemplate:1"));
+    assert!(
+        finding.is_some_and(|line| line.contains("site-error")),
+        "{}{}",
+        linted.out,
+        linted.err
+    );
+}

@@ -347,7 +347,8 @@ fn names_of_managed_hosts_are_classes() {
 #[test]
 fn every_check_has_a_test() {
     let golden_files = include_str!("golden_files.rs").split_once("mod tests").unwrap().1;
-    let text = format!("{}{golden_files}", include_str!("tests.rs"));
+    let of_sites = include_str!("../../../../tests/cli/site_check.rs");
+    let text = format!("{}{golden_files}{of_sites}", include_str!("tests.rs"));
     for (at, (name, what)) in CHECKS.iter().enumerate() {
         assert!(text.contains(name), "{name}");
         assert!(!what.ends_with('.') && CHECKS[..at].iter().all(|(other, _)| other != name));

@@ -170,7 +170,7 @@ fn chunk_requests_need_the_feature() {
     let mut session = Session::default();
     let hello = Request::Hello(Hello {
         versions: (1, 1),
-        features: 0xff,
+        features: u32::MAX,
         time: 0,
         user: "root".into(),
         program: "test".into(),
