@@ -46,6 +46,11 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let mut site = Site::open(None)?;
     let named = options.nodes;
+    if !options.preview.test && (named.is_empty() || named.iter().any(|node| site.check_node(node).is_err())) {
+        // This node may have missed a change of the list of nodes.
+        super::connect_to_start(&site, &[])?;
+        site = Site::open(None)?;
+    }
     named.iter().try_for_each(|node| site.check_node(node))?;
     if !named.is_empty() && !options.preview.test {
         // A node that is left out may have newer files, with other nodes.
@@ -105,7 +110,7 @@ fn refuse_running(nodes: &ClusterNodes) -> Result<(), Fail> {
 /// Fails if a node that is not to be started runs the cluster. If one may be running, the user must confirm the start.
 fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
     // A node that was removed or installed anew knows of no change, and runs no package of this cluster.
-    let nodes = super::connect_current(site, others, &[])?;
+    let nodes = super::connect_to_exclude(site, others)?;
     refuse_running(&nodes)?;
     // The cluster would start them a second time.
     refuse_detached(&nodes, |_| true)

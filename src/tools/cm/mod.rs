@@ -369,15 +369,27 @@ pub(super) fn confirm(question: &str) -> Result<(), Fail> {
 /// Connects with the members among these nodes, and gives the newest configuration to those that missed a change. Those that are
 /// `needed` must answer and store it, even if they have none.
 pub(super) fn connect_current(site: &Site, names: &[&str], needed: &[&str]) -> Result<ClusterNodes, Fail> {
-    connect_members(site, names, needed, false)
+    connect_members(site, names, needed, Purpose::Other)
 }
 
 /// As [`connect_current`] with all nodes, for a start of the `needed` ones.
 pub(super) fn connect_to_start(site: &Site, needed: &[&str]) -> Result<ClusterNodes, Fail> {
-    connect_members(site, &site.node_names(), needed, true)
+    connect_members(site, &site.node_names(), needed, Purpose::Start)
 }
 
-fn connect_members(site: &Site, names: &[&str], needed: &[&str], is_start: bool) -> Result<ClusterNodes, Fail> {
+/// As [`connect_current`], for the nodes that a start leaves out. Fails if one runs another cluster: it would be fenced.
+pub(super) fn connect_to_exclude(site: &Site, names: &[&str]) -> Result<ClusterNodes, Fail> {
+    connect_members(site, names, &[], Purpose::Exclusion)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    Start,
+    Exclusion,
+    Other,
+}
+
+fn connect_members(site: &Site, names: &[&str], needed: &[&str], purpose: Purpose) -> Result<ClusterNodes, Fail> {
     let (mut nodes, mut failed) = site.connect(names);
     let (probed, mut infos, mut blank) = (distribute::probe(&nodes), Vec::new(), Vec::new());
     for (member, info) in std::mem::take(&mut nodes.members).into_iter().zip(probed) {
@@ -389,6 +401,10 @@ fn connect_members(site: &Site, names: &[&str], needed: &[&str], is_start: bool)
             }
             Ok((Standing::Blank, info)) if is_needed => blank.push((member, info)),
             Ok((Standing::Foreign, _)) if is_needed => return Err(ControlError::Foreign(member.name.clone()).into()),
+            Ok((Standing::Foreign, info)) if purpose == Purpose::Exclusion && info.pacemaker => {
+                let hint = "this node's list of nodes may be out of date; start the cluster on a node that knows of the change";
+                return Err(fail(ControlError::Foreign(member.name.clone())).hint(hint));
+            }
             Ok(_) => {}
             Err(error) => failed.push(error),
         }
@@ -396,7 +412,7 @@ fn connect_members(site: &Site, names: &[&str], needed: &[&str], is_start: bool)
     if let Some(error) = failed.into_iter().find(|error| needed.contains(&error.node())) {
         return Err(ControlError::from(error).into());
     }
-    if let Some((member, _)) = blank.first().filter(|_| is_start) {
+    if let Some((member, _)) = blank.first().filter(|_| purpose == Purpose::Start) {
         distribute::vouch_for(&nodes, &infos, &member.name).map_err(|error| {
             fail(error).hint("start a configured node first, with 'cmruncl -n NODE', then the others")
         })?;
