@@ -326,19 +326,8 @@ fn push_waits_for_another_agent() {
 
 #[test]
 fn change_by_a_method_is_watched() {
-    let client = client("");
-    let control = "control: moduledirectory = ( W/modules ) actionsequence = ( methods )";
-    client.policy(
-        "cfagent.conf",
-        &format!("{control}\nmethods: any:: Put(a) action=put\n{SERVICE}"),
-    );
-    let method = "control: MethodName = ( Put ) MethodParameters = ( name ) actionsequence = ( copy )
-        copy: W/golden/$(name).conf dest=W/etc/$(name).conf type=checksum";
-    client.file(
-        "modules/put",
-        &method.replace("W/", &format!("{}/", client.w().display())),
-        0o600,
-    );
+    let copy = "copy: W/golden/$(name).conf dest=W/etc/$(name).conf type=checksum";
+    let client = with_method("a", SERVICE, ("name", copy));
     assert_ran(&run(&client), 0, "");
     client.file("golden/a.conf", "new\n", 0o644);
     assert_ran(&client.run(&["-n"]), 0, "Need to reload service app");
@@ -347,5 +336,51 @@ fn change_by_a_method_is_watched() {
     for _ in 0..2 {
         assert_ran(&run(&client), 1, "validation failed");
         assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
+    }
+}
+
+/// A client whose default policy calls `Put(ARGUMENT)`, and has `rules`.
+fn with_method(argument: &str, rules: &str, (parameter, method): (&str, &str)) -> Client {
+    let client = client("");
+    let control = "control: moduledirectory = ( W/modules ) actionsequence = ( methods )";
+    let call = format!("{control}\nmethods: any:: Put({argument}) action=put\n{rules}");
+    client.policy("cfagent.conf", &call);
+    let control = format!("control: MethodName = ( Put ) MethodParameters = ( {parameter} ) actionsequence = ( copy )");
+    let method = format!("{control}\n{method}").replace("W/", &format!("{}/", client.w().display()));
+    client.file("modules/put", &method, 0o600);
+    client
+}
+
+#[test]
+fn method_and_caller_may_name_one_service() {
+    let client = with_method("a", SERVICE, ("name", &format!("{COPY}\n{SERVICE}")));
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&run(&client), 0, "Reloaded service app");
+    assert_eq!(client.read("loaded"), "new\n");
+    client.file("golden/a.conf", "typo\n", 0o644);
+    for _ in 0..2 {
+        assert_ran(&run(&client), 1, "validation failed");
+        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
+    }
+}
+
+#[test]
+fn service_of_a_method_remembers_its_rejection() {
+    let client = with_method("a", "", ("name", &format!("{COPY}\n{SERVICE}")));
+    client.file("golden/a.conf", "sick\n", 0o644);
+    assert_eq!(run(&client).status, 1);
+    assert_eq!(calls(&client), "reload reload");
+    assert_eq!(run(&client).status, 1);
+    assert_eq!([calls(&client), client.read("loaded")], ["", "old\n"]);
+}
+
+#[test]
+fn argument_that_is_a_file_is_watched() {
+    for (caller, method) in [(SERVICE, ""), ("", SERVICE)] {
+        let client = with_method("new", caller, ("W/etc/a.conf", method));
+        for expected in ["reload", ""] {
+            assert_eq!(run(&client).status, 0);
+            assert_eq!([calls(&client), client.read("loaded")], [expected, "new"]);
+        }
     }
 }

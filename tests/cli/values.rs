@@ -122,6 +122,19 @@ fn secret_is_used_and_not_shown() {
 }
 
 #[test]
+fn secret_is_hidden_whole_beside_a_file_that_has_it() {
+    let client = client(
+        "",
+        r#"copy: any:: W/t.cftemplate dest=W/out
+           shellcommands: any:: "/bin/echo $(password)""#,
+    );
+    values(&client, "all/password", "Xk29fjq8Lm@Tr4il\n");
+    client.file("t.cftemplate", "url = postgres://app:{{password}}@db/app", 0o644);
+    let said = run(&client, 0);
+    assert!(said.contains("(secret)") && !said.contains("Tr4il"), "{said}");
+}
+
+#[test]
 fn files_rule_decides_the_mode_of_a_copy() {
     let client = client(
         "",
@@ -154,6 +167,8 @@ fn value_never_becomes_code_or_a_parent() {
             "a; b",
             r#"shellcommands: any:: "/bin/sh -ec 'echo $(v)'" useshell=false"#,
         ),
+        ("a; b", r#"shellcommands: any:: "/bin/su --command='echo $(v)'""#),
+        ("", r#"shellcommands: any:: "/bin/sh -c 'echo $(password)'""#),
         ("a; b", r#"shellcommands: any:: "/bin/echo `echo $(v)`""#),
         (
             "a; b",
@@ -164,6 +179,7 @@ fn value_never_becomes_code_or_a_parent() {
         (".", "directories: any:: W/top/$(v)$(v)/made"),
     ] {
         let client = client(&format!("v = '{value}'"), rule);
+        values(&client, "all/password", "a; b\n");
         assert!(run(&client, 1).contains("cannot be used"), "{rule}");
     }
 }

@@ -11,7 +11,7 @@ use dsau_base::sys::process::{self, Argv, Command};
 
 /// The last lines of output that are kept, and their length in bytes.
 const MAX_LINES: usize = 40;
-const MAX_LINE: usize = 500;
+pub const MAX_LINE: usize = 500;
 /// The last lines that a message quotes.
 const QUOTED_LINES: usize = 5;
 
@@ -100,6 +100,6 @@ pub fn run(command: &Command) -> Result<Vec<String>, Failed> {
         Ok(outcome) => Exit::Status(outcome.status),
         Err(error) => Exit::NotStarted(plain(&error.to_string())),
     };
-    crate::redaction::remove_secret_files(&mut output);
+    crate::redaction::remove_secret_files(&mut output, MAX_LINE);
     Err(Failed { exit, output })
 }

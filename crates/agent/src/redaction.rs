@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use bstr::{BString, ByteSlice, ByteVec};
 
@@ -21,6 +22,10 @@ const MIN_LENGTH_IN_FILE: usize = 8;
 const LONG: usize = 80;
 const MAX_PIECES: usize = 1024;
 const MAX_FILE: u64 = 1 << 20;
+const MASK: &str = "(secret)";
+
+/// The secret values of this process. A word of a file may be a part of one, so both are searched for together.
+static VALUES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 #[derive(Default)]
 pub struct Redaction {
@@ -36,17 +41,21 @@ fn recorded_files(paths: &Paths) -> BTreeSet<String> {
         .unwrap_or_default()
 }
 
-/// For the output of a failed check.
-pub fn remove_secret_files(output: &mut [String]) {
+/// For the output of a failed check, whose lines were cut at `max_length` bytes.
+pub fn remove_secret_files(output: &mut [String], max_length: usize) {
     let redaction = Redaction::of_files(&Paths::from_env());
     for line in output {
+        let is_cut = line.len() >= max_length;
         *line = redaction.text(std::mem::take(line));
+        if let Some(length) = redaction.start_at_end(line.as_bytes()).filter(|_| is_cut) {
+            *line = format!("{}{MASK}", line.as_bytes()[..line.len() - length].as_bstr());
+        }
     }
 }
 
 impl Redaction {
     /// For a program that may quote any file: the lines of those with a secret, what follows the name of a setting in them, and their
-    /// words that are not plain ones.
+    /// words that are not plain ones. Also the secret values.
     pub fn of_files(paths: &Paths) -> Redaction {
         let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
         let files = recorded_files(paths);
@@ -61,10 +70,35 @@ impl Redaction {
         });
         let mut redaction = Redaction::default();
         redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
+        redaction.add(
+            VALUES
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter()
+                .map(String::as_str),
+        );
         redaction
     }
 
-    pub fn add<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
+    pub fn add_values<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
+        let mut values = VALUES.lock().unwrap_or_else(PoisonError::into_inner);
+        values.extend(secrets.into_iter().map(String::from));
+        self.add(values.iter().map(String::as_str));
+    }
+
+    /// The length of the longest start of a secret with which a text ends.
+    fn start_at_end(&self, text: &[u8]) -> Option<usize> {
+        let starts = self
+            .lines
+            .iter()
+            .flat_map(|line| (MIN_LENGTH..line.len().min(LONG + 1)).map(|end| &line[..end]));
+        starts
+            .filter(|start| text.ends_with(start))
+            .map(|start| start.len())
+            .max()
+    }
+
+    fn add<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
         let lines = secrets.into_iter().flat_map(str::lines).map(str::trim);
         for line in lines.filter(|line| line.len() >= MIN_LENGTH) {
             let json = serde_json::Value::from(line).to_string();
@@ -105,7 +139,7 @@ impl Redaction {
         let mut text = Cow::Borrowed(text);
         for line in &self.lines {
             if text.contains_str(line) {
-                text = text.replace(line, "(secret)").into();
+                text = text.replace(line, MASK).into();
             }
         }
         text

@@ -131,7 +131,7 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return ControlFlow::Break(());
         }
         let line = &of_files.get_or_init(|| Redaction::of_files(paths)).bytes(line);
-        check::push_line(&mut output, &report.redaction.bytes(line));
+        check::push_line(&mut output, line);
         if preview {
             show_preview(report, mark, line);
         } else if !line.trim().is_empty() {

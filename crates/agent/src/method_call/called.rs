@@ -12,9 +12,11 @@ use super::bundle::{self, Call, Reply, meant};
 use super::spool::{self, SpoolDir};
 use crate::job::BytesPath;
 use crate::outcome::Counts;
+use crate::undo::Undo;
 use dsau_base::sys::{Paths, identity};
+use dsau_base::text::read_to_limit;
 use dsau_policy::{Body, Context, Rule, Section};
-use dsau_transfer::fsx::{Place, Wanted, write_whole};
+use dsau_transfer::fsx::{Meta, Place, Wanted, write_whole};
 
 /// Bytes of the largest policy file of a method.
 const LARGEST: u64 = 32 << 20;
@@ -111,7 +113,7 @@ impl Called {
     }
 
     /// A parameter that is a path becomes a private file with the argument as content.
-    pub(crate) fn write_files(&self, context: &Context) -> Result<(), String> {
+    pub(crate) fn write_files(&self, context: &Context, undo: &Undo) -> Result<(), String> {
         let words = context.list("MethodParameters");
         let files = words
             .iter()
@@ -124,7 +126,15 @@ impl Called {
                     carry: false,
                     ..Wanted::default()
                 };
-                write_whole(&place.dir, place.name(), content, &wanted, None)
+                let (dir, name) = (&place.dir, place.name());
+                if has_private_content(&place, content) {
+                    return Ok(());
+                }
+                let change = undo.record_replacement(dir, name, path.as_path());
+                change.check()?;
+                write_whole(dir, name, content, &wanted, None)?;
+                undo.finish(&change, dir, name, None);
+                io::Result::Ok(())
             };
             write().map_err(|error| format!("the argument cannot be written to {path}: {error}"))?;
         }
@@ -175,6 +185,16 @@ impl Called {
         }
         self.out.write_all(&bytes)
     }
+}
+
+fn has_private_content(place: &Place, content: &[u8]) -> bool {
+    let Ok(file) = place.dir.read(place.name()) else {
+        return false;
+    };
+    let is_private =
+        |meta: Meta| meta.is_file() && meta.mode() & 0o077 == 0 && meta.uid() == nix::unistd::geteuid().as_raw();
+    dsau_base::sys::at::file_meta(&file).is_ok_and(is_private)
+        && read_to_limit(file, content.len() as u64).is_ok_and(|old| old == content)
 }
 
 /// Reads the policy file. It and its directory must belong to root or the effective user, and nobody else may write to them.

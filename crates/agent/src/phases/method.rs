@@ -44,11 +44,7 @@ impl AgentRun<'_> {
         called.prepare(&mut context);
         let program = self.load(&file, Phase::Method, context)?.program;
         let parts = self.parts()?;
-        let mut ready = called.check(&program.context);
-        if ready.is_ok() && !parts.options.dry_run {
-            ready = called.write_files(&program.context);
-        }
-        if let Err(why) = ready {
+        if let Err(why) = called.check(&program.context) {
             parts.report.error(why);
             return Err(EarlyExit(1));
         }

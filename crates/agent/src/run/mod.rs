@@ -64,7 +64,7 @@ pub struct RunParts<'a> {
 impl<'a> Run<'a> {
     /// For one phase.
     pub fn new(mut parts: RunParts<'a>, phase: Phase, mut program: Program) -> Run<'a> {
-        parts.report.redaction.add(program.context.values().secrets());
+        parts.report.redaction.add_values(program.context.values().secrets());
         parts.report.redaction.load_files(parts.paths);
         program.rules.extend(program.sets.iter().map(ElementSet::rule));
         let modules = |entry: &dsau_policy::SequenceEntry| entry.text.starts_with(b"module:");
@@ -190,6 +190,19 @@ impl<'a> Run<'a> {
         }
         self.query.sources = Some(sources);
         result
+    }
+
+    /// In a method: writes the arguments that are files, which services may watch. False after a failure.
+    pub fn write_arguments(&mut self) -> bool {
+        let Some(called) = self.effects.called.as_ref().filter(|_| !self.effects.dry) else {
+            return true;
+        };
+        let Err(why) = called.write_files(&self.query.context, &self.effects.state.undo()) else {
+            return true;
+        };
+        self.effects.report.error(why);
+        self.effects.count(Outcome::Failed);
+        false
     }
 }
 

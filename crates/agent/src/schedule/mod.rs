@@ -67,7 +67,7 @@ impl Schedule {
             run.follow_withdrawal();
         }
         (self.actions.watch)(run);
-        if self.passes(run, passes) {
+        if run.write_arguments() && self.passes(run, passes) {
             self.services(run);
             self.repeat_users(run);
             self.visit(run, self.actions.alerts);

@@ -410,7 +410,7 @@ impl Manager for Systemd {
         // The lines of the service itself, or else those of systemd about it.
         let own = Some(about("_SYSTEMD_UNIT")).filter(|lines| !lines.is_empty());
         let mut lines = own.unwrap_or_else(|| about("UNIT"));
-        crate::redaction::remove_secret_files(&mut lines);
+        crate::redaction::remove_secret_files(&mut lines, check::MAX_LINE);
         lines
     }
 }

@@ -20,6 +20,8 @@ use dsau_transfer::state::Store;
 
 const DIR: &str = "services";
 const RECORD: &str = "record";
+/// `services/NAME#METHOD` is the state of a method's rule. Its caller may have one for the same service, and hold its lock.
+pub const METHOD_MARK: char = '#';
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
@@ -217,16 +219,21 @@ impl Watch {
         let scope = spec.scope(paths);
         let behind = changed.iter().flat_map(|link| scope.behind(link));
         let linked = super::links::linked_files(&Vec::from_iter(changed.clone()));
-        rejection.environment.extend(behind.chain(linked).filter(is_stable));
+        // Likewise in a directory that the revert renames back.
+        let moves = self.journal.moves();
+        let staged = moves
+            .iter()
+            .flat_map(|(from, to)| self.journal.scope().before_move(from, to));
+        rejection
+            .environment
+            .extend(behind.chain(linked).chain(staged).filter(is_stable));
         // A link that is held must not hold back a key that is revoked behind it.
         rejection
             .environment
             .extend(changed.iter().flat_map(|link| spared.behind(link)));
         // They have changed only after the release.
         rejection.dependents = std::mem::take(&mut self.missed);
-        rejection
-            .dependents
-            .extend(self.journal.move_targets().iter().map(|path| key_of_path(path)));
+        rejection.dependents.extend(moves.iter().map(|(_, to)| key_of_path(to)));
         if let Some(earlier) = self
             .record
             .rejection
@@ -373,7 +380,7 @@ impl Watches {
         }
     }
 
-    /// Removes the state of the services that `is_known` denies.
+    /// Removes the states whose names `is_known` denies.
     pub fn forget_others(state: &Path, is_known: impl Fn(&str) -> bool) -> io::Result<()> {
         for key in keys(state)?.into_iter().filter(|key| !is_known(key)) {
             fsx::remove_tree(&Dir::open(&state.join(DIR))?, key.as_str().into(), &mut |_, _, _| ())?;
@@ -397,7 +404,9 @@ pub fn dismiss_rejections(state: &Path) -> io::Result<Vec<String>> {
         let mut watch = Watch::open(state, &key, Scope::Below(Vec::new()));
         watch.lock()?;
         watch.dismiss()?;
-        dismissed.extend(watch.record.rejection.is_some().then_some(key));
+        let service = key.split(METHOD_MARK).next().map(String::from);
+        dismissed.extend(service.filter(|_| watch.record.rejection.is_some()));
     }
+    dismissed.dedup();
     Ok(dismissed)
 }

@@ -117,7 +117,10 @@ impl Tree {
                     .iter()
                     .any(|word| line.contains_str(word))
             };
-            let words = text.lines().filter(defines);
+            let words = text
+                .lines()
+                .filter_map(|line| line.split_str("#").next())
+                .filter(defines);
             let words = words.flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
             self.defined_words.extend(words.map(BString::from));
             self.has_variable_index |= text.lines().any(is_indexed);

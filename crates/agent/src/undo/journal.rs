@@ -293,10 +293,13 @@ impl Journal {
         !has_brought && moved_to(change).is_none()
     }
 
-    /// The new paths of the directories that were renamed.
-    pub fn move_targets(&self) -> Vec<PathBuf> {
+    /// The old and new paths of the directories that were renamed.
+    pub fn moves(&self) -> Vec<(PathBuf, PathBuf)> {
         let logs = self.logs(&Undo::default()).unwrap_or_default();
-        logs.iter().flat_map(Restore::changes).filter_map(moved_to).collect()
+        let changes = logs.iter().flat_map(Restore::changes);
+        changes
+            .filter_map(|change| Some((path_of(&change.path), moved_to(change)?)))
+            .collect()
     }
 
     /// The targets that its links had before their first change; `None` where there was no link.

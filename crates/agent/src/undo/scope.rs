@@ -45,7 +45,10 @@ impl Scope {
     /// If a path is in the scope only as a [`Scope::future_link`]: the patterns that it is on the way to.
     pub fn awaited_below(&self, path: &Path) -> Option<Vec<PathBuf>> {
         let Scope::Below(tops) = self else { return None };
-        let paths = [Some(path.into()), resolve_parent(path)];
+        let paths = [
+            Some(path.into()),
+            resolve_parent(path).filter(|resolved| resolved != path),
+        ];
         let rests = tops
             .iter()
             .flat_map(|top| paths.iter().flatten().filter_map(|path| covers(top, path)));
@@ -59,6 +62,20 @@ impl Scope {
             return Vec::new();
         };
         tops.iter().filter(|top| top.starts_with(&target)).cloned().collect()
+    }
+
+    /// Where the paths and patterns that a renamed directory has brought were before.
+    pub fn before_move(&self, from: &Path, to: &Path) -> Vec<PathBuf> {
+        let Scope::Below(tops) = self else { return Vec::new() };
+        if tops
+            .iter()
+            .any(|top| covers(top, to) == Some(None) && !top.ends_with(NOTHING_BELOW))
+        {
+            return vec![from.into()];
+        }
+        tops.iter()
+            .filter_map(|top| Some(from.join(top.strip_prefix(to).ok()?)))
+            .collect()
     }
 
     pub fn contains(&self, path: &Path) -> bool {

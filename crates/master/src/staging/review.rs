@@ -124,6 +124,10 @@ fn directory_of(path: &BString) -> &[u8] {
     place_of(path).rsplit_once_str("/").unwrap_or_default().0
 }
 
+fn name_of(path: &BString) -> &[u8] {
+    place_of(path).rsplit_str("/").next().unwrap_or_default()
+}
+
 impl Review {
     /// What holds with or without staging: files whose mode has opened.
     pub fn of_modes(old: &TreeState, new: &TreeState) -> Review {
@@ -137,11 +141,15 @@ impl Review {
             .filter(|digest| *digest != empty.as_str())
             .collect();
         let gone = private().filter(|(path, _)| !after.contains_key(*path));
-        let directories: HashSet<_> = gone.map(|(path, _)| directory_of(path)).collect();
+        let (directories, names): (HashSet<_>, HashSet<_>) =
+            gone.map(|(path, _)| (directory_of(path), name_of(path))).unzip();
         let was_private = |path: &BString, digest: &str| match before.get(path) {
             Some(_) => old.is_private(path),
             None => {
-                places.contains(place_of(path)) || digests.contains(digest) || directories.contains(directory_of(path))
+                places.contains(place_of(path))
+                    || digests.contains(digest)
+                    || directories.contains(directory_of(path))
+                    || names.contains(name_of(path))
             }
         };
         let opened = after

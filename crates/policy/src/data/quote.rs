@@ -64,7 +64,8 @@ fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
 const CODE: &str = "in the argument of -c, which another program reads as code";
 
 fn introduces_code(word: &[u8]) -> bool {
-    matches!(word, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic)) || word == b"--command"
+    matches!(word, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic))
+        || matches!(word, b"--command" | b"--command=")
 }
 
 /// The quote that is open at the end of a command line, and the text before that quote.
@@ -98,12 +99,19 @@ fn outside_quotes(word: &str, open: Option<(char, &[u8])>) -> String {
     open.map_or_else(|| word.into(), |(quote, _)| format!("{quote}{word}{quote}"))
 }
 
-fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
-    let open = open_quote(before)?;
+/// As [`open_quote`], where what follows is data for the shell and for the program.
+fn data_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
+    let open = open_quote(line)?;
     let option = open.and_then(|(_, before)| before.fields().last());
     if option.is_some_and(introduces_code) {
-        return Err(CODE);
+        Err(CODE)
+    } else {
+        Ok(open)
     }
+}
+
+fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
+    let open = data_quote(before)?;
     let word = value.replace('\'', r"'\''");
     // A command must begin with a slash.
     Ok(match word.strip_prefix('/').filter(|_| before.is_empty()) {
@@ -114,7 +122,7 @@ fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
 
 /// The reference to an environment variable, as a part of one word. The shell fails if it is not set.
 pub(super) fn environment_variable(name: &str, before: &[u8]) -> Result<String, &'static str> {
-    Ok(match open_quote(before)? {
+    Ok(match data_quote(before)? {
         Some(('"', _)) => format!("${{{name}?}}"),
         open => outside_quotes(&format!("\"${{{name}?}}\""), open),
     })
@@ -124,7 +132,8 @@ fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str
     let split = |middle: &str| process::split(&[before, middle.as_bytes(), after].concat());
     let words = split("\0");
     let is_code = |pair: &[BString]| introduces_code(&pair[0]) && pair[1].contains(&0) && pair[1] != "\0";
-    if words.windows(2).any(is_code) {
+    let is_joined_code = |word: &BString| word.starts_with(b"--command=") && word.contains(&0);
+    if words.windows(2).any(is_code) || words.iter().any(is_joined_code) {
         return Err(CODE);
     }
     let wanted: Vec<BString> = words.iter().map(|word| word.replace("\0", value).into()).collect();

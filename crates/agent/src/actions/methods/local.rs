@@ -1,10 +1,11 @@
 //! Calls a method on this machine: writes the call to `rpc_in`, runs `cfagent -Z DIGEST`, and reads the answer.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bstr::{BString, ByteSlice};
 
 use super::method_rule::MethodRule;
+use crate::actions::services;
 use crate::method_call::bundle::{Call, MAX_DEPTH, Reply};
 use crate::method_call::spool::SpoolDir;
 use crate::method_call::{Watched, bundle, spool};
@@ -61,9 +62,13 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     let name = spool::file_name(client, b"localhost", &call.name, &digest);
     let undo = run.effects.state.undo();
     let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;
+    let begun = SystemTime::now();
     let result = spool_dir.put(name.as_bstr(), &bytes);
     let result = result.and_then(|()| start(run, call, &digest));
     watched.take_back(&spool_dir, &undo);
+    if !run.effects.dry {
+        services::watch_after_method(run, begun);
+    }
     let answer = spool_dir.read(spool::reply_name(name.as_bstr()).as_bstr());
     spool_dir.remove(name.as_bstr());
     spool_dir.remove(spool::reply_name(name.as_bstr()).as_bstr());

@@ -6,12 +6,16 @@ mod rules;
 mod settle;
 
 use std::collections::VecDeque;
+use std::fs::Metadata;
 use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use bstr::ByteSlice;
 
 use crate::report::RuleSwitches;
-use crate::services::{Failure, Spec, Watch, Watches, key_of_name, manager_of, plan};
+use crate::services::{Change, Failure, METHOD_MARK, Spec, Watch, Watches, key_of_name, manager_of, plan};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
@@ -33,11 +37,12 @@ pub static ACTION: Action = Action {
 pub fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     for (key, spec) in rules::candidates(&run.query) {
+        let name = state_name(run, &key);
         let state = &mut run.effects.state;
         let watch = state.services.by_key.remove(&key);
         let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
         let mut watch = watch.unwrap_or_else(|| {
-            let watch = Watch::open(&paths.state(), &key, spec.scope(paths));
+            let watch = Watch::open(&paths.state(), &name, spec.scope(paths));
             state.undo().attach(&watch.journal);
             watch
         });
@@ -49,6 +54,41 @@ pub fn watch(run: &mut Run<'_>) {
             run.effects.report.error(error);
         }
     }
+}
+
+fn state_name(run: &Run<'_>, key: &str) -> String {
+    match run.effects.called.as_ref().and_then(|called| called.chain().pop()) {
+        Some(method) => format!("{key}{METHOD_MARK}{}", dsau_policy::canonify(&method)),
+        None => key.into(),
+    }
+}
+
+/// After a method that began at `start`. If it has installed a unit, the journal did not have the unit's environment files, so
+/// the unit may have started before their last change.
+pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
+    let paths = run.query.paths;
+    for (key, spec) in rules::candidates(&run.query) {
+        let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
+            continue;
+        };
+        let (scope, files) = (watch.journal.scope(), spec.environment_files(paths));
+        let is_new = |file: &PathBuf| file.metadata().is_ok_and(|meta| changed_at(&meta) >= start);
+        if files.iter().filter(|file| !scope.contains(file)).any(is_new)
+            && let Err(error) = watch
+                .lock()
+                .and_then(|()| watch.update(|record| record.owed = Some(Change::Unit)))
+        {
+            let text = format!("Service {key}: cannot record that it needs a restart: {error}");
+            run.effects.report.error(text);
+            run.effects.count(Outcome::Failed);
+        }
+    }
+    watch(run);
+}
+
+fn changed_at(meta: &Metadata) -> SystemTime {
+    let (seconds, nanoseconds) = (meta.ctime().try_into(), meta.ctime_nsec().try_into());
+    SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
 
 /// Ends the watching.
@@ -84,7 +124,9 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     if run.query.phase != Phase::Main || run.query.options.is_named() {
         return Ok(());
     }
-    Watches::forget_others(&run.query.paths.state(), |key| !jobs_of(key).is_empty())
+    let has_methods = !run.query.rules(Section::Methods).is_empty();
+    let is_known = |name: &str| has_methods && name.contains(METHOD_MARK) || !jobs_of(name).is_empty();
+    Watches::forget_others(&run.query.paths.state(), is_known)
 }
 
 /// The rules of one service. They are carried out together, in the place of the first.
@@ -221,7 +263,7 @@ fn keep(
     let watch = (!warns)
         .then(|| run.effects.state.services.by_key.remove(key))
         .flatten();
-    let mut watch = watch.unwrap_or_else(|| Watch::open(&paths.state(), key, spec.scope(paths)));
+    let mut watch = watch.unwrap_or_else(|| Watch::open(&paths.state(), &state_name(run, key), spec.scope(paths)));
     let is_pending = !warns && watch.is_pending();
     if !warns {
         run.effects.state.trial.note_service(spec);

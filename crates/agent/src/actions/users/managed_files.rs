@@ -64,6 +64,10 @@ pub(super) fn note_sources(run: &mut Run<'_>, job: &Job) {
         .passwords
         .extend(passwords.filter(|path| path.exists()));
     for path in sources(&run.query, job) {
+        // The service of the caller does not know the rules of a method.
+        if run.effects.called.is_some() && !run.effects.dry {
+            record(run, KEY_FILES, &path);
+        }
         let seen = version(&path);
         run.effects.accounts.sources.entry(path).or_insert(seen);
     }
@@ -153,17 +157,34 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
         }
     }
     files.retain(|path| path.is_absolute() && !path.is_dir());
-    let old_links = journal.old_links();
-    Scope::below(files.iter().flat_map(|file| protected(file, &old_links)))
+    let (old_links, moves) = (journal.old_links(), journal.moves());
+    let protected = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
+    Scope::below(files.iter().flat_map(protected))
+}
+
+fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
+    let meta = path.metadata().ok()?;
+    Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
+}
+
+/// The renames of a directory above a file, if the one that was moved away has another content for it.
+fn protected_moves(path: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
+    let path = Route::of(path).end;
+    let old = moves
+        .iter()
+        .find_map(|(from, to)| Some(to.join(path.strip_prefix(from).ok()?)));
+    if old.is_none_or(|old| state(&old) == state(&path)) {
+        return Vec::new();
+    }
+    let above = moves
+        .iter()
+        .filter(|(from, to)| path.starts_with(from) || path.starts_with(to));
+    above.map(|(from, _)| Scope::only(from)).collect()
 }
 
 /// What has to stay so that a path keeps its content.
 fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec<PathBuf> {
     let (now, before) = (Route::of(path), Route::with(path, old_links));
-    let state = |path: &Path| {
-        let meta = path.metadata().ok()?;
-        Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
-    };
     // Where a link has replaced a directory, the old file is no longer at its path.
     let old = state(&before.end).filter(|_| Route::of(&before.end).links.is_empty());
     if now.end == before.end || old.is_some() && old == state(&now.end) {

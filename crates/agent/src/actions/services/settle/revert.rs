@@ -38,7 +38,7 @@ impl Promise<'_, '_> {
         let spared = users::managed_files(self.run, &self.watch.journal);
         let (staying, changed): (BTreeSet<_>, BTreeSet<_>) =
             changed.iter().cloned().partition(|path| spared.contains(path));
-        for link in staying.iter().filter(|path| path.is_symlink() && path.is_dir()) {
+        for link in staying.iter().filter(|path| path.is_dir()) {
             let (name, link) = (&self.spec.name, link.display());
             let text = format_args!(
                 "Service {name}: {link} and the files behind it are not reverted: they have other login keys than before"
