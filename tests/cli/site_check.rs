@@ -130,13 +130,10 @@ fn lint_has_the_errors_of_the_site() {
     testkit::needs!("age", "git");
     let clone = Clone::new();
     fs::write(clone.path("master_files/web/etc/x.cftemplate"), "{{prot}}").unwrap();
-    let policy = clone.path("inputs/cfagent.conf");
-    let linted = support::agent::Client::new().run(&["--lint", "-f", policy.to_str().unwrap()]);
-    let finding = linted.out.lines().find(|line| line.contains("x.cftemplate:1"));
-    assert!(
-        finding.is_some_and(|line| line.contains("site-error")),
-        "{}{}",
-        linted.out,
-        linted.err
-    );
+    let client = support::agent::Client::new();
+    let mut lint = client.command(&["--lint"]);
+    let linted = lint.env("CFINPUTS", clone.path("inputs")).output().unwrap();
+    let out = String::from_utf8_lossy(&linted.stdout);
+    let finding = out.lines().find(|line| line.contains("x.cftemplate:1"));
+    assert!(finding.is_some_and(|line| line.contains("site-error")), "{linted:?}");
 }
