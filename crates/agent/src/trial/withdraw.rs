@@ -154,6 +154,20 @@ impl Reverted {
     }
 }
 
+/// Cuts leftovers to their limits. The unreported lines of a generation that is dropped go to the next one.
+fn limit(leftovers: &mut Vec<Leftovers>) {
+    while leftovers.len() > MAX_LEFTOVERS {
+        let dropped = leftovers.remove(0);
+        if !dropped.is_reported {
+            leftovers[0].remains.splice(0..0, dropped.remains);
+        }
+    }
+    for Leftovers { remains, .. } in leftovers.iter_mut().filter(|one| one.remains.len() > MAX_REMAINS) {
+        let more = remains.drain(MAX_REMAINS - 1..).count();
+        remains.push(format!("and {more} more"));
+    }
+}
+
 fn step_changes(spec: &Spec, steps: &[Step]) -> Vec<(String, ChangeKind)> {
     steps
         .iter()
@@ -263,10 +277,6 @@ impl Withdrawal {
             self.remains.extend(remains.iter().cloned());
             self.needs_run |= record.has_triggered_processes;
             remains.splice(0..0, std::mem::take(&mut failures));
-            if remains.len() > MAX_REMAINS {
-                let more = remains.drain(MAX_REMAINS - 1..).count();
-                remains.push(format!("and {more} more"));
-            }
             let leftovers = Leftovers {
                 generation: generation.name,
                 number: generation.number,
@@ -275,9 +285,7 @@ impl Withdrawal {
             };
             stack.leftovers.insert(at, leftovers);
         }
-        stack
-            .leftovers
-            .drain(..stack.leftovers.len().saturating_sub(MAX_LEFTOVERS));
+        limit(&mut stack.leftovers);
         // What is left of an older revision cannot be told from the host's own files.
         let first = stack.generations.first();
         if first.is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first)) {
@@ -386,4 +394,24 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
         }
     }
     (withdrawal, files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_drops_no_unreported_line() {
+        let of = |number: u64| Leftovers {
+            generation: number,
+            number,
+            remains: vec![number.to_string()],
+            is_reported: number == 1,
+        };
+        let mut leftovers = Vec::from_iter((1..=7).map(of));
+        limit(&mut leftovers);
+        assert_eq!(leftovers.len(), MAX_LEFTOVERS);
+        let lines = Vec::from_iter(leftovers.into_iter().flat_map(|one| one.remains));
+        assert_eq!(lines, ["2", "3", "4", "5", "6", "7"]);
+    }
 }
