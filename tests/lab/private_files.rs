@@ -45,7 +45,7 @@ fn unreadable_directory_is_not_replaced_by_a_general_one() {
 
     // One file of it cannot be rendered.
     golden(&lab, "644", "client1/etc/db.conf.cftemplate", "{{undefined}}");
-    lab.ok("master", &format!("rm {FILES}/client1/etc/db.conf; cfrun"));
+    lab.ok("master", &format!("rm {FILES}/client1/etc/db.conf; cfrun --no-check"));
     fails_and_keeps_its_files();
 
     recovers(&format!("rm -r {FILES}/client1"));
