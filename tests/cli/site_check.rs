@@ -71,6 +71,17 @@ fn example_passes_and_is_explained() {
 }
 
 #[test]
+fn class_that_a_run_defines_may_have_values() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    fs::write(clone.path("values/ready.toml"), "own_port = 1\n").unwrap();
+    let rules = "control: AddInstallable = (\n a\n ready )\ndirectories: ready:: /srv/$(own_port)\n";
+    let policy = fs::read_to_string(clone.path("inputs/cf.site")).unwrap();
+    fs::write(clone.path("inputs/cf.site"), policy + rules).unwrap();
+    clone.check(&[]).success();
+}
+
+#[test]
 fn bad_input_is_named_with_its_hosts() {
     testkit::needs!("age", "git");
     let clone = Clone::new();

@@ -169,6 +169,9 @@ fn value_never_becomes_code_or_a_parent() {
         ),
         ("a; b", r#"shellcommands: any:: "/bin/su --command='echo $(v)'""#),
         ("", r#"shellcommands: any:: "/bin/sh -c 'echo $(password)'""#),
+        ("a; b", r#"shellcommands: any:: "/bin/sh -c 'echo '$(v)""#),
+        ("", r#"shellcommands: any:: "/bin/sh -c echo' '$(password)' done'""#),
+        ("a; b", r#"shellcommands: any:: "/bin/sh -c -e 'echo $(v)'""#),
         ("a; b", r#"shellcommands: any:: "/bin/echo `echo $(v)`""#),
         (
             "a; b",
@@ -205,6 +208,7 @@ fn file_with_a_secret_is_never_quoted() {
     for rule in [
         r#"editfiles: any:: { W/out Append "x" }"#,
         "copy: any:: W/t.cftemplate dest=W/out",
+        "copy: any:: W/out dest=W/second",
         r#"copy: any:: W/t.cftemplate dest=W/out validate="/bin/cat W/out %s; false""#,
     ] {
         client.file("t.cftemplate", "plain\n", 0o644);

@@ -53,6 +53,24 @@ pub(super) struct ClassNames {
     pub others: Vec<BString>,
 }
 
+/// See [`Tree::defined_words`]. A list in parentheses may go on over further lines.
+fn defined_words(policy: &[u8]) -> impl Iterator<Item = BString> {
+    let mut is_in_list = false;
+    let defines = move |line: &&[u8]| {
+        let line = line.to_ascii_lowercase();
+        let has = |words: &[&str]| words.iter().any(|word| line.contains_str(word));
+        let is_list = is_in_list || has(&["addclasses", "addinstallable"]);
+        let count = |byte: &str| line.find_iter(byte).count();
+        is_in_list = is_list && (count(")") == 0 || count("(") + usize::from(is_in_list) > count(")"));
+        is_list || has(&["define", "failover"])
+    };
+    let lines = policy.lines().filter_map(|line| line.split_str("#").next());
+    let words = lines
+        .filter(defines)
+        .flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
+    words.map(BString::from)
+}
+
 impl Tree {
     pub fn read(dir: &Path) -> io::Result<Tree> {
         let mut tree = Tree {
@@ -111,18 +129,7 @@ impl Tree {
             let text = self.content(path, template::MAX_BYTES).unwrap_or_default();
             self.note_members(path, &text, false);
             let is_indexed = |line: &[u8]| !line.trim_start().starts_with(b"#") && line.contains_str("[$");
-            let defines = |line: &&[u8]| {
-                let line = line.to_ascii_lowercase();
-                ["define", "addclasses", "addinstallable", "failover"]
-                    .iter()
-                    .any(|word| line.contains_str(word))
-            };
-            let words = text
-                .lines()
-                .filter_map(|line| line.split_str("#").next())
-                .filter(defines);
-            let words = words.flat_map(|line| line.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_'));
-            self.defined_words.extend(words.map(BString::from));
+            self.defined_words.extend(defined_words(&text));
             self.has_variable_index |= text.lines().any(is_indexed);
         } else if path.ends_with(TEMPLATE_SUFFIX) && kind == Kind::File {
             let text = self.content(path, template::MAX_BYTES);

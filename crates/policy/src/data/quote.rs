@@ -68,12 +68,25 @@ fn introduces_code(word: &[u8]) -> bool {
         || matches!(word, b"--command" | b"--command=")
 }
 
-/// The quote that is open at the end of a command line, and the text before that quote.
-fn open_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
+/// Whether the word after these is code. A shell allows further options before it.
+fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
+    let words = words.iter().rev().map(AsRef::as_ref);
+    let mut options = words.clone().take_while(|word| word.starts_with(b"-"));
+    let program = words.clone().find(|word| !word.starts_with(b"-"));
+    if program.is_some_and(|program| program.ends_with(b"sh")) {
+        options.any(introduces_code)
+    } else {
+        options.next().is_some_and(introduces_code)
+    }
+}
+
+/// The quote that is open at the end of a command line, and the index at which its last word begins.
+fn open_quote(line: &[u8]) -> Result<(Option<char>, usize), &'static str> {
     const UNSAFE: &str = "at this place of a command: it would have to be quoted within a substitution";
     let (mut open, mut at, mut substitutions, mut in_backquotes) = (None, 0, 0, false);
+    let mut word = 0;
     while at < line.len() {
-        match (open.map(|(quote, _)| quote), &line[at..]) {
+        match (open, &line[at..]) {
             (Some('\''), [b'\'', ..]) | (Some('"'), [b'"', ..]) => open = None,
             (Some('\''), _) => {}
             (_, [b'\\'] | [b'$']) | (None, [b'<', b'<', ..]) => return Err(UNSAFE),
@@ -82,7 +95,8 @@ fn open_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
             _ if in_backquotes => {}
             (_, [b'$', b'(' | b'{', ..]) => substitutions += 1,
             (_, [b')' | b'}', ..]) if substitutions > 0 => substitutions -= 1,
-            (None, [quote @ (b'\'' | b'"'), ..]) => open = Some((char::from(*quote), &line[..at])),
+            (None, [quote @ (b'\'' | b'"'), ..]) => open = Some(char::from(*quote)),
+            (None, [b' ' | b'\t' | b'\n', ..]) if substitutions == 0 => word = at + 1,
             _ => {}
         }
         at += 1;
@@ -90,20 +104,22 @@ fn open_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
     if substitutions > 0 || in_backquotes {
         Err(UNSAFE)
     } else {
-        Ok(open)
+        Ok((open, word))
     }
 }
 
 /// Ends an open quote around a word, and opens it again.
-fn outside_quotes(word: &str, open: Option<(char, &[u8])>) -> String {
-    open.map_or_else(|| word.into(), |(quote, _)| format!("{quote}{word}{quote}"))
+fn outside_quotes(word: &str, open: Option<char>) -> String {
+    open.map_or_else(|| word.into(), |quote| format!("{quote}{word}{quote}"))
 }
 
 /// As [`open_quote`], where what follows is data for the shell and for the program.
-fn data_quote(line: &[u8]) -> Result<Option<(char, &[u8])>, &'static str> {
-    let open = open_quote(line)?;
-    let option = open.and_then(|(_, before)| before.fields().last());
-    if option.is_some_and(introduces_code) {
+fn data_quote(line: &[u8]) -> Result<Option<char>, &'static str> {
+    let (open, start) = open_quote(line)?;
+    let (earlier, word) = line.split_at(start);
+    // Code of several words has a quote or a backslash.
+    let option = word.find_byteset(b"'\"\\").map(|end| &word[..end]);
+    if option.is_some_and(|option| introduces_code(option) || expects_code(&Vec::from_iter(earlier.fields()))) {
         Err(CODE)
     } else {
         Ok(open)
@@ -123,7 +139,7 @@ fn shell(value: &str, before: &[u8]) -> Result<String, &'static str> {
 /// The reference to an environment variable, as a part of one word. The shell fails if it is not set.
 pub(super) fn environment_variable(name: &str, before: &[u8]) -> Result<String, &'static str> {
     Ok(match data_quote(before)? {
-        Some(('"', _)) => format!("${{{name}?}}"),
+        Some('"') => format!("${{{name}?}}"),
         open => outside_quotes(&format!("\"${{{name}?}}\""), open),
     })
 }
@@ -131,9 +147,10 @@ pub(super) fn environment_variable(name: &str, before: &[u8]) -> Result<String, 
 fn word(value: &str, before: &[u8], after: &[u8]) -> Result<String, &'static str> {
     let split = |middle: &str| process::split(&[before, middle.as_bytes(), after].concat());
     let words = split("\0");
-    let is_code = |pair: &[BString]| introduces_code(&pair[0]) && pair[1].contains(&0) && pair[1] != "\0";
-    let is_joined_code = |word: &BString| word.starts_with(b"--command=") && word.contains(&0);
-    if words.windows(2).any(is_code) || words.iter().any(is_joined_code) {
+    let is_code = |(at, word): (usize, &BString)| {
+        word.contains(&0) && (word.starts_with(b"--command=") || word != "\0" && expects_code(&words[..at]))
+    };
+    if words.iter().enumerate().any(is_code) {
         return Err(CODE);
     }
     let wanted: Vec<BString> = words.iter().map(|word| word.replace("\0", value).into()).collect();

@@ -155,14 +155,7 @@ pub(super) fn copy(
     if top.entry.kind == Kind::File && !options.warn {
         elements::note(run, job, to, top.entry.digest)?;
     }
-    for item in items
-        .iter()
-        .filter(|item| item.entry.kind == Kind::File && copy.is_secret(item))
-    {
-        let store = run.effects.state.store().filter(|_| !run.effects.dry);
-        let path = copy.target_path(item.rel.as_ref());
-        run.effects.report.redaction.add_file(&path, store)?;
-    }
+    note_secrets(run, &copy, &items)?;
     let wanted = plan(run, &copy, &items);
     if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
         ledger.record(&copy, &items, &wanted)?;
@@ -170,6 +163,22 @@ pub(super) fn copy(
     install::install(run, &copy, source, &items, &wanted)?;
     if is_tree && options.purge {
         purge::purge(run, &copy, &items, &unread);
+    }
+    Ok(())
+}
+
+/// Records the files that get a secret, from the master or from a file of this host that has one.
+fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> io::Result<()> {
+    for item in items.iter().filter(|item| item.entry.kind == Kind::File) {
+        let redaction = &run.effects.report.redaction;
+        let is_copy_of_secret = || {
+            !redaction.files().is_empty() && redaction.has_file(copy.source_path(item).as_os_str().as_encoded_bytes())
+        };
+        if copy.is_secret(item) || is_copy_of_secret() {
+            let store = run.effects.state.store().filter(|_| !run.effects.dry);
+            let path = copy.target_path(item.rel.as_ref());
+            run.effects.report.redaction.add_file(&path, store)?;
+        }
     }
     Ok(())
 }
