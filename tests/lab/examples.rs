@@ -90,14 +90,15 @@ fn examples_work_alone_and_together() {
     let names: Vec<&str> = listed.lines().filter_map(|line| line[5..].split("  ").next()).collect();
     assert!(names.len() >= 27, "{listed}");
     for name in &names {
-        let needed = if *name == "secrets" { &["staging"][..] } else { &[] };
-        let group = [&[*name], needed].concat();
+        // Secrets need staging, and stay enabled.
+        let switched = if *name == "secrets" { "staging" } else { name };
+        let mut group = vec![switched, name];
+        group.dedup();
         enable(&lab, &group);
         converges(&lab, name);
-        let options: String = group.iter().map(|name| format!(" --disable '{name}'")).collect();
         lab.ok(
             "master",
-            &format!("csync_wizard{options}; cd {FILES}; rm -rf all etc home opt"),
+            &format!("csync_wizard --disable '{switched}'; cd {FILES}; rm -rf all etc home opt"),
         );
     }
     enable(&lab, &names);

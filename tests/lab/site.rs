@@ -152,6 +152,12 @@ impl Site<'_> {
             "for push in $(seq 2 5); do cfrun --history $push --show-private; done; cfrun --history --json
              cfshow --fleet --json; cfshow --fleet web1; cfshow --fleet --page /root/page --metrics -",
         );
+        let refusal = lab.sh(self.master, "csync_wizard --disable staging");
+        assert!(
+            refusal.code != 0 && refusal.all().contains("cannot disable staging"),
+            "{}",
+            refusal.all()
+        );
         let search = |places: &str| {
             let words = format!("-e {} -e {}", passwords[0], passwords[1]);
             format!("grep -rlsF -D skip {words} {places}; journalctl 2>/dev/null | grep {words}; :")

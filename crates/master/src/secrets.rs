@@ -5,10 +5,10 @@ use std::io;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use bstr::ByteSlice;
+use bstr::{BString, ByteSlice};
 
 use crate::Master;
-use crate::pushes::RECIPIENTS;
+use crate::pushes::{RECIPIENTS, TreeState, path_of};
 use dsau_base::sys::replace;
 use dsau_base::text::{error_text, read_to_limit};
 use dsau_transfer::state::Store;
@@ -26,6 +26,17 @@ pub fn identity_file(master: &Master) -> PathBuf {
 
 pub fn is_enabled(master: &Master) -> bool {
     identity_file(master).exists()
+}
+
+/// The path of a secret in the working tree, if it has any.
+pub fn first_in_tree(master: &Master) -> io::Result<Option<BString>> {
+    if !is_enabled(master) {
+        return Ok(None);
+    }
+    let tree = TreeState::read(master.tree(), &TreeState::default())?;
+    let is_secret =
+        |key: &&String| key.ends_with(SUFFIX) && (key.starts_with("values/") || key.starts_with("master_files/"));
+    Ok(tree.objects.keys().find(is_secret).map(|key| path_of(key)))
 }
 
 /// Runs a program of age, which neither waits for a terminal nor for the network.

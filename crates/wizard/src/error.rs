@@ -53,6 +53,8 @@ pub enum WizardError {
     SecretsNeedStaging,
     /// Removing the identity would lose the secrets.
     SecretsStay,
+    /// The working tree has this secret.
+    StagingStays(String),
     /// This system is not a master.
     NotMaster,
     /// This system is a client of the master with this name.
@@ -128,6 +130,7 @@ impl WizardError {
             | WizardError::NotMaster
             | WizardError::SecretsNeedStaging
             | WizardError::SecretsStay
+            | WizardError::StagingStays(_)
             | WizardError::ManagedElsewhere(_)
             | WizardError::NoClientList(_)
             | WizardError::NoExample(_)
@@ -159,6 +162,7 @@ impl WizardError {
             WizardError::SecretsStay => {
                 "remove the .age files instead; earlier revisions still need the identity".to_string()
             }
+            WizardError::StagingStays(_) => "remove the .age files and push first".to_string(),
             WizardError::NotMaster => "set up the master first: menu option 1".to_string(),
             WizardError::ManagedElsewhere(master) => format!(
                 "remove it from {master} first, using option 3 of csync_wizard on that system; if that master no longer \
@@ -220,6 +224,7 @@ impl fmt::Display for WizardError {
             WizardError::Program { program, why } => write!(f, "{} failed: {why}", program.display()),
             WizardError::SecretsNeedStaging => f.write_str("secrets need staging"),
             WizardError::SecretsStay => f.write_str("secrets cannot be disabled"),
+            WizardError::StagingStays(path) => write!(f, "cannot disable staging: the secret {path} needs it"),
             WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),
             WizardError::ManagedElsewhere(master) => write!(f, "this system is a managed client of {master}"),
             WizardError::NoClientList(path) => {

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use dsau_base::sys::Paths;
-use dsau_master::{Master, staging};
+use dsau_master::{Master, secrets, staging};
 
 use super::client;
 use super::current_config::{CurrentConfig, value};
@@ -115,6 +115,12 @@ impl Wizard<'_> {
             (false, _) => {
                 clear_request(paths)?;
                 if let Some(master) = staged_master(paths) {
+                    // Clients would get the encrypted files in the place of the decrypted ones.
+                    if let Some(path) =
+                        secrets::first_in_tree(&master).map_err(WizardError::io("cannot read the working tree"))?
+                    {
+                        return Err(WizardError::StagingStays(path.to_string()));
+                    }
                     staging::disable(&master)?;
                 }
                 "Staging is disabled: clients get the working tree, and each can read all of it.".to_string()

@@ -100,8 +100,8 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
     lines
 }
 
-/// Hosts that made the same changes are listed together, with the time of the first and of the last. `by_revision` keeps those of different revisions apart: the same words may
-/// stand for different contents.
+/// Hosts that made the same changes are listed together, with the time of the first and of the last. `by_revision` keeps those of
+/// different revisions apart: the same words may stand for different contents.
 fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> {
     let mut lines = Vec::new();
     let mut changes: BTreeMap<_, (i64, Vec<&HostView>)> = BTreeMap::new();
