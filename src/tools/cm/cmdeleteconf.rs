@@ -68,6 +68,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
 fn delete_cluster(site: &Site, force: bool) -> Result<Exit, Fail> {
     let nodes = super::connect_current(site, &site.node_names(), &site.node_names())?;
+    let current = Site::open(None)?;
+    if current.node_names() != site.node_names() {
+        // This node had missed a change of the list of nodes.
+        drop(nodes);
+        return delete_cluster(&current, force);
+    }
     if nodes.running().is_some() {
         let what = format!("the cluster {}", site.cluster.name);
         let halt = "cmhaltcl".to_string();

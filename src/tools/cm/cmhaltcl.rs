@@ -52,6 +52,14 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         return predict(&site.running_member()?)?.print(&TOOL);
     }
     let nodes = super::connect_current(&site, &site.node_names(), &[])?;
+    let nodes = match Site::open(None)? {
+        // This node had missed a change of the list of nodes.
+        current if current.node_names() != site.node_names() => {
+            super::connect_current(&current, &current.node_names(), &[])?
+        }
+        _ => nodes,
+    };
+    let site = Site::open(None)?;
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
     let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);

@@ -401,7 +401,9 @@ fn connect_members(site: &Site, names: &[&str], needed: &[&str], purpose: Purpos
             }
             Ok((Standing::Blank, info)) if is_needed => blank.push((member, info)),
             Ok((Standing::Foreign, _)) if is_needed => return Err(ControlError::Foreign(member.name.clone()).into()),
-            Ok((Standing::Foreign, info)) if purpose == Purpose::Exclusion && info.pacemaker => {
+            Ok((Standing::Foreign, info))
+                if purpose == Purpose::Exclusion && (info.pacemaker || !info.packages.is_empty()) =>
+            {
                 let hint = "this node's list of nodes may be out of date; start the cluster on a node that knows of the change";
                 return Err(fail(ControlError::Foreign(member.name.clone())).hint(hint));
             }
