@@ -227,10 +227,10 @@ impl Watch {
         rejection
             .environment
             .extend(behind.chain(linked).chain(staged).filter(is_stable));
-        // A link that is held must not hold back a key that is revoked behind it.
-        rejection
-            .environment
-            .extend(changed.iter().flat_map(|link| spared.behind(link)));
+        // A link or rename that is held must not hold back a key that is revoked behind it.
+        let keys = changed.iter().flat_map(|link| spared.behind(link));
+        let staged_keys = moves.iter().flat_map(|(from, to)| spared.before_move(from, to));
+        rejection.environment.extend(keys.chain(staged_keys));
         // They have changed only after the release.
         rejection.dependents = std::mem::take(&mut self.missed);
         rejection.dependents.extend(moves.iter().map(|(_, to)| key_of_path(to)));

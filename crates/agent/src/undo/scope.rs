@@ -86,7 +86,9 @@ impl Scope {
 
     /// Whether a path is a directory above a part of the scope.
     pub fn is_inside(&self, path: &Path) -> bool {
-        matches!(self, Scope::Below(tops) if tops.iter().any(|top| top.starts_with(path)))
+        let Scope::Below(tops) = self else { return false };
+        let is_above = |path: &Path| tops.iter().any(|top| top.starts_with(path));
+        is_above(path) || resolve_parent(path).is_some_and(|path| is_above(&path))
     }
 }
 

@@ -36,8 +36,13 @@ pub(super) fn note_revocations(run: &mut Run<'_>, lists: Vec<PathBuf>) {
     }
 }
 
+/// Whether another agent of this run may revert files without knowing the rules of this one.
+fn has_other_agents(run: &Run<'_>) -> bool {
+    run.effects.called.is_some() || !run.query.rules(Section::Methods).is_empty()
+}
+
 fn record(run: &mut Run<'_>, list: &str, path: &Path) {
-    if !run.effects.state.undo().is_watched(path) {
+    if !has_other_agents(run) && !run.effects.state.undo().is_watched(path) {
         return;
     }
     if let Some(store) = run
@@ -64,8 +69,7 @@ pub(super) fn note_sources(run: &mut Run<'_>, job: &Job) {
         .passwords
         .extend(passwords.filter(|path| path.exists()));
     for path in sources(&run.query, job) {
-        // The service of the caller does not know the rules of a method.
-        if run.effects.called.is_some() && !run.effects.dry {
+        if has_other_agents(run) && !run.effects.dry {
             record(run, KEY_FILES, &path);
         }
         let seen = version(&path);
