@@ -172,6 +172,7 @@ fn value_never_becomes_code_or_a_parent() {
         ("a; b", r#"shellcommands: any:: "/bin/sh -c 'echo '$(v)""#),
         ("", r#"shellcommands: any:: "/bin/sh -c echo' '$(password)' done'""#),
         ("a; b", r#"shellcommands: any:: "/bin/sh -c -e 'echo $(v)'""#),
+        ("a; b", r#"shellcommands: any:: "/bin/sh -ce 'echo $(v)'""#),
         ("a; b", r#"shellcommands: any:: "/bin/echo `echo $(v)`""#),
         (
             "a; b",

@@ -166,7 +166,12 @@ impl TreeState {
 
     /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
     pub(crate) fn is_private(&self, path: &[u8]) -> bool {
-        let closed = |object: &TreeObject| object.kind == ObjectKind::File && object.mode & 0o004 == 0;
+        let is_enclosed = || {
+            let mut above = path.find_iter("/").skip(1).filter_map(|end| self.get(&path[..end]));
+            path.starts_with(b"master_files/") && above.any(|directory| directory.mode & 0o001 == 0)
+        };
+        let closed =
+            |object: &TreeObject| object.kind == ObjectKind::File && (object.mode & 0o004 == 0 || is_enclosed());
         !path.starts_with(b"inputs/") && self.get(path).is_some_and(closed)
     }
 

@@ -68,13 +68,13 @@ fn introduces_code(word: &[u8]) -> bool {
         || matches!(word, b"--command" | b"--command=")
 }
 
-/// Whether the word after these is code. A shell allows further options before it.
+/// Whether the word after these is code. A shell allows further options after `c`.
 fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
     let words = words.iter().rev().map(AsRef::as_ref);
     let mut options = words.clone().take_while(|word| word.starts_with(b"-"));
     let program = words.clone().find(|word| !word.starts_with(b"-"));
     if program.is_some_and(|program| program.ends_with(b"sh")) {
-        options.any(introduces_code)
+        options.any(|option| !option.starts_with(b"--") && option.contains(&b'c') || introduces_code(option))
     } else {
         options.next().is_some_and(introduces_code)
     }

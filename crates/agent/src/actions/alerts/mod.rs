@@ -72,8 +72,9 @@ fn print_file(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
     let content = planned
         .unwrap_or_else(|| run.query.machine.read_file(file.as_bstr(), LIMIT))
         .map_err(|error| format!("PrintFile: cannot read {}: {error}", file.as_path().display()))?;
+    let of_files = crate::redaction::Redaction::of_files(run.query.paths);
     for line in content.lines().take(lines) {
-        run.effects.report.bare(Level::Silent, line);
+        run.effects.report.bare(Level::Silent, &of_files.bytes(line));
     }
     Ok(())
 }

@@ -287,7 +287,9 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
         .inform(format_args!("Executing shell command: {command}"));
     let report = &mut run.effects.report;
     let mut last = BString::default();
+    let of_files = std::cell::LazyCell::new(|| crate::redaction::Redaction::of_files(run.query.paths));
     let result = run_until(&line, &mut |text| {
+        let text = &*of_files.bytes(text);
         if !text.trim().is_empty() {
             last = text.into();
         }
