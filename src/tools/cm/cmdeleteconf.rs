@@ -43,7 +43,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let packages = options.packages;
     let force = options.force;
     if packages.is_empty() {
-        return delete_cluster(&site, force);
+        return delete_cluster(site, force);
     }
     let request = ChangeRequest {
         deleted: packages.clone(),
@@ -66,14 +66,8 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     Ok(Exit::Done)
 }
 
-fn delete_cluster(site: &Site, force: bool) -> Result<Exit, Fail> {
-    let nodes = super::connect_current(site, &site.node_names(), &site.node_names())?;
-    let current = Site::open(None)?;
-    if current.node_names() != site.node_names() {
-        // This node had missed a change of the list of nodes.
-        drop(nodes);
-        return delete_cluster(&current, force);
-    }
+fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
+    let nodes = super::connect_all(&mut site, true)?;
     if nodes.running().is_some() {
         let what = format!("the cluster {}", site.cluster.name);
         let halt = "cmhaltcl".to_string();

@@ -41,25 +41,17 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if !options.preview.test {
         super::audit(&TOOL, args);
     }
-    let site = Site::open(None)?;
-    let predict = |member: &Member| {
-        Prediction::of(&site, member, |_, copy| {
+    let mut site = Site::open(None)?;
+    let predict = |site: &Site, member: &Member| {
+        Prediction::of(site, member, |_, copy| {
             let place = format!("cluster {}", site.cluster.name);
             errors([halt_packages(&copy.engine, None, place, options.force, &|_| {})])
         })
     };
     if options.preview.test {
-        return predict(&site.running_member()?)?.print(&TOOL);
+        return predict(&site, &site.running_member()?)?.print(&TOOL);
     }
-    let nodes = super::connect_current(&site, &site.node_names(), &[])?;
-    let nodes = match Site::open(None)? {
-        // This node had missed a change of the list of nodes.
-        current if current.node_names() != site.node_names() => {
-            super::connect_current(&current, &current.node_names(), &[])?
-        }
-        _ => nodes,
-    };
-    let site = Site::open(None)?;
+    let nodes = super::connect_all(&mut site, false)?;
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
     let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);
@@ -69,7 +61,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if let Some((member, state)) = running {
         nodes.require_online(&state, |_| true)?;
         if !options.detach {
-            protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
+            protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
         }
         let names: Vec<&String> = nodes.members.iter().map(|member| &member.name).collect();
         super::record(&TOOL, args, &names, &nodes.members);

@@ -372,6 +372,21 @@ pub(super) fn connect_current(site: &Site, names: &[&str], needed: &[&str]) -> R
     connect_members(site, names, needed, Purpose::Other)
 }
 
+/// As [`connect_current`] with all nodes of the newest list, which this node may have missed. `site` gets that list.
+pub(super) fn connect_all(site: &mut Site, needs_all: bool) -> Result<ClusterNodes, Fail> {
+    let connect = |site: &Site| {
+        let names = site.node_names();
+        connect_current(site, &names, if needs_all { &names } else { &[] })
+    };
+    let nodes = connect(site)?;
+    let old = std::mem::replace(site, Site::open(None)?);
+    if old.node_names() == site.node_names() {
+        return Ok(nodes);
+    }
+    drop(nodes);
+    connect(site)
+}
+
 /// As [`connect_current`] with all nodes, for a start of the `needed` ones.
 pub(super) fn connect_to_start(site: &Site, needed: &[&str]) -> Result<ClusterNodes, Fail> {
     connect_members(site, &site.node_names(), needed, Purpose::Start)
