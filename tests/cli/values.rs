@@ -173,6 +173,10 @@ fn value_never_becomes_code_or_a_parent() {
         ("", r#"shellcommands: any:: "/bin/sh -c echo' '$(password)' done'""#),
         ("a; b", r#"shellcommands: any:: "/bin/sh -c -e 'echo $(v)'""#),
         ("a; b", r#"shellcommands: any:: "/bin/sh -ce 'echo $(v)'""#),
+        (
+            "a; b",
+            r#"shellcommands: any:: "/bin/bash -o pipefail -ce 'echo $(v)'""#,
+        ),
         ("a; b", r#"shellcommands: any:: "/bin/echo `echo $(v)`""#),
         (
             "a; b",
@@ -186,6 +190,14 @@ fn value_never_becomes_code_or_a_parent() {
         values(&client, "all/password", "a; b\n");
         assert!(run(&client, 1).contains("cannot be used"), "{rule}");
     }
+}
+
+#[test]
+fn script_is_not_taken_for_a_shell() {
+    let client = client("v = 'a b'", r#"shellcommands: any:: "W/deploy.sh -config '$(v)'""#);
+    client.file("deploy.sh", "#!/bin/sh\necho \"$2\" >\"$0.out\"\n", 0o755);
+    run(&client, 0);
+    assert_eq!(client.read("deploy.sh.out"), "a b\n");
 }
 
 #[test]

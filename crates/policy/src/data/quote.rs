@@ -62,18 +62,23 @@ fn path(value: &str, before: &[u8], after: &[u8]) -> Result<(), &'static str> {
 }
 
 const CODE: &str = "in the argument of -c, which another program reads as code";
+const SHELLS: [&str; 7] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"];
 
 fn introduces_code(word: &[u8]) -> bool {
     matches!(word, [b'-', letters @ .., b'c'] if letters.iter().all(u8::is_ascii_alphabetic))
         || matches!(word, b"--command" | b"--command=")
 }
 
-/// Whether the word after these is code. A shell allows further options after `c`.
+/// Whether the word after these is code. For a shell, further options may follow `-c`, as in `-ce` and `-c -e`.
 fn expects_code(words: &[impl AsRef<[u8]>]) -> bool {
     let words = words.iter().rev().map(AsRef::as_ref);
     let mut options = words.clone().take_while(|word| word.starts_with(b"-"));
-    let program = words.clone().find(|word| !word.starts_with(b"-"));
-    if program.is_some_and(|program| program.ends_with(b"sh")) {
+    let is_shell = |word: &[u8]| {
+        SHELLS
+            .iter()
+            .any(|name| word.rsplit_str("/").next() == Some(name.as_bytes()))
+    };
+    if words.clone().any(is_shell) {
         options.any(|option| !option.starts_with(b"--") && option.contains(&b'c') || introduces_code(option))
     } else {
         options.next().is_some_and(introduces_code)
