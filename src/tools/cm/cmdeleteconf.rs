@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::Site;
+use super::members::{self, Purpose};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_cluster::control::{ChangeRequest, ControlError, Proposal, distribute, refuse_detached};
@@ -67,7 +68,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 }
 
 fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
-    let nodes = super::connect_all(&mut site, true)?;
+    let nodes = members::connect(&mut site, Purpose::Delete)?;
     if nodes.running().is_some() {
         let what = format!("the cluster {}", site.cluster.name);
         let halt = "cmhaltcl".to_string();

@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::Site;
+use super::members::{self, Purpose};
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
@@ -51,7 +52,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict(&site, &site.running_member()?)?.print(&TOOL);
     }
-    let nodes = super::connect_all(&mut site, false)?;
+    let nodes = members::connect(&mut site, Purpose::Halt)?;
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
     let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);

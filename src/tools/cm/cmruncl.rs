@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 
 use super::Site;
+use super::members::{self, Purpose};
 use super::preview::Preview;
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
@@ -46,44 +47,33 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     let mut site = Site::open(None)?;
     let named = options.nodes;
-    if !options.preview.test && (named.is_empty() || named.iter().any(|node| site.check_node(node).is_err())) {
-        // This node may have missed a change of the list of nodes.
-        super::connect_to_start(&site, &[])?;
-        site = Site::open(None)?;
-    }
-    named.iter().try_for_each(|node| site.check_node(node))?;
-    if !named.is_empty() && !options.preview.test {
-        // A node that is left out may have newer files, with other nodes.
-        super::connect_to_start(&site, &Vec::from_iter(named.iter().map(String::as_str)))?;
-        site = Site::open(None)?;
-        named.iter().try_for_each(|node| site.check_node(node))?;
-    }
-    let all = site.node_names();
-    let chosen: Vec<&str> = if named.is_empty() {
-        all.clone()
-    } else {
-        all.iter()
-            .copied()
-            .filter(|node| named.iter().any(|name| name == node))
-            .collect()
-    };
-    let others: Vec<&str> = all.into_iter().filter(|node| !chosen.contains(node)).collect();
     if options.preview.test {
+        let chosen = site.nodes_or_all(&named)?;
         refuse_running(&site.connect(&site.node_names()).0)?;
+        let chosen = Vec::from_iter(site.node_names().into_iter().filter(|node| chosen.contains(node)));
         return super::preview::cold_start(&site, &chosen)?.print(&TOOL);
     }
-    let nodes = if named.is_empty() {
-        let hint = "to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'";
-        super::connect_to_start(&site, &chosen).map_err(|fail| fail.hint(hint))?
+    let purpose = if named.is_empty() {
+        Purpose::StartAll
     } else {
-        super::connect_current(&site, &chosen, &chosen)?
+        Purpose::StartOnly(&named)
     };
+    let mut nodes = members::connect(&mut site, purpose)?;
     refuse_running(&nodes)?;
+    let is_chosen = |node: &str| named.is_empty() || named.iter().any(|name| name == node);
+    let (chosen, others): (Vec<&str>, Vec<&str>) = site.node_names().into_iter().partition(|node| is_chosen(node));
+    let excluded = ClusterNodes {
+        name: nodes.name.clone(),
+        members: nodes
+            .members
+            .extract_if(.., |member| !is_chosen(&member.name))
+            .collect(),
+    };
     options.networks.check(&nodes, &site.cluster)?;
     let absent = if others.is_empty() {
         Absent::Awaited
     } else {
-        exclude(&site, &others, options.force)?
+        exclude(&site, &others, excluded, options.force)?
     };
     super::record(&TOOL, args, &chosen, &nodes.members);
     run_cluster(
@@ -107,11 +97,9 @@ fn refuse_running(nodes: &ClusterNodes) -> Result<(), Fail> {
     Err(Fail::silent(Exit::Failed))
 }
 
-/// Fails if a node that is not to be started runs the cluster. If one may be running, the user must confirm the start.
-fn exclude(site: &Site, others: &[&str], force: bool) -> Result<Absent, Fail> {
-    // A node that was removed or installed anew knows of no change, and runs no package of this cluster.
-    let nodes = super::connect_to_exclude(site, others)?;
-    refuse_running(&nodes)?;
+/// Decides about the `others`, which are not to be started; `nodes` are the members among them that answer. If one may be running, the
+/// user must confirm the start.
+fn exclude(site: &Site, others: &[&str], nodes: ClusterNodes, force: bool) -> Result<Absent, Fail> {
     // The cluster would start them a second time.
     refuse_detached(&nodes, |_| true)
         .map_err(|error| super::fail(error).hint("include that node when starting the cluster"))?;

@@ -3,6 +3,7 @@
 use clap::Args;
 
 use super::Site;
+use super::members::{self, Purpose};
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
@@ -37,24 +38,30 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let options: Options = crate::tools::options(&TOOL, args)?;
     super::with_role(&TOOL, args)?;
     let begun = std::time::Instant::now();
-    let site = Site::open(None)?;
-    let chosen = site.nodes_or_here(&options.nodes)?;
-    let predict = |member: &Member| {
-        Prediction::of(&site, member, |simulation, _| {
+    let mut site = Site::open(None)?;
+    let named = if options.nodes.is_empty() {
+        vec![site.here.clone()]
+    } else {
+        options.nodes
+    };
+    let chosen = Vec::from_iter(named.iter().map(String::as_str));
+    let predict = |site: &Site, member: &Member| {
+        Prediction::of(site, member, |simulation, _| {
             errors([preview_start(simulation, &chosen)])
         })
     };
     if options.preview.test {
-        return predict(&site.running_member()?)?.print(&TOOL);
+        chosen.iter().try_for_each(|node| site.check_node(node))?;
+        return predict(&site, &site.running_member()?)?.print(&TOOL);
     }
     super::audit(&TOOL, args);
-    // The other nodes may have a newer configuration. Some of them may be down, as after a power failure.
-    let nodes = super::connect_to_start(&site, &chosen)?;
+    // Some of the other nodes may be down, as after a power failure.
+    let nodes = members::connect(&mut site, Purpose::Start(&named))?;
     options.networks.check(&nodes, &site.cluster)?;
     let running = nodes.running().map(|(member, _)| member);
     if let Some(member) = running {
         // A node that joins can cause a failback.
-        protect_caller(&site.paths, || predict(member).map(Prediction::into_steps))?;
+        protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
     }
     let local = nodes.members.iter().find(|member| member.is_local());
     super::record(&TOOL, args, &chosen, running.or(local));

@@ -20,6 +20,7 @@ pub mod cmrunpkg;
 pub mod cmscancl;
 pub mod cmversion;
 pub mod cmviewcl;
+mod members;
 pub mod package;
 mod preview;
 mod probes;
@@ -40,8 +41,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
-use dsau_cluster::control::distribute::Standing;
-use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError, distribute};
+use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError};
 use dsau_cluster::engine::{Engine, EngineState, Runner};
 use dsau_cluster::files::unfenced_nodes;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
@@ -364,85 +364,6 @@ pub(super) fn confirm(question: &str) -> Result<(), Fail> {
         "" | "y" | "Y" | "yes" if answered => Ok(()),
         _ => Err(Fail::new(Exit::Failed, "nothing was changed").hint("use -f to skip the confirmation")),
     }
-}
-
-/// Connects with the members among these nodes, and gives the newest configuration to those that missed a change. Those that are
-/// `needed` must answer and store it, even if they have none.
-pub(super) fn connect_current(site: &Site, names: &[&str], needed: &[&str]) -> Result<ClusterNodes, Fail> {
-    connect_members(site, names, needed, Purpose::Other)
-}
-
-/// As [`connect_current`] with all nodes of the newest list, which this node may have missed. `site` gets that list.
-pub(super) fn connect_all(site: &mut Site, needs_all: bool) -> Result<ClusterNodes, Fail> {
-    let connect = |site: &Site| {
-        let names = site.node_names();
-        connect_current(site, &names, if needs_all { &names } else { &[] })
-    };
-    let nodes = connect(site)?;
-    let old = std::mem::replace(site, Site::open(None)?);
-    if old.node_names() == site.node_names() {
-        return Ok(nodes);
-    }
-    drop(nodes);
-    connect(site)
-}
-
-/// As [`connect_current`] with all nodes, for a start of the `needed` ones.
-pub(super) fn connect_to_start(site: &Site, needed: &[&str]) -> Result<ClusterNodes, Fail> {
-    connect_members(site, &site.node_names(), needed, Purpose::Start)
-}
-
-/// As [`connect_current`], for the nodes that a start leaves out. Fails if one runs another cluster: it would be fenced.
-pub(super) fn connect_to_exclude(site: &Site, names: &[&str]) -> Result<ClusterNodes, Fail> {
-    connect_members(site, names, &[], Purpose::Exclusion)
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Purpose {
-    Start,
-    Exclusion,
-    Other,
-}
-
-fn connect_members(site: &Site, names: &[&str], needed: &[&str], purpose: Purpose) -> Result<ClusterNodes, Fail> {
-    let (mut nodes, mut failed) = site.connect(names);
-    let (probed, mut infos, mut blank) = (distribute::probe(&nodes), Vec::new(), Vec::new());
-    for (member, info) in std::mem::take(&mut nodes.members).into_iter().zip(probed) {
-        let is_needed = needed.contains(&member.name.as_str());
-        match info.map(|info| (Standing::of(&info, &site.paths), info)) {
-            Ok((Standing::Member, info)) => {
-                infos.push(info);
-                nodes.members.push(member);
-            }
-            Ok((Standing::Blank, info)) if is_needed => blank.push((member, info)),
-            Ok((Standing::Foreign, _)) if is_needed => return Err(ControlError::Foreign(member.name.clone()).into()),
-            Ok((Standing::Foreign, info))
-                if purpose == Purpose::Exclusion && (info.pacemaker || !info.packages.is_empty()) =>
-            {
-                let hint = "this node's list of nodes may be out of date; start the cluster on a node that knows of the change";
-                return Err(fail(ControlError::Foreign(member.name.clone())).hint(hint));
-            }
-            Ok(_) => {}
-            Err(error) => failed.push(error),
-        }
-    }
-    if let Some(error) = failed.into_iter().find(|error| needed.contains(&error.node())) {
-        return Err(ControlError::from(error).into());
-    }
-    if let Some((member, _)) = blank.first().filter(|_| purpose == Purpose::Start) {
-        distribute::vouch_for(&nodes, &infos, &member.name).map_err(|error| {
-            fail(error).hint("start a configured node first, with 'cmruncl -n NODE', then the others")
-        })?;
-    }
-    for (member, info) in blank {
-        nodes.members.push(member);
-        infos.push(info);
-    }
-    distribute::catch_up(&nodes, &infos, needed)?;
-    nodes
-        .members
-        .sort_by_key(|member| names.iter().position(|name| *name == member.name));
-    Ok(nodes)
 }
 
 // The files of a configuration; a doc comment would replace that of the tool.

@@ -39,6 +39,11 @@ pub fn may_miss_a_change(count: usize, size: usize) -> bool {
     count * 2 < size
 }
 
+/// Whether a list of `size` nodes is known to be current, if `count` of its nodes have no newer one.
+pub(super) fn is_vouched_for(nodes: &ClusterNodes, count: usize, size: usize) -> bool {
+    !may_miss_a_change(count, size) || nodes.running().is_some_and(|(_, state)| state.quorate)
+}
+
 impl Change {
     fn names(configuration: &Configuration) -> Vec<&str> {
         configuration
@@ -149,24 +154,47 @@ impl Change {
     }
 
     /// The silent members whose old files could start a second cluster: they do not account for an added node, and the others do
-    /// not account for them once they are removed.
-    pub fn outdated(&self, nodes: &ClusterNodes) -> Vec<&str> {
+    /// not account for them once they are removed. Those in `gone` are left out.
+    pub fn outdated(&self, nodes: &ClusterNodes, gone: &[String]) -> Vec<&str> {
         let (has_added, removed) = (!self.added().is_empty(), self.removed());
         let mut silent = Vec::from_iter(self.before.iter().flat_map(|(_, before)| Change::names(before)));
         silent
             .retain(|name| (has_added || removed.contains(name)) && nodes.members.iter().all(|one| one.name != *name));
+        silent.retain(|name| !gone.iter().any(|one| one == name));
         silent
     }
 
     /// Allows such members only if they are too few for a quorum, or in `down`.
     pub fn check_outdated(&self, nodes: &ClusterNodes, down: &[String]) -> Result<(), ControlError> {
         let size = self.before.as_ref().map_or(0, |(_, before)| before.cluster.nodes.len());
-        let mut silent = self.outdated(nodes);
-        silent.retain(|name| !down.iter().any(|one| one == name));
+        let silent = self.outdated(nodes, down);
         if silent.is_empty() || may_miss_a_change(silent.len(), size) {
             return Ok(());
         }
         Err(ControlError::MayFormCluster(silent.join(", ")))
+    }
+
+    /// Allows a change only if enough members vouch for the configuration that it is based on. Otherwise its higher generation could
+    /// replace a list of nodes that these members have missed.
+    pub fn check_witnesses(
+        &self,
+        nodes: &ClusterNodes,
+        infos: &[NodeInfo],
+        down: &[String],
+    ) -> Result<(), ControlError> {
+        let Some((_, before)) = &self.before else {
+            return Ok(());
+        };
+        let is_configured = |info: &NodeInfo| info.applied.is_some() && info.auth_key.as_ref() == Some(&self.auth_key);
+        let is_witness = |name: &&str| match nodes.members.iter().zip(infos).find(|(member, _)| member.name == *name) {
+            Some((_, info)) => is_configured(info),
+            None => down.iter().any(|one| one == name),
+        };
+        let listed = Change::names(before);
+        if is_vouched_for(nodes, listed.iter().copied().filter(is_witness).count(), listed.len()) {
+            return Ok(());
+        }
+        Err(ControlError::MayBeOutdated)
     }
 
     /// The packages that the change would halt and start. Empty if the cluster does not run.

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::apply::may_miss_a_change;
+use super::apply::is_vouched_for;
 use super::{ClusterNodes, ControlError};
 use crate::applied::Applied;
 use crate::configuration::Configuration;
@@ -124,9 +124,7 @@ pub fn vouch_for(members: &ClusterNodes, infos: &[NodeInfo], blank: &str) -> Res
         .members
         .iter()
         .filter(|member| cluster.node(&member.name).is_some());
-    if may_miss_a_change(listed.count(), cluster.nodes.len())
-        && !members.running().is_some_and(|(_, state)| state.quorate)
-    {
+    if !is_vouched_for(members, listed.count(), cluster.nodes.len()) {
         return Err(ControlError::NoWitnesses(blank.into()));
     }
     Ok(())

@@ -57,16 +57,23 @@ pub(super) fn account<'a>(
         };
         unknown.extend((!is_known && !is_formed).then_some(node));
     }
-    let listed = Configuration::load(paths).filter(|_| !is_formed);
-    let mut listed = listed.iter().flat_map(|configuration| &configuration.cluster.nodes);
-    // It was added while Pacemaker was waiting here.
-    if let Some(new) = listed.find(|node| state.node(&node.name).is_none()) {
-        return Err(ControlError::Unaccounted(new.name.to_string()));
+    if !is_formed && let Some(new) = unlisted(state, paths) {
+        return Err(ControlError::Unaccounted(new));
     }
     if unknown.is_empty() {
         engine.mark_formed()?;
     }
     Ok(unknown)
+}
+
+/// A node of the applied files that Pacemaker does not know: it was added while Pacemaker was waiting here.
+fn unlisted(state: &EngineState, paths: &Paths) -> Option<String> {
+    let mut names = Configuration::load(paths)?
+        .cluster
+        .nodes
+        .into_iter()
+        .map(|node| node.name.value);
+    names.find(|name| state.node(name).is_none())
 }
 
 /// Whether the cluster now knows all that a node runs.
@@ -121,7 +128,7 @@ pub(crate) fn ensure_accounted(paths: &Paths, package: &str) -> Result<(), Contr
             Err(_) if doubted.is_empty() => return Ok(()),
             state => state?,
         };
-        if doubted.is_empty() && state.nodes.iter().all(|node| node.online) {
+        if doubted.is_empty() && state.nodes.iter().all(|node| node.online) && unlisted(&state, paths).is_none() {
             return Ok(());
         }
         if engine.is_formed()? {

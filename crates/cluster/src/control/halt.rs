@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::packages::halt_failed_on;
 use super::{ClusterNodes, ControlError, Progress};
 use crate::engine::{Engine, EngineError, EngineState, Mode};
 use crate::node::Member;
@@ -9,20 +10,45 @@ use crate::node::protocol::Request;
 
 /// How long a halt of packages may take before the node is left as it is: the longest time-out that a script can have.
 const HALT: Duration = Duration::from_secs(4294);
+/// How long Pacemaker may do nothing about a halt.
+const IDLE: Duration = Duration::from_secs(30);
 /// How often a message names what is being waited for.
 const REPORT: Duration = Duration::from_secs(10);
 
-/// Waits until the packages of a node, or all, have halted or cannot, and says which it waits for.
-fn await_packages(engine: &Engine<'_>, node: Option<&str>, say: Progress<'_>) -> Result<EngineState, EngineError> {
+/// Waits until the packages that `left` names have halted or cannot, and says which it waits for.
+pub(super) fn await_halt(
+    engine: &Engine<'_>,
+    left: impl Fn(&EngineState) -> Vec<String>,
+    limit: Duration,
+    say: Progress<'_>,
+) -> Result<EngineState, EngineError> {
     let begun = Instant::now();
+    let (mut told, mut busy) = (begun, begun);
     loop {
         let settled = engine.settle(REPORT)?;
         let state = engine.state()?;
-        let left = state.packages_on(node);
-        if settled || left.is_empty() || begun.elapsed() >= HALT {
+        let left = left(&state);
+        if !settled {
+            busy = Instant::now();
+        }
+        // During an election, or a change of the membership, Pacemaker looks idle before it has planned the halt.
+        let has_failed = left.iter().any(|package| halt_failed_on(&state, package).is_some());
+        if left.is_empty() || (settled && has_failed) || busy.elapsed() >= IDLE || begun.elapsed() >= limit {
             return Ok(state);
         }
-        say(&format!("Waiting for {} to halt.", left.join(", ")));
+        if told.elapsed() >= REPORT {
+            say(&format!("Waiting for {} to halt.", left.join(", ")));
+            told = Instant::now();
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// The error for a package that is left on a node.
+pub(super) fn not_halted(state: &EngineState, package: String, node: String) -> ControlError {
+    match halt_failed_on(state, &package) {
+        Some(_) => ControlError::HaltFailed { package, node },
+        None => ControlError::HaltPending { package, node },
     }
 }
 
@@ -64,13 +90,13 @@ pub fn halt_packages(
         None => engine.stop_everything(halting),
     };
     set_halting(true)?;
-    let state = engine.while_managed(&unmanaged, || await_packages(engine, node, say))?;
+    let state = engine.while_managed(&unmanaged, || {
+        await_halt(engine, |state| state.packages_on(node), HALT, say)
+    })?;
     if let Some(package) = state.packages_on(node).first() {
         set_halting(false)?;
-        return Err(ControlError::HaltFailed {
-            package: package.clone(),
-            node: node.map_or_else(|| super::running_on(&state, package).join(", "), String::from),
-        });
+        let node = node.map_or_else(|| super::running_on(&state, package).join(", "), String::from);
+        return Err(not_halted(&state, package.clone(), node));
     }
     Ok(state)
 }

@@ -34,7 +34,7 @@ pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;
 pub use packages::{Packages, running_on};
 pub use proposal::{ChangeRequest, Proposal, ProposalError, Unfenced};
-pub use start::{preview_start, run_cluster, run_node, waiting};
+pub use start::{preview_start, renew_node_list, run_cluster, run_node, waiting};
 pub use votes::keep_votes;
 
 use std::path::PathBuf;
@@ -67,6 +67,8 @@ pub enum ControlError {
     Outdated,
     #[error("node {0} has no configuration, and too few other nodes answer to be sure that this one is current")]
     NoWitnesses(String),
+    #[error("cannot change the configuration: too few configured nodes answer to be sure that it is current")]
+    MayBeOutdated,
     #[error("node {0} belongs to another cluster")]
     Foreign(String),
     /// The others would take its packages over before it gives them up.
@@ -163,6 +165,9 @@ pub enum ControlError {
         /// Where.
         node: String,
     },
+    /// Pacemaker has not tried it, as while it waits for fencing.
+    #[error("Package {package} is still running on node {node}: the cluster has not halted it yet")]
+    HaltPending { package: String, node: String },
     /// A node lacks an interface or an address of the cluster file.
     #[error("the network differs from the applied configuration: {0}")]
     NetworkChanged(String),
@@ -275,6 +280,7 @@ impl ControlError {
             ControlError::HaltFailed { package, node } => Some(format!(
                 "see its log on {node}; once fixed, run 'cmmodpkg -e -n {node} {package}'"
             )),
+            ControlError::HaltPending { .. } => Some("see 'cmviewcl' for what the cluster is waiting for".to_string()),
             ControlError::Detached { node, .. } => Some(format!(
                 "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"
             )),
@@ -302,6 +308,17 @@ impl ControlError {
                 "switch it on; or, if it will not boot with its old configuration while it can reach the shared disks, use --down {}",
                 nodes.replace(", ", " --down ")
             )),
+            ControlError::MayBeOutdated => Some(
+                "switch more nodes on, or start the cluster with 'cmruncl -n NODE'; or, if no node was added while these were down, \
+                 use --down for the nodes that are powered off"
+                    .to_string(),
+            ),
+            ControlError::Foreign(node) => Some(format!(
+                "this node's list of nodes may be out of date; use a node that knows of the change, or apply a cluster file without {node}"
+            )),
+            ControlError::NoWitnesses(_) => {
+                Some("start a configured node first, with 'cmruncl -n NODE', then the others".to_string())
+            }
             ControlError::MustBeHalted { halt, .. } => Some(format!("halt it first: '{halt}'")),
             ControlError::Deleted { node, .. } => {
                 Some(format!("to add it again, apply a cluster file that lists {node}"))

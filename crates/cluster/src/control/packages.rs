@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::ControlError;
+use super::halt::{await_halt, not_halted};
 use super::obstacle::ClusterView;
 use crate::engine::{Engine, EngineState, Simulation};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
@@ -34,7 +35,7 @@ fn is_starting(state: &EngineState, package: &str, node: &str) -> bool {
 }
 
 /// The node on which a package could not be halted.
-fn halt_failed_on(state: &EngineState, package: &str) -> Option<String> {
+pub(super) fn halt_failed_on(state: &EngineState, package: &str) -> Option<String> {
     let mut instances = state.instances(package);
     instances.find(|resource| resource.blocked)?.nodes.first().cloned()
 }
@@ -295,18 +296,15 @@ impl Packages<'_> {
             engine.set_halted(name, true)?;
         }
         let unmanaged: &[&str] = if maintenance.is_some() { &[name] } else { &[] };
-        engine.while_managed(unmanaged, || engine.settle(patience(package.halt_timeout)))?;
-        let state = engine.state()?;
-        match running_on(&state, name)
-            .into_iter()
-            .find(|owner| !some || nodes.contains(owner))
-        {
-            None => Ok(()),
-            Some(node) => Err(ControlError::HaltFailed {
-                package: name.to_string(),
-                node,
-            }),
-        }
+        let owner = |state: &EngineState| {
+            running_on(state, name)
+                .into_iter()
+                .find(|owner| !some || nodes.contains(owner))
+        };
+        let left = |state: &EngineState| Vec::from_iter(owner(state).map(|_| name.to_string()));
+        let limit = patience(package.halt_timeout);
+        let state = engine.while_managed(unmanaged, || await_halt(engine, left, limit, &|_| {}))?;
+        owner(&state).map_or(Ok(()), |node| Err(not_halted(&state, name.to_string(), node)))
     }
 
     /// Enables or disables the switching of a package, in the whole cluster or on some nodes. Enabling also retries what failed: the

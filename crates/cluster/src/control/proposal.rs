@@ -152,6 +152,8 @@ pub struct Proposal {
     pub absent: Vec<String>,
     /// Devices and programs of packages that nodes lack, a sentence for each.
     pub lacking: Vec<String>,
+    /// Nodes to be removed that are in another cluster by now. They are left alone.
+    moved: Vec<String>,
     texts: Texts,
     paths: Paths,
 }
@@ -187,13 +189,23 @@ impl Proposal {
                 named.push(node.clone());
             }
         }
-        let (mut nodes, infos, failed) = reach(&first.cluster, &named, paths);
+        let (mut nodes, mut infos, failed) = reach(&first.cluster, &named, paths);
         let (before, auth_key) = match newest(&infos, &first.cluster.name) {
             Some((applied, key)) => (Some(read_applied(applied)?), key),
             None => (None, None),
         };
         let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
         let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
+        let has_moved = |name: &str, info: &NodeInfo| {
+            after.1.cluster.node(name).is_none() && info.applied.is_some() && info.auth_key != auth_key
+        };
+        let mut moved = Vec::new();
+        for at in (0..infos.len()).rev() {
+            if has_moved(&nodes.members[at].name, &infos[at]) {
+                infos.remove(at);
+                moved.push(nodes.members.remove(at).name.clone());
+            }
+        }
         let prefix = |name: &str, ip: std::net::IpAddr| {
             let at = nodes.members.iter().position(|member| member.name == name)?;
             let mut addresses = infos[at].interfaces.iter().flat_map(|interface| &interface.addresses);
@@ -240,7 +252,7 @@ impl Proposal {
             return Err(ProposalError::Node { pos: Some(pos), error });
         }
         change.check_running(&nodes)?;
-        for node in change.outdated(&nodes) {
+        for node in change.outdated(&nodes, &moved) {
             warn(&format!(
                 "{node} keeps the old list of nodes, and could start a second cluster: boot it only beside a running node that it knows"
             ));
@@ -265,6 +277,7 @@ impl Proposal {
             change,
             absent,
             lacking,
+            moved,
             texts,
             paths: paths.clone(),
         })
@@ -289,11 +302,14 @@ impl Proposal {
             distribute::lock(&self.nodes)?;
             let infos: Result<Vec<NodeInfo>, _> = distribute::probe(&self.nodes).into_iter().collect();
             let before = self.change.before.as_ref().map(|(applied, _)| applied);
-            let now = newest(&infos?, &self.nodes.name).map(|(applied, _)| applied);
+            let infos = infos?;
+            let now = newest(&infos, &self.nodes.name).map(|(applied, _)| applied);
             if now.as_ref() == before {
                 // This comes first: its hint says more of what --down confirms.
-                self.change.check_outdated(&self.nodes, &self.texts.down)?;
-                self.change.check_halted(&self.nodes, &self.texts.down, &self.paths)?;
+                let gone = [&self.texts.down[..], &self.moved].concat();
+                self.change.check_outdated(&self.nodes, &gone)?;
+                self.change.check_halted(&self.nodes, &gone, &self.paths)?;
+                self.change.check_witnesses(&self.nodes, &infos, &self.texts.down)?;
                 apply::apply(&self.nodes, &self.change, say)?;
                 return self.finish(say);
             }

@@ -85,20 +85,28 @@ fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// A Pacemaker that has been waiting since before its node got a new list of nodes would start packages without asking for those
-/// that it does not know, and fence those that were removed.
-fn drop_old_node_list(member: &Member) -> Result<(), ControlError> {
-    let (Ok(state), Some(configuration)) = (Engine::new(member).state(), Configuration::load(&Paths::from_env()))
-    else {
-        return Ok(());
+/// Restarts the daemons of the members that have been waiting since before they got this list of nodes.
+pub fn renew_node_list(nodes: &ClusterNodes, listed: &[Node]) -> Result<(), MemberError> {
+    let renew = |member: &Member| {
+        let is_outdated = || {
+            Engine::new(member)
+                .state()
+                .is_ok_and(|state| state.waits_with_other_nodes(listed))
+        };
+        if listed.iter().any(|node| *node.name == member.name) && is_outdated() {
+            let started = member.ask(&start_request(&Detached::new()));
+            // The agent of 0.3.0 does not restart, and neither does that of a node that could not store the list.
+            if is_outdated() {
+                log::warn!("halting node {}, which waits with an old list of nodes", member.name);
+                member.ask(&Request::StopPacemaker)?;
+                member.ask(&Request::StopCorosync)?;
+            } else if let Err(error) = started {
+                log::warn!("cannot restart {}: {error}", member.name);
+            }
+        }
+        Ok(())
     };
-    let listed = BTreeSet::from_iter(configuration.cluster.nodes.iter().map(|node| node.name.as_str()));
-    let known = BTreeSet::from_iter(state.nodes.iter().map(|node| node.name.as_str()));
-    if !state.quorate && !known.is_empty() && known != listed {
-        member.ask(&Request::StopPacemaker)?;
-        member.ask(&Request::StopCorosync)?;
-    }
-    Ok(())
+    nodes.for_each(renew).into_iter().collect()
 }
 
 /// How long a start waits for nodes.
@@ -229,7 +237,6 @@ pub fn run_cluster(
 ) -> Result<(), ControlError> {
     let wanted: Vec<&str> = nodes.members.iter().map(|member| member.name.as_str()).collect();
     say(&format!("Starting the cluster on {}.", wanted.join(", ")));
-    nodes.members.iter().try_for_each(drop_old_node_list)?;
     nodes.members.iter().try_for_each(drop_old_quorum)?;
     nodes.tell_all(&start_request(&detach::find_detached(nodes)))?;
     form(
@@ -287,7 +294,6 @@ pub fn run_node(
     let is_starting = |other: &Member| other.name == member.name || (!runs && next.contains(&other.name.as_str()));
     let starting: Vec<&Member> = nodes.members.iter().filter(|other| is_starting(other)).collect();
     if !runs {
-        starting.iter().copied().try_for_each(drop_old_node_list)?;
         starting.iter().copied().try_for_each(drop_old_quorum)?;
     }
     for member in starting {

@@ -6,6 +6,7 @@ use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
 use super::attributes;
+use crate::model::Node;
 use crate::plan::XmlError;
 
 /// The state of the cluster, as crm_mon(8) gives it.
@@ -208,6 +209,14 @@ impl EngineState {
         self.attributes
             .get(&(node.to_string(), name.to_string()))
             .map(String::as_str)
+    }
+
+    /// Whether Pacemaker waits for a quorum among other nodes than these. Once it has one, it would start packages without asking
+    /// the nodes that it does not know, and fence those that were removed.
+    pub fn waits_with_other_nodes(&self, listed: &[Node]) -> bool {
+        let listed = BTreeSet::from_iter(listed.iter().map(|node| node.name.as_str()));
+        let known = BTreeSet::from_iter(self.nodes.iter().map(|node| node.name.as_str()));
+        !self.quorate && !known.is_empty() && known != listed
     }
 
     /// A node by name.

@@ -252,7 +252,7 @@ impl NodeAgent {
             }
         }
         let cib = plan::cib_with_detached(&configuration.cluster, &configuration.packages, &applied, &detached);
-        daemons::start(&self.paths, &cib)
+        daemons::start(&self.paths, &configuration.cluster.nodes, &cib)
     }
 
     fn halt(&mut self) -> Result<(), String> {

@@ -12,7 +12,8 @@ use bstr::ByteSlice;
 use super::boot_units;
 use super::halted::HaltedNodes;
 use super::quorum_device;
-use crate::engine::attributes;
+use crate::engine::{Engine, LocalRunner, attributes};
+use crate::model::Node;
 use crate::unit::NODE_UNIT;
 pub(super) use crate::unit::has_systemd as systemd;
 use dsau_base::sys::Paths;
@@ -175,7 +176,7 @@ fn join_corosync(paths: &Paths, deadline: Instant) -> Result<(), String> {
 
 /// Starts Corosync, the connection to the quorum server if there is one, and Pacemaker. `cib`: the configuration that Pacemaker
 /// begins with; a cluster that runs already has a newer one, which wins.
-pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
+pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), String> {
     let missing = missing(paths);
     if !missing.is_empty() {
         return Err(format!("not installed here: {}", missing.join(", ")));
@@ -188,6 +189,12 @@ pub(super) fn start(paths: &Paths, cib: &str) -> Result<(), String> {
     lock.lock()
         .map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
     boot_units::take_over(paths)?;
+    let state = runs("pacemakerd").then(|| Engine::new(&LocalRunner).state().ok());
+    if state.flatten().is_some_and(|state| state.waits_with_other_nodes(nodes)) {
+        // The node's unit stays active: stopping it would halt the new daemons.
+        end_pacemaker()?;
+        stop_corosync()?;
+    }
     if runs("corosync") && !runs("pacemakerd") && super::loaded_conf::is_outdated(paths) {
         stop_corosync()?;
     }
@@ -285,13 +292,18 @@ pub(super) fn stop_pacemaker() -> Result<(), String> {
     if !runs("pacemakerd") {
         return Ok(());
     }
+    end_pacemaker()?;
+    if systemd() && unit_state(NODE_UNIT) == "active" {
+        let _ = run("systemctl", &["--no-block", "stop", NODE_UNIT]);
+    }
+    Ok(())
+}
+
+fn end_pacemaker() -> Result<(), String> {
     // Not with systemctl: at shutdown, systemd would stop Pacemaker only after the unit that is waiting for this function.
     run("pacemakerd", &["--shutdown"])?;
     if !wait_until(STOP, || !runs("pacemakerd")) {
         return Err("timed out waiting for Pacemaker to stop".to_string());
-    }
-    if systemd() && unit_state(NODE_UNIT) == "active" {
-        let _ = run("systemctl", &["--no-block", "stop", NODE_UNIT]);
     }
     Ok(())
 }

@@ -1,0 +1,123 @@
+//! Connections with the members of the cluster, by the newest list of nodes that any of them has.
+
+use super::{Site, fail};
+use dsau_base::diag::Fail;
+use dsau_cluster::control::distribute::{self, Standing};
+use dsau_cluster::control::{ClusterNodes, ControlError, renew_node_list};
+use dsau_cluster::node::protocol::NodeInfo;
+use dsau_cluster::node::{Member, MemberError};
+
+/// What the connections are for. It decides which nodes are needed: those must answer and store the newest configuration.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose<'a> {
+    /// Needs none.
+    Halt,
+    /// Needs all.
+    Delete,
+    /// Needs all.
+    StartAll,
+    /// Needs these. The others may join later.
+    Start(&'a [String]),
+    /// Needs these. The others may be fenced.
+    StartOnly(&'a [String]),
+}
+
+impl<'a> Purpose<'a> {
+    fn needed(self, site: &'a Site) -> Vec<&'a str> {
+        match self {
+            Purpose::Halt => Vec::new(),
+            Purpose::Delete | Purpose::StartAll => site.node_names(),
+            Purpose::Start(names) | Purpose::StartOnly(names) => names.iter().map(String::as_str).collect(),
+        }
+    }
+}
+
+/// The listed nodes, by what they answer.
+struct Survey {
+    members: ClusterNodes,
+    infos: Vec<NodeInfo>,
+    others: Vec<(Member, Standing, NodeInfo)>,
+    failed: Vec<MemberError>,
+}
+
+impl Survey {
+    fn of(site: &Site) -> Survey {
+        let (mut members, mut failed) = site.connect(&site.node_names());
+        let (probed, mut infos, mut others) = (distribute::probe(&members), Vec::new(), Vec::new());
+        for (member, info) in std::mem::take(&mut members.members).into_iter().zip(probed) {
+            match info.map(|info| (Standing::of(&info, &site.paths), info)) {
+                Ok((Standing::Member, info)) => {
+                    infos.push(info);
+                    members.members.push(member);
+                }
+                Ok((standing, info)) => others.push((member, standing, info)),
+                Err(error) => failed.push(error),
+            }
+        }
+        Survey {
+            members,
+            infos,
+            others,
+            failed,
+        }
+    }
+
+    /// Gives the newest configuration to the members that missed a change, and to `site`.
+    fn current(site: &mut Site, purpose: Purpose<'_>) -> Result<Survey, Fail> {
+        loop {
+            let survey = Survey::of(site);
+            distribute::catch_up(&survey.members, &survey.infos, &purpose.needed(site))?;
+            let old = std::mem::replace(site, Site::open(None)?);
+            if old.node_names() == site.node_names() {
+                if survey.infos.iter().any(|info| info.pacemaker) {
+                    renew_node_list(&survey.members, &site.cluster.nodes).map_err(ControlError::from)?;
+                }
+                return Ok(survey);
+            }
+        }
+    }
+}
+
+/// Connects with the members that answer, and with the needed nodes that have no configuration. All of them, and `site`, then have the
+/// newest one.
+pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNodes, Fail> {
+    let Survey {
+        members: mut nodes,
+        infos,
+        others,
+        failed,
+    } = Survey::current(site, purpose)?;
+    let needed = purpose.needed(site);
+    needed.iter().try_for_each(|name| site.check_node(name))?;
+    if let Some(error) = failed.into_iter().find(|error| needed.contains(&error.node())) {
+        let fail = fail(error.into());
+        return Err(match purpose {
+            Purpose::StartAll => {
+                fail.hint("to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'")
+            }
+            _ => fail,
+        });
+    }
+    let mut blank = Vec::new();
+    for (member, standing, info) in others {
+        let is_needed = needed.contains(&member.name.as_str());
+        let would_be_fenced = matches!(purpose, Purpose::StartOnly(_)) && (info.pacemaker || !info.packages.is_empty());
+        if standing == Standing::Foreign && (is_needed || would_be_fenced) {
+            return Err(ControlError::Foreign(member.name.clone()).into());
+        }
+        blank.extend(is_needed.then_some(member));
+    }
+    if let Some(first) = blank.first() {
+        if !matches!(purpose, Purpose::Delete) {
+            distribute::vouch_for(&nodes, &infos, &first.name)?;
+        }
+        nodes.members.extend(blank);
+        let infos: Result<Vec<_>, _> = distribute::probe(&nodes).into_iter().collect();
+        distribute::catch_up(&nodes, &infos.map_err(ControlError::from)?, &needed)?;
+    }
+    let names = site.node_names();
+    nodes
+        .members
+        .sort_by_key(|member| names.iter().position(|name| *name == member.name));
+    Ok(nodes)
+}
