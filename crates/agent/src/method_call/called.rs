@@ -127,7 +127,7 @@ impl Called {
                     ..Wanted::default()
                 };
                 let (dir, name) = (&place.dir, place.name());
-                if has_private_content(&place, content) {
+                if has_content(&place, content) {
                     return Ok(());
                 }
                 let change = undo.record_replacement(dir, name, path.as_path());
@@ -187,14 +187,21 @@ impl Called {
     }
 }
 
-fn has_private_content(place: &Place, content: &[u8]) -> bool {
+/// The method may have given the file another mode or owner. In a directory that others can write to, they may have made it.
+fn has_content(place: &Place, content: &[u8]) -> bool {
     let Ok(file) = place.dir.read(place.name()) else {
         return false;
     };
-    let is_private =
-        |meta: Meta| meta.is_file() && meta.mode() & 0o077 == 0 && meta.uid() == nix::unistd::geteuid().as_raw();
-    dsau_base::sys::at::file_meta(&file).is_ok_and(is_private)
+    let is_own = |meta: Meta| {
+        meta.is_file() && (is_protected(&meta) || place.dir.self_meta().is_ok_and(|dir| is_protected(&dir)))
+    };
+    dsau_base::sys::at::file_meta(&file).is_ok_and(is_own)
         && read_to_limit(file, content.len() as u64).is_ok_and(|old| old == content)
+}
+
+/// Whether only root and the effective user can write to it.
+fn is_protected(meta: &Meta) -> bool {
+    (meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw()) && meta.mode() & 0o022 == 0
 }
 
 /// Reads the policy file. It and its directory must belong to root or the effective user, and nobody else may write to them.
@@ -205,8 +212,7 @@ fn read(path: &Path) -> Result<(PathBuf, Vec<u8>), String> {
     let file = place.dir.read(place.name()).map_err(told)?;
     let meta = dsau_base::sys::at::file_meta(&file).map_err(told)?;
     for (what, meta) in [("it", meta), ("its directory", place.dir.self_meta().map_err(told)?)] {
-        let ours = meta.uid() == 0 || meta.uid() == nix::unistd::geteuid().as_raw();
-        if !ours || meta.mode() & 0o022 != 0 {
+        if !is_protected(&meta) {
             return Err(format!(
                 "{shown} was not run: {what} is owned by another user or writable by others"
             ));

@@ -36,4 +36,4 @@ pub use manager::{Status, Step};
 pub use rejection::{Intent, PromiseId};
 pub use spec::{PathRules, Spec, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Attempt, Loaded, METHOD_MARK, Watch, Watches, dismiss_rejections};
+pub use watch::{Attempt, Loaded, StateName, Watch, Watches, dismiss_rejections};

@@ -20,8 +20,40 @@ use dsau_transfer::state::Store;
 
 const DIR: &str = "services";
 const RECORD: &str = "record";
-/// `services/NAME#METHOD` is the state of a method's rule. Its caller may have one for the same service, and hold its lock.
-pub const METHOD_MARK: char = '#';
+/// Separates the name of a service from the suffix of a directory that only a method uses.
+const METHOD_MARK: char = '#';
+
+/// Where the state of a service is, below `services`.
+#[derive(Debug)]
+pub struct StateName {
+    /// The journal, the owed reload and the accepted checks: facts about the service.
+    pub service: String,
+    /// The rejection. It describes the rules of one policy, so each call of a method has its own.
+    pub rejection: Option<String>,
+}
+
+impl StateName {
+    pub fn of(key: &str) -> StateName {
+        StateName {
+            service: key.into(),
+            rejection: None,
+        }
+    }
+
+    /// `call` identifies the method and its arguments. If a caller in `lent` has the state of the service, the method gets a
+    /// [scratch](Watch::is_scratch) one.
+    pub fn in_method(key: &str, call: &str, lent: &[Journal]) -> StateName {
+        let mut service = key.to_string();
+        while lent.iter().any(|journal| journal.dir().ends_with(&service)) {
+            service.push(METHOD_MARK);
+        }
+        let call = blake3::hash(call.as_bytes()).to_hex();
+        StateName {
+            service,
+            rejection: Some(format!("{key}{METHOD_MARK}{}", &call[..16])),
+        }
+    }
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
@@ -54,6 +86,8 @@ pub enum Attempt {
 pub struct Watch {
     pub journal: Journal,
     pub record: Record,
+    /// The directory of the rejection, if it is not that of the journal.
+    rejection_dir: Option<PathBuf>,
     /// The promises of the service, once they have been carried out.
     pub promises: Vec<PromiseId>,
     /// The changed files with which the service has failed in this run, while they are not reverted yet.
@@ -88,10 +122,11 @@ pub struct Watches {
 
 impl Watch {
     /// A damaged record counts as an owed reload.
-    pub fn open(state: &Path, key: &str, scope: Scope) -> Watch {
+    pub fn open(state: &Path, name: &StateName, scope: Scope) -> Watch {
         let mut watch = Watch {
-            journal: Journal::new(state.join(DIR).join(key), scope),
+            journal: Journal::new(state.join(DIR).join(&name.service), scope),
             record: Record::default(),
+            rejection_dir: name.rejection.as_ref().map(|name| state.join(DIR).join(name)),
             promises: Vec::new(),
             postponed: None,
             loaded: None,
@@ -107,13 +142,19 @@ impl Watch {
     }
 
     fn read(&mut self) {
-        self.record = match Store::peek(&self.journal.dir().join(RECORD)) {
-            Ok(record) => record.unwrap_or_default(),
-            Err(_) => Record {
-                owed: Some(Change::Files),
-                ..Record::default()
-            },
-        };
+        let read = |dir: &Path| Store::peek::<Record>(&dir.join(RECORD)).map(Option::unwrap_or_default);
+        self.record = read(self.journal.dir()).unwrap_or_else(|_| Record {
+            owed: Some(Change::Files),
+            ..Record::default()
+        });
+        if let Some(dir) = &self.rejection_dir {
+            self.record.rejection = read(dir).ok().and_then(|record| record.rejection);
+        }
+    }
+
+    /// Whether a caller has the real journal of the service. It may accept newer files than this one could return to.
+    pub fn is_scratch(&self) -> bool {
+        self.journal.dir().to_string_lossy().ends_with(METHOD_MARK)
     }
 
     /// Keeps other agents away from the service, and reads what they have recorded meanwhile.
@@ -127,13 +168,24 @@ impl Watch {
     pub fn update(&mut self, change: impl FnOnce(&mut Record)) -> io::Result<()> {
         let before = self.record.clone();
         change(&mut self.record);
-        if self.record == before {
-            return Ok(());
+        let new = &self.record;
+        let write = |dir: &Path, change: &dyn Fn(&mut Record)| Store::open(dir)?.update(RECORD, change).map(drop);
+        let Some(dir) = &self.rejection_dir else {
+            return if *new == before {
+                Ok(())
+            } else {
+                write(self.journal.dir(), &|record| record.clone_from(new))
+            };
+        };
+        if (new.owed, new.is_reload_enough) != (before.owed, before.is_reload_enough) {
+            write(self.journal.dir(), &|record| {
+                (record.owed, record.is_reload_enough) = (new.owed, new.is_reload_enough)
+            })?;
         }
-        let store = Store::open(self.journal.dir())?;
-        store
-            .update(RECORD, |record: &mut Record| record.clone_from(&self.record))
-            .map(drop)
+        if new.rejection != before.rejection {
+            write(dir, &|record| record.rejection.clone_from(&new.rejection))?;
+        }
+        Ok(())
     }
 
     /// Lets the rejection take effect in this run, unless the rules or the watched files have changed since. Does nothing once
@@ -401,7 +453,7 @@ fn keys(state: &Path) -> io::Result<Vec<String>> {
 pub fn dismiss_rejections(state: &Path) -> io::Result<Vec<String>> {
     let mut dismissed = Vec::new();
     for key in keys(state)? {
-        let mut watch = Watch::open(state, &key, Scope::Below(Vec::new()));
+        let mut watch = Watch::open(state, &StateName::of(&key), Scope::Below(Vec::new()));
         watch.lock()?;
         watch.dismiss()?;
         let service = key.split(METHOD_MARK).next().map(String::from);

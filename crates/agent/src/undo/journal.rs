@@ -82,6 +82,10 @@ impl Journal {
         journal
     }
 
+    pub fn is_borrowed(&self) -> bool {
+        self.0.state.borrow().is_borrowed
+    }
+
     /// A method has changed these paths. Later changes go to a new log, so that a revert finds all in their order.
     pub fn note_borrower(&self, paths: impl ExactSizeIterator<Item = PathBuf>, cause: &str) {
         if paths.len() > 0 {

@@ -92,7 +92,7 @@ impl Scope {
     }
 }
 
-fn resolve_parent(path: &Path) -> Option<PathBuf> {
+pub fn resolve_parent(path: &Path) -> Option<PathBuf> {
     Some(fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
 }
 

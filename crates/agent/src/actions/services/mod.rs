@@ -15,8 +15,10 @@ use std::time::{Duration, SystemTime};
 use bstr::ByteSlice;
 
 use crate::report::RuleSwitches;
-use crate::services::{Change, Failure, METHOD_MARK, Spec, Watch, Watches, key_of_name, manager_of, plan};
+use crate::services::{Change, Failure, Spec, StateName, Watch, Watches, key_of_name, manager_of, plan};
+use crate::undo::{Journal, expand};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
+use dsau_base::sys::Paths;
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
 
@@ -42,7 +44,15 @@ pub fn watch(run: &mut Run<'_>) {
         let watch = state.services.by_key.remove(&key);
         let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
         let mut watch = watch.unwrap_or_else(|| {
-            let watch = Watch::open(&paths.state(), &name, spec.scope(paths));
+            let mut watch = Watch::open(&paths.state(), &name, spec.scope(paths));
+            if watch.is_scratch()
+                && !run.effects.dry
+                && let Err(error) = discard_journal(&mut watch, &spec, paths)
+            {
+                run.effects
+                    .report
+                    .error(format_args!("Service {key}: cannot update its state: {error}"));
+            }
             state.undo().attach(&watch.journal);
             watch
         });
@@ -56,11 +66,25 @@ pub fn watch(run: &mut Run<'_>) {
     }
 }
 
-fn state_name(run: &Run<'_>, key: &str) -> String {
-    match run.effects.called.as_ref().and_then(|called| called.chain().pop()) {
-        Some(method) => format!("{key}{METHOD_MARK}{}", dsau_policy::canonify(&method)),
-        None => key.into(),
+fn state_name(run: &Run<'_>, key: &str) -> StateName {
+    let Some(called) = &run.effects.called else {
+        return StateName::of(key);
+    };
+    let mut lent = run.effects.state.undo().service_journals();
+    lent.retain(Journal::is_borrowed);
+    StateName::in_method(key, &called.lock(), &lent)
+}
+
+/// Keeps only the reload of what an interrupted run has left.
+fn discard_journal(watch: &mut Watch, spec: &Spec, paths: &Paths) -> io::Result<()> {
+    if watch.journal.is_empty() {
+        return Ok(());
     }
+    watch.lock()?;
+    let has_unit = spec.has_unit_file(paths, &watch.journal.earlier_paths()?);
+    let change = Some(if has_unit { Change::Unit } else { Change::Files });
+    watch.update(|record| (record.owed, record.is_reload_enough) = (record.owed.max(change), false))?;
+    watch.journal.clear()
 }
 
 /// After a method that began at `start`. If it has installed a unit, the journal did not have the unit's environment files, so
@@ -72,8 +96,11 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
             continue;
         };
         let (scope, files) = (watch.journal.scope(), spec.environment_files(paths));
-        let is_new = |file: &PathBuf| file.metadata().is_ok_and(|meta| changed_at(&meta) >= start);
-        if files.iter().filter(|file| !scope.contains(file)).any(is_new)
+        let is_new = |file: PathBuf| {
+            let mut metas = [file.metadata(), file.symlink_metadata()].into_iter().flatten();
+            !scope.contains(&file) && metas.any(|meta| changed_at(&meta) >= start)
+        };
+        if files.iter().flat_map(|pattern| expand(pattern)).any(is_new)
             && let Err(error) = watch
                 .lock()
                 .and_then(|()| watch.update(|record| record.owed = Some(Change::Unit)))
@@ -121,12 +148,11 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             watch.journal.clear()?;
         }
     }
-    if run.query.phase != Phase::Main || run.query.options.is_named() {
+    // The rules of methods are not known here.
+    if run.query.phase != Phase::Main || run.query.options.is_named() || !run.query.rules(Section::Methods).is_empty() {
         return Ok(());
     }
-    let has_methods = !run.query.rules(Section::Methods).is_empty();
-    let is_known = |name: &str| has_methods && name.contains(METHOD_MARK) || !jobs_of(name).is_empty();
-    Watches::forget_others(&run.query.paths.state(), is_known)
+    Watches::forget_others(&run.query.paths.state(), |name| !jobs_of(name).is_empty())
 }
 
 /// The rules of one service. They are carried out together, in the place of the first.

@@ -10,7 +10,7 @@ use bstr::{BString, ByteSlice};
 use super::database::Database;
 use crate::run::FileVersion;
 use crate::services::links::Route;
-use crate::undo::{Journal, Scope};
+use crate::undo::{Journal, Scope, resolve_parent};
 use crate::{BytesPath, Job, Query, Run};
 use dsau_base::sys::at;
 use dsau_policy::Section;
@@ -171,19 +171,31 @@ fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
     Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
 }
 
-/// The renames of a directory above a file, if the one that was moved away has another content for it.
-fn protected_moves(path: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
-    let path = Route::of(path).end;
-    let old = moves
-        .iter()
-        .find_map(|(from, to)| Some(to.join(path.strip_prefix(from).ok()?)));
-    if old.is_none_or(|old| state(&old) == state(&path)) {
-        return Vec::new();
+/// The renames of a directory above a file or a link to it, if the one that was moved away has another content for it.
+fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
+    let resolved = |path: &PathBuf| resolve_parent(path).unwrap_or_else(|| path.clone());
+    let moves = Vec::from_iter(moves.iter().map(|(from, to)| (resolved(from), resolved(to))));
+    let route = Route::of(file);
+    let mut protected = Vec::new();
+    for path in route.links.iter().chain([&route.end]) {
+        let Some(old) = moves
+            .iter()
+            .find_map(|(from, to)| Some(to.join(path.strip_prefix(from).ok()?)))
+        else {
+            continue;
+        };
+        // A link to a directory may lead to other keys.
+        let is_same = if path.is_dir() {
+            Route::of(&old).end == Route::of(path).end
+        } else {
+            state(&old) == state(path)
+        };
+        let above = moves
+            .iter()
+            .filter(|(from, to)| !is_same && (path.starts_with(from) || path.starts_with(to)));
+        protected.extend(above.map(|(from, _)| Scope::only(from)));
     }
-    let above = moves
-        .iter()
-        .filter(|(from, to)| path.starts_with(from) || path.starts_with(to));
-    above.map(|(from, _)| Scope::only(from)).collect()
+    protected
 }
 
 /// What has to stay so that a path keeps its content.
