@@ -2,6 +2,8 @@
 
 use std::net::TcpStream;
 
+use predicates::prelude::PredicateBooleanExt;
+
 use super::*;
 use dsau::keys::KeyStore;
 use dsau::tls::{Deadline, Identity};
@@ -181,6 +183,22 @@ fn push_warns_when_a_private_file_is_exposed() {
 }
 
 #[test]
+fn deleted_private_file_is_remembered_until_consent() {
+    let (site, key) = (Site::staged(1), "master_files/all/etc/key");
+    site.write("master_files/all/etc/motd", "hello");
+    site.write(key, SECRET);
+    site.chmod(key, 0o600);
+    site.cfrun(&[]).success();
+    fs::remove_file(site.path(key)).unwrap();
+    site.cfrun(&[]).success();
+    site.write(key, "edited");
+    site.cfrun(&[]).code(1).stderr(contains("--allow-readable"));
+    assert!(site.connect(0).manifest(&site.path(key), &all()).is_err());
+    site.cfrun(&["--allow-readable"]).success();
+    site.cfrun(&[]).success();
+}
+
+#[test]
 fn lost_mode_needs_a_rule_or_consent() {
     let (site, key) = (Site::staged(1), "master_files/all/etc/key");
     site.write(key, SECRET);
@@ -201,7 +219,10 @@ fn lost_mode_needs_a_rule_or_consent() {
         "inputs/cfagent.conf",
         &format!("{copy}\nfiles: /etc/key mode=640 action=fixplain"),
     );
-    site.cfrun(&[]).success();
+    site.cfrun(&[]).success().stderr(contains("users of this master"));
+    site.cfrun(&[]).success().stderr(contains("users of this master").not());
+    site.write("inputs/cfagent.conf", copy);
+    site.cfrun(&[]).code(1).stderr(contains("--allow-readable"));
 }
 
 #[test]

@@ -387,6 +387,12 @@ impl<'s> Host<'s> {
     }
 
     fn hint_for(&self, name: &str) -> Option<String> {
+        let mut layers = self.site.tree.layers.values().flatten().flatten();
+        if layers.any(|layer| layer.has_secret(name)) {
+            return Some(format!(
+                "only other classes have {name}, which has a secret; encrypt one for a class of these hosts"
+            ));
+        }
         if self.site.has_value(name) {
             return Some(format!(
                 "only other classes have {name}; give it a default in values/all.toml"

@@ -4,7 +4,7 @@ use std::io;
 
 use super::{Kind, Notice, Operator, Prepared, PushError, Request};
 use crate::pushes::Retention;
-use crate::staging::Review;
+use crate::staging::{PrivateFiles, Review};
 
 impl Prepared<'_> {
     pub(super) fn prepare_live(&mut self, request: &Request<'_>, operator: &mut dyn Operator) -> Result<(), PushError> {
@@ -27,9 +27,10 @@ impl Prepared<'_> {
         let log = self.master.push_log()?;
         let (before, frozen) = (log.newest()?, log.freeze(Retention::History)?);
         drop(log);
-        let mut review = Review::of_modes(&before, &frozen);
+        let mut review = Review::of_modes(&before, &frozen, &PrivateFiles::read(self.master)?);
         review.opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
+        PrivateFiles::remember(self.master, &frozen, &review)?;
         let left = before.left_on_clients(&frozen);
         if !left.is_empty() {
             operator.tell(Notice::LeftOnClients(&left));

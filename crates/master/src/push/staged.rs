@@ -2,7 +2,7 @@
 
 use super::{Doubt, Kind, Notice, Operator, Prepared, PushError, Request};
 use crate::pushes::TreeState;
-use crate::staging::{Plan, Staging, StagingError};
+use crate::staging::{Plan, PrivateFiles, Staging, StagingError};
 use dsau_transfer::fsx::Revision;
 
 impl Request<'_> {
@@ -107,6 +107,9 @@ impl Prepared<'_> {
         }
         if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
             request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
+        }
+        if !request.is_dry {
+            PrivateFiles::remember(self.master, &frozen, &review).map_err(StagingError::from)?;
         }
         Ok(frozen)
     }

@@ -41,7 +41,7 @@ use bstr::BString;
 pub use catalog::{Assignment, Catalog, Client};
 pub use local::LocalRevision;
 pub use plan::Plan;
-pub use review::{Review, Warning};
+pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};
 pub use stopped::StoppedChange;
 pub use targets::{RolloutState, Targets, UnfinishedRollout};

@@ -2,11 +2,12 @@
 
 mod audience;
 mod directories;
+mod modes;
 mod refusal;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use bstr::{BStr, BString, ByteSlice};
@@ -23,7 +24,8 @@ use crate::secrets::SUFFIX;
 use audience::Privacy;
 pub use directories::{Directory, Owner};
 use dsau_policy::Outline;
-use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
+use dsau_policy::data::Layer;
+pub use modes::PrivateFiles;
 pub use refusal::Refusal;
 
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
@@ -38,6 +40,8 @@ pub enum Warning {
     ReadableOnMaster(BString),
     /// A file of values whose name is that of no host and no class.
     UnownedValues(BString),
+    /// A file of values whose name differs from that of a host only in case.
+    MiscasedValues(BString),
     /// It has moved from a private directory to one that all hosts get.
     Published { from: BString, to: BString },
     /// It lies below a class that only clients can evaluate.
@@ -57,6 +61,10 @@ impl fmt::Display for Warning {
             Warning::UnownedValues(file) => write!(
                 f,
                 "{file} is named after no known host or class; every host gets it, and probably none uses it"
+            ),
+            Warning::MiscasedValues(file) => write!(
+                f,
+                "{file} differs in case from the name of its host, which probably does not use it"
             ),
             Warning::Unowned(file) => write!(
                 f,
@@ -81,6 +89,8 @@ pub struct Review {
     pub refusals: Vec<Refusal>,
     /// How many golden files are deleted, and of how many, if they are all or most. Of several revisions, the one that loses most.
     pub mass_deletion: Option<(usize, usize)>,
+    /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
+    private_by_rule: BTreeSet<BString>,
 }
 
 /// The golden files of a tree with their digests.
@@ -101,90 +111,10 @@ fn directory(path: &BString) -> Option<&BStr> {
         .map(ByteSlice::as_bstr)
 }
 
-/// The files whose modes a copy may take over, with their digests.
-fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
-    let is_source = |key: &str| key.contains('/') && !key.starts_with("inputs/") && !key.starts_with("values/");
-    let files = tree
-        .objects
-        .iter()
-        .filter(|(key, object)| object.kind == ObjectKind::File && is_source(key));
-    files
-        .map(|(key, object)| (path_of(key), object.digest.as_str()))
-        .collect()
-}
-
-/// The path of a file without the directory of its class, and without the suffix of a template.
-fn place_of(path: &BString) -> &[u8] {
-    let parts = if directory(path).is_some() { 3 } else { 1 };
-    let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
-    rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
-}
-
-fn directory_of(path: &BString) -> &[u8] {
-    place_of(path).rsplit_once_str("/").unwrap_or_default().0
-}
-
-fn name_of(path: &BString) -> &[u8] {
-    place_of(path).rsplit_str("/").next().unwrap_or_default()
-}
-
 impl Review {
-    /// What holds with or without staging: files whose mode has opened.
-    pub fn of_modes(old: &TreeState, new: &TreeState) -> Review {
-        let (before, after) = (sources(old), sources(new));
-        // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
-        let private = || before.iter().filter(|(path, _)| old.is_private(path));
-        let places: HashSet<_> = private().map(|(path, _)| place_of(path)).collect();
-        let empty = blake3::hash(b"").to_hex();
-        let digests: HashSet<_> = private()
-            .map(|(_, digest)| *digest)
-            .filter(|digest| *digest != empty.as_str())
-            .collect();
-        let gone = private().filter(|(path, _)| !after.contains_key(*path));
-        let (directories, names): (HashSet<_>, HashSet<_>) =
-            gone.map(|(path, _)| (directory_of(path), name_of(path))).unzip();
-        let was_private = |path: &BString, digest: &str| match before.get(path) {
-            Some(_) => old.is_private(path),
-            None => {
-                places.contains(place_of(path))
-                    || digests.contains(digest)
-                    || directories.contains(directory_of(path))
-                    || names.contains(name_of(path))
-            }
-        };
-        let opened = after
-            .iter()
-            .filter(|(path, digest)| !new.is_private(path) && was_private(path, digest));
-        let opened = opened.map(|(path, _)| path.clone());
-        Review {
-            warnings: opened.map(Warning::Readable).collect(),
-            ..Review::default()
-        }
-    }
-
-    /// The files whose mode has opened, without those that `stay_private` on the hosts by a rule.
-    pub fn opened(&mut self, stay_private: impl FnOnce(&[BString]) -> Vec<BString>) -> Vec<BString> {
-        let path = |warning: &Warning| match warning {
-            Warning::Readable(path) => Some(path.clone()),
-            _ => None,
-        };
-        let mut opened = Vec::from_iter(self.warnings.iter().filter_map(path));
-        if opened.is_empty() {
-            return opened;
-        }
-        let private = stay_private(&opened);
-        for warning in &mut self.warnings {
-            if let Some(path) = path(warning).filter(|path| private.contains(path)) {
-                *warning = Warning::ReadableOnMaster(path);
-            }
-        }
-        opened.retain(|path| !private.contains(path));
-        opened
-    }
-
     /// What hosts lose, and what becomes less private, when `new` replaces `old`.
-    fn of_change(old: &TreeState, new: &TreeState, targets: &Targets) -> Review {
-        let mut review = Review::of_modes(old, new);
+    fn of_change(old: &TreeState, new: &TreeState, targets: &Targets, known: &PrivateFiles) -> Review {
+        let mut review = Review::of_modes(old, new, known);
         let (before, after) = (golden_files(old), golden_files(new));
         // A file that has moved is not lost.
         let kept: BTreeSet<&str> = after.values().copied().collect();
@@ -258,13 +188,14 @@ impl Staging<'_> {
             revisions.insert(targets.revision_of("").number);
         }
         let log = self.master.push_log()?;
-        let mut review = Review::default();
+        let (mut review, known) = (Review::default(), PrivateFiles::read(self.master)?);
         let mut seen = BTreeSet::new();
         for number in revisions {
             // A push is the remedy for a lost revision, so that must not prevent it.
             let old = log.tree(number).ok().flatten().unwrap_or_default();
-            let change = Review::of_change(&old, frozen, targets);
+            let change = Review::of_change(&old, frozen, targets, &known);
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
+            review.private_by_rule.extend(change.private_by_rule);
             let warnings = change.warnings.into_iter();
             review
                 .warnings

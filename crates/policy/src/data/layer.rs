@@ -160,6 +160,11 @@ impl Layer {
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
+
+    /// Whether the value of this name is a secret, or contains one.
+    pub fn has_secret(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|node| !node.secrets().is_empty())
+    }
 }
 
 fn too_deep(pos: &Pos) -> PolicyError {

@@ -1,7 +1,7 @@
 //! Golden files with values of the host: `etc/motd.cftemplate` is a handlebars template, and is kept as `/etc/motd`. It is rendered
 //! before anything is compared, so the rest of a copy sees a plain file. After an error the old file stays.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -123,6 +123,12 @@ impl Source for Rendered<'_> {
         if templates.is_empty() {
             return Ok(entries);
         }
+        let rendered = HashSet::<_>::from_iter(
+            templates
+                .iter()
+                .filter_map(|entry| entry.path.strip_suffix(TEMPLATE_SUFFIX)),
+        );
+        entries.retain(|entry| entry.kind == Kind::Dir || !rendered.contains(entry.path.as_slice()));
         let mut texts: Vec<(Entry, Result<Vec<u8>, String>)> = Vec::new();
         let wanted: Vec<&Entry> = templates.iter().collect();
         self.source.fetch(root, &wanted, &mut |entry, content| {
@@ -230,6 +236,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         std::fs::create_dir(top.path().join("etc")).unwrap();
         std::fs::write(top.path().join("etc/a"), "plain").unwrap();
+        std::fs::write(top.path().join("etc/motd"), "left over").unwrap();
         std::fs::write(top.path().join("etc/motd.cftemplate"), text).unwrap();
         let mut local = Local::new(false);
         let mut source = Rendered::new(&mut local, context());

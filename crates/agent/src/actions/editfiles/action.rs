@@ -285,6 +285,7 @@ fn try_edit_file(
         made,
         meta,
         saved: false,
+        has_secret: false.into(),
     };
     let edited = edit(
         name.as_bstr(),

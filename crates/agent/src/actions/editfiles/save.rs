@@ -1,5 +1,7 @@
 //! Connects the engine with the machine: saves files, runs scripts, answers questions about variables and classes.
 
+use std::borrow::Cow;
+use std::cell::Cell;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -9,6 +11,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
 use crate::commands::{environment, label};
 use crate::event::{ChangeKind, Digest, program_of};
+use crate::redaction::Redaction;
 use crate::run::NewObject;
 use crate::{BytesPath, Level, Run, diff};
 use dsau_base::sys::process::{Argv, Command};
@@ -97,6 +100,8 @@ pub struct OnDisk<'a> {
     pub meta: Meta,
     /// This edit saved the file.
     pub saved: bool,
+    /// This edit has read a file with a secret.
+    pub has_secret: Cell<bool>,
 }
 
 impl OnDisk<'_> {
@@ -113,6 +118,11 @@ impl OnDisk<'_> {
                 .inform(format_args!("Saving edit changes to file {shown}"));
         }
         let path = &self.place.path;
+        if self.has_secret.get() {
+            let store = run.effects.state.store().filter(|_| !run.effects.dry);
+            let noted = run.effects.report.redaction.add_file(path, store);
+            noted.map_err(|error| format!("cannot record that {shown} has a secret: {error}"))?;
+        }
         let lines = run
             .query
             .options
@@ -252,6 +262,13 @@ impl EditWorld for Machine<'_, '_, '_> {
     }
 
     fn read(&self, path: &BStr) -> io::Result<Vec<u8>> {
+        let real = path.as_path().canonicalize().unwrap_or_default();
+        let redaction = &self.run.effects.report.redaction;
+        if let Some((disk, _)) = &self.disk
+            && (redaction.has_file(path) || redaction.has_file(real.as_os_str().as_encoded_bytes()))
+        {
+            disk.has_secret.set(true);
+        }
         if let Some(content) = self.run.effects.planned_content(path.as_path()) {
             return Ok(content);
         }
@@ -327,6 +344,13 @@ impl EditWorld for Machine<'_, '_, '_> {
     }
 
     fn say(&mut self, level: MessageLevel, text: &BStr) {
+        let has_secret = self.disk.as_ref().is_some_and(|(disk, _)| disk.has_secret.get());
+        let text = if has_secret {
+            Redaction::of_files(self.run.query.paths).bytes(text)
+        } else {
+            Cow::Borrowed(text.as_bytes())
+        };
+        let text = text.as_bstr();
         let report = &mut self.run.effects.report;
         match level {
             MessageLevel::Error => report.say_bytes(Level::Error, text),

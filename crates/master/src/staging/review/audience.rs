@@ -99,11 +99,24 @@ impl<'a> Privacy<'a> {
                 Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
                 Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
                 Owner::Unknown => Ok(Some(Warning::UnownedValues(file))),
-                _ => self.check(class.as_bstr(), owner, &private),
+                _ => self.check(class.as_bstr(), owner, &private).map(|warning| {
+                    let is_miscased = owner == Owner::Host && self.is_miscased(&class);
+                    warning.or(is_miscased.then_some(Warning::MiscasedValues(file)))
+                }),
             };
             Some(Finding::new(class, owner, private.len(), checked))
         };
         value_classes(self.tree).into_iter().filter_map(finding).collect()
+    }
+
+    /// Whether a name has capitals that no host has. The master serves it, but classes are case-sensitive.
+    fn is_miscased(&self, name: &BString) -> bool {
+        let class = canonify(name);
+        class.iter().any(u8::is_ascii_uppercase)
+            && !self
+                .hosts()
+                .iter()
+                .any(|(host, _)| canonify(host.name.as_bytes()).starts_with(&class))
     }
 
     /// Why the master cannot tell which hosts get the secrets of a class.

@@ -1,0 +1,152 @@
+//! Private files that become readable. Git keeps no modes, so any checkout can open one.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+
+use bstr::{BString, ByteSlice};
+use serde::{Deserialize, Serialize};
+
+use super::{Review, Warning, directory};
+use crate::Master;
+use crate::pushes::{ObjectKind, TreeState, path_of};
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_transfer::state::{Store, key_of};
+
+/// In the records of the master.
+const FILE: &str = "private-files";
+
+/// The files that were private in any push, by their escaped paths, until one is pushed as readable with consent.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PrivateFiles(BTreeMap<String, PrivateFile>);
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct PrivateFile {
+    digest: String,
+    /// Only a rule keeps it private, and a push has warned of that.
+    is_readable_on_master: bool,
+}
+
+impl PrivateFiles {
+    pub fn read(master: &Master) -> io::Result<PrivateFiles> {
+        let path = master.records().join(FILE);
+        let read = Store::peek(&path).map(Option::unwrap_or_default);
+        read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
+    }
+
+    /// Records a tree that is about to be pushed, after [`Review::opened`].
+    pub fn remember(master: &Master, tree: &TreeState, review: &Review) -> io::Result<()> {
+        let old = PrivateFiles::read(master)?;
+        let mut new = old.clone();
+        for (path, digest) in sources(tree) {
+            let (key, is_readable_on_master) = (key_of(&path), !tree.is_private(&path));
+            if !is_readable_on_master || review.private_by_rule.contains(&path) {
+                new.0.insert(
+                    key,
+                    PrivateFile {
+                        digest: digest.into(),
+                        is_readable_on_master,
+                    },
+                );
+            } else if review.warnings.contains(&Warning::Readable(path)) {
+                new.0.remove(&key);
+            }
+        }
+        if new != old {
+            Store::open(master.records())?.update(FILE, |stored| *stored = new)?;
+        }
+        Ok(())
+    }
+
+    fn get(&self, path: &[u8]) -> Option<&PrivateFile> {
+        self.0.get(&key_of(path))
+    }
+}
+
+/// The files whose modes a copy may take over, with their digests.
+fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
+    let is_source = |key: &str| key.contains('/') && !key.starts_with("inputs/") && !key.starts_with("values/");
+    let files = tree
+        .objects
+        .iter()
+        .filter(|(key, object)| object.kind == ObjectKind::File && is_source(key));
+    files
+        .map(|(key, object)| (path_of(key), object.digest.as_str()))
+        .collect()
+}
+
+/// The path of a file without the directory of its class, and without the suffix of a template.
+fn place_of(path: &BString) -> &[u8] {
+    let parts = if directory(path).is_some() { 3 } else { 1 };
+    let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
+    rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
+}
+
+fn directory_of(path: &BString) -> &[u8] {
+    place_of(path).rsplit_once_str("/").unwrap_or_default().0
+}
+
+fn name_of(path: &BString) -> &[u8] {
+    place_of(path).rsplit_str("/").next().unwrap_or_default()
+}
+
+impl Review {
+    /// What holds with or without staging: files whose mode has opened.
+    pub fn of_modes(old: &TreeState, new: &TreeState, known: &PrivateFiles) -> Review {
+        let (before, after) = (sources(old), sources(new));
+        let is_private = |path: &BString| old.is_private(path) || known.get(path).is_some();
+        let earlier = Vec::from_iter(known.0.iter().map(|(key, file)| (path_of(key), file.digest.as_str())));
+        // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
+        let private = || before.iter().filter(|(path, _)| is_private(path));
+        let ever = || private().chain(earlier.iter().map(|(path, digest)| (path, digest)));
+        let places: HashSet<_> = ever().map(|(path, _)| place_of(path)).collect();
+        let empty = blake3::hash(b"").to_hex();
+        let digests: HashSet<_> = ever()
+            .map(|(_, digest)| *digest)
+            .filter(|digest| *digest != empty.as_str())
+            .collect();
+        let gone = private().filter(|(path, _)| !after.contains_key(*path));
+        let (directories, names): (HashSet<_>, HashSet<_>) =
+            gone.map(|(path, _)| (directory_of(path), name_of(path))).unzip();
+        let was_private = |path: &BString, digest: &str| match before.get(path) {
+            Some(_) => is_private(path),
+            None => {
+                places.contains(place_of(path))
+                    || digests.contains(digest)
+                    || directories.contains(directory_of(path))
+                    || names.contains(name_of(path))
+            }
+        };
+        let opened = after
+            .iter()
+            .filter(|(path, digest)| !new.is_private(path) && was_private(path, digest));
+        let opened = Vec::from_iter(opened.map(|(path, _)| path.clone()));
+        let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
+        Review {
+            private_by_rule: opened.iter().filter(is_told).cloned().collect(),
+            warnings: opened.into_iter().map(Warning::Readable).collect(),
+            ..Review::default()
+        }
+    }
+
+    /// The files whose mode has opened, without those that `stay_private` on the hosts by a rule.
+    pub fn opened(&mut self, stay_private: impl FnOnce(&[BString]) -> Vec<BString>) -> Vec<BString> {
+        let path = |warning: &Warning| match warning {
+            Warning::Readable(path) => Some(path.clone()),
+            _ => None,
+        };
+        let mut opened = Vec::from_iter(self.warnings.iter().filter_map(path));
+        if opened.is_empty() {
+            return opened;
+        }
+        let told = std::mem::replace(&mut self.private_by_rule, stay_private(&opened).into_iter().collect());
+        self.warnings.retain_mut(|warning| {
+            let Some(path) = path(warning).filter(|path| self.private_by_rule.contains(path)) else {
+                return true;
+            };
+            *warning = Warning::ReadableOnMaster(path.clone());
+            !told.contains(&path)
+        });
+        opened.retain(|path| !self.private_by_rule.contains(path));
+        opened
+    }
+}
