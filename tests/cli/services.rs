@@ -384,3 +384,45 @@ fn argument_that_is_a_file_is_watched() {
         }
     }
 }
+
+#[test]
+fn reload_that_a_method_owes_follows_its_rule() {
+    let client = with_method("a", "", ("name", &format!("{COPY}\n{SERVICE}")));
+    client.file("golden/a.conf", "new\n", 0o644);
+    client.file("kill", "", 0o644);
+    assert_eq!(run(&client).status, 1);
+    assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n", "old\n"]);
+    policy(&client, &format!("{COPY}\n{SERVICE}"));
+    assert_eq!(run(&client).status, 0);
+    assert_eq!(client.read("loaded"), "new\n");
+}
+
+#[test]
+fn method_does_not_revert_what_its_caller_has_accepted() {
+    let client = with_method("a", SERVICE, ("name", &format!("{COPY}\n{SERVICE}")));
+    client.file("golden/a.conf", "new\n", 0o644);
+    client.file("kill", "", 0o644);
+    run(&client);
+    assert_eq!(client.read("loaded"), "new\n");
+    client.file("golden/a.conf", "sick\n", 0o644);
+    assert_eq!(run(&client).status, 1);
+    assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
+}
+
+#[test]
+fn each_call_of_a_method_remembers_its_rejection() {
+    let copy = "copy: W/golden/$(name).conf dest=W/etc/$(name).conf type=checksum";
+    let client = with_method("a", "Put(b) action=put", ("name", &format!("{copy}\n{SERVICE}")));
+    client.file("golden/b.conf", "sick\n", 0o644);
+    for expected in ["reload reload", ""] {
+        assert_eq!(run(&client).status, 1);
+        assert_eq!(calls(&client), expected);
+    }
+}
+
+#[test]
+fn argument_file_keeps_the_mode_that_its_method_gave_it() {
+    let client = with_method("old", SERVICE, ("W/etc/a.conf", ""));
+    client.file("etc/a.conf", "old", 0o644);
+    assert_eq!((run(&client).status, calls(&client).as_str()), (0, ""));
+}

@@ -222,6 +222,7 @@ fn file_with_a_secret_is_never_quoted() {
         r#"editfiles: any:: { W/out Append "x" }"#,
         "copy: any:: W/t.cftemplate dest=W/out",
         "copy: any:: W/out dest=W/second",
+        r#"editfiles: any:: { W/joined AutoCreate InsertFile "W/out" }"#,
         r#"copy: any:: W/t.cftemplate dest=W/out validate="/bin/cat W/out %s; false""#,
     ] {
         client.file("t.cftemplate", "plain\n", 0o644);
