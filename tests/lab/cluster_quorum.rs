@@ -60,3 +60,37 @@ fn minority_detaches_nothing() {
         lab.ok("n1", "pidof corosync && ! crm_mon -1 | grep -E 'maintenance|unmanaged'");
     }
 }
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn node_that_missed_an_addition_does_not_keep_its_list() {
+    let Some(lab) = Lab::of(&["n1:member", "n2:member", "n3:member", "n4:member"]) else {
+        return;
+    };
+    lab.install_askpass("n1");
+    lab.ok(
+        "n1",
+        "set -e; SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r n[1-4]
+        cmquerycl -C three.ascii -n n1 -n n2 -n n3 --fence fence_lab
+        cmquerycl -C four.ascii -n n1 -n n2 -n n3 -n n4 --fence fence_lab
+        cmapplyconf -f -C three.ascii && cmruncl && cmhaltnode n3",
+    );
+    lab.kill("n3");
+    lab.ok("n1", "cmapplyconf -f -C four.ascii && cmhaltcl");
+    ["n1", "n2", "n4"].into_iter().for_each(|node| lab.kill(node));
+    lab.boot("n3");
+    let waits = "crm_mon -1 | grep 'DC: n3.*WITHOUT quorum'";
+    lab.wait("n3", waits);
+    lab.ok("n3", "cmhaltcl; cp /etc/cmcluster/cmclconfig before; cmgetconf c.ascii");
+    let ran = lab.sh("n3", "echo '# changed' >>c.ascii; cmapplyconf -f -C c.ascii");
+    assert!(ran.err.contains("too few configured nodes"), "{}", ran.all());
+    lab.ok("n3", "cmp /etc/cmcluster/cmclconfig before");
+
+    lab.kill("n3");
+    lab.boot("n3");
+    lab.wait("n3", waits);
+    let waiting = lab.ok("n3", "pidof pacemakerd");
+    lab.boot("n1");
+    lab.wait("n3", "crm_node -l | grep n4 && crm_mon -1 | grep 'Online: . n1 n3 .'");
+    assert_ne!(lab.ok("n3", "pidof pacemakerd"), waiting);
+}

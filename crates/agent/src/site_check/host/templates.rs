@@ -1,0 +1,134 @@
+//! Renders the templates of a host.
+
+use std::collections::HashMap;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use crate::site_check::tree::ENCRYPTED;
+use dsau_base::template::{Data, GoldenTemplate};
+use dsau_policy::data::{Origin, Rendering, TemplateInput};
+use dsau_policy::{Outline, PolicyError, Rule};
+use dsau_transfer::fsx::Kind;
+
+use super::{Host, Prepared, Source};
+
+/// The errors of templates by path and data.
+pub type Renderings = HashMap<BString, HashMap<Data, Option<PolicyError>>>;
+
+impl<'s> Host<'s> {
+    fn with_input<T>(
+        &self,
+        origin: Option<&Origin>,
+        prepared: &Prepared,
+        work: impl FnOnce(TemplateInput<'_>) -> T,
+    ) -> T {
+        let is_unknown = |name: &str| self.is_unknown(name, prepared);
+        work(TemplateInput {
+            context: &prepared.context,
+            origin,
+            is_unknown: Some(&is_unknown),
+        })
+    }
+
+    /// `Ok(None)` for a link or a secret, which only the host resolves.
+    pub(super) fn template(&self, path: &BStr, rule: &Rule) -> Result<Option<&'s GoldenTemplate>, PolicyError> {
+        let tree = &self.site.tree;
+        let encrypted = BString::from([path, ENCRYPTED].concat());
+        let is_behind_link = || {
+            path.find_iter("/").any(|end| {
+                tree.entries
+                    .get(&path[..end])
+                    .is_some_and(|entry| entry.kind == Kind::Link)
+            })
+        };
+        match tree.templates.get(path) {
+            Some(template) => template.as_ref().map(Some).map_err(Clone::clone),
+            None if tree.entries.contains_key(path)
+                || tree.entries.contains_key(&encrypted)
+                || path.contains(&b'$')
+                || is_behind_link() =>
+            {
+                Ok(None)
+            }
+            None => Err(PolicyError {
+                pos: rule.pos.clone(),
+                ..tree.error(path, format!("{} does not exist", tree.name(path)))
+            }),
+        }
+    }
+
+    pub fn render(
+        &self,
+        path: &BStr,
+        source: &Source<'_>,
+        prepared: &Prepared,
+    ) -> Result<Option<Rendering>, PolicyError> {
+        let Some(template) = self.template(path, source.rule)? else {
+            return Ok(None);
+        };
+        let rendered = self.with_input(source.origin(), prepared, |input| input.render(template));
+        rendered
+            .map(Some)
+            .map_err(|error| self.site.tree.template_error(path, error))
+    }
+
+    pub(super) fn template_error(&self, path: &BStr, source: &Source<'_>, prepared: &Prepared) -> Option<PolicyError> {
+        let (tree, template) = (&self.site.tree, self.template(path, source.rule).transpose()?);
+        let template = match template {
+            Ok(template) => template,
+            Err(error) => return Some(error),
+        };
+        let data = match self.with_input(source.origin(), prepared, |input| input.data(template)) {
+            Ok(data) => data,
+            Err(error) => return Some(tree.template_error(path, error)),
+        };
+        let mut renderings = self.site.renderings.borrow_mut();
+        let error = renderings
+            .entry(path.into())
+            .or_default()
+            .entry(data)
+            .or_insert_with_key(|data| {
+                let Err(error) = template.render(data) else {
+                    return self.misspelled_condition(path, template, data);
+                };
+                let error = tree.template_error(path, error);
+                let name = error
+                    .message
+                    .strip_prefix("no value for {{")
+                    .and_then(|rest| rest.strip_suffix("}}"));
+                // What only the host knows may decide which branch is taken, or which key is looked up.
+                let is_nowhere = |name: &str| {
+                    let top = name.split('.').next().unwrap_or(name);
+                    !(top.starts_with('@') || self.site.has_value(top) || self.site.outline.assigns(top))
+                };
+                if template.arguments().any(|name| data.is_unknown(name)) && !name.is_some_and(is_nowhere) {
+                    return None;
+                }
+                let hint = name.and_then(|name| self.hint_for(name));
+                Some(error.with_hint(hint))
+            });
+        error.clone()
+    }
+
+    /// A condition without a value is false, so a misspelled one would go unnoticed.
+    fn misspelled_condition(&self, path: &BStr, template: &GoldenTemplate, data: &Data) -> Option<PolicyError> {
+        template.conditions().find_map(|(name, line)| {
+            let site = self.site;
+            let is_class = site.groups.contains(name)
+                || site.host_classes.contains(name.as_bytes().as_bstr())
+                || Outline::is_hard_class(name.into());
+            let is_known = data.has(name)
+                || is_class
+                || site.has_value(name)
+                || site.outline.asks_for(name.into())
+                || site.outline.assigns(name);
+            let hint = self.similar_value(name).filter(|_| !is_known)?;
+            let error = site.tree.error(path, format!("no host has a value for {{{{{name}}}}}"));
+            Some(PolicyError {
+                pos: site.tree.pos(path, line),
+                hint: Some(hint),
+                ..error
+            })
+        })
+    }
+}
