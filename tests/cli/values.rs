@@ -244,3 +244,71 @@ fn copy_leaves_what_a_files_rule_excludes() {
     let key = fs::metadata(client.w().join("out/private/key")).unwrap();
     assert_eq!(key.mode() & 0o777, 0o600);
 }
+
+/// A client on which W/out has a secret that is no value any more.
+fn client_with_secret_file(rules: &str) -> Client {
+    let client = client("", "copy: any:: W/t.cftemplate dest=W/out");
+    values(&client, "all/password", "Hunter-2-hunter\n");
+    client.file("t.cftemplate", "{{password}}\n", 0o644);
+    run(&client, 0);
+    fs::remove_dir_all(client.work().join("values/all")).unwrap();
+    std::os::unix::fs::symlink(client.w(), client.w().join("link")).unwrap();
+    let control = "control: actionsequence = ( copy editfiles shellcommands )";
+    client.policy("cfagent.conf", &format!("{control}\n{rules}"));
+    client
+}
+
+#[test]
+fn secret_file_is_not_shown_by_any_route() {
+    for rules in [
+        "copy: any:: W/link/out dest=W/second",
+        r#"editfiles: any:: { W/link/out Append "x" }"#,
+        r#"editfiles: any:: { W/new AutoCreate InsertFile "W/link/out" }"#,
+        r#"editfiles: any:: { W/new AutoCreate RunScript "/bin/cat W/out" }"#,
+        r#"word = ( ReadFile(W/out,100) ) shellcommands: any:: "/bin/true $(word)""#,
+        r#"word = ( ExecResult(/bin/cat W/out) ) shellcommands: any:: "/bin/true $(word)""#,
+        "classes: any:: up = ( ReturnsZero(/bin/cat W/out) )",
+    ] {
+        let client = client_with_secret_file(rules);
+        for options in ["-Kvn", "-Kv"] {
+            let Ran { out, err, .. } = client.run(&[options, "--diff"]);
+            assert!(!(out.clone() + &err).contains("Hunter"), "{rules}: {out}{err}");
+        }
+    }
+}
+
+#[test]
+fn edit_does_not_open_a_secret() {
+    let client = client_with_secret_file(r#"editfiles: any:: { W/pem EmptyEntireFilePlease InsertFile "W/out" }"#);
+    client.file("pem", "old\n", 0o644);
+    run(&client, 0);
+    assert_eq!(client.read("pem"), "Hunter-2-hunter\n");
+    assert_eq!(client.w().join("pem").metadata().unwrap().mode() & 0o777, 0o600);
+}
+
+#[test]
+fn tree_takes_over_the_file_of_an_element() {
+    let rules = "copy: any:: W/t dest=W/sites/$(site)\nW/golden dest=W/sites recurse=inf type=checksum";
+    let client = client(r#"site = ["a", "b"]"#, rules);
+    client.file("t", "text", 0o644);
+    client.file("golden/other", "other", 0o644);
+    run(&client, 0);
+    client.file("golden/b", "text", 0o644);
+    values(&client, "all.toml", r#"site = ["a"]"#);
+    for _ in 0..2 {
+        run(&client, 0);
+        assert_eq!(names(&client, "sites"), ["a", "b", "other"]);
+    }
+}
+
+#[test]
+fn preview_doubts_a_test_of_a_file_that_would_change() {
+    let rules = r#"copy: any:: W/a dest=W/b type=checksum
+        shellcommands: any:: "/bin/cp W/b W/c" unless="/usr/bin/cmp -s W/b W/c""#;
+    let client = client("", rules);
+    client.file("a", "one", 0o644);
+    run(&client, 0);
+    assert!(!client.run(&["-Kn"]).out.contains("/bin/cp"));
+    client.file("a", "two", 0o644);
+    assert!(client.run(&["-Kn"]).out.contains("/bin/cp"));
+}

@@ -13,7 +13,9 @@ use bstr::{BStr, BString, ByteVec};
 use serde::{Deserialize, Serialize};
 
 use crate::job::BytesPath;
+use crate::path_text::absolute_paths;
 use crate::planned::Planned;
+use crate::redaction;
 use dsau_policy::facts::{HostFacts, Machine};
 use dsau_policy::{CommandOutput, FileFacts, Program, World, data};
 use dsau_transfer::state::{CurrentPolicy, Store, key_of};
@@ -257,7 +259,9 @@ impl World for Reader<'_> {
         self.world.env(name)
     }
     fn run(&mut self, command: &BStr, shell: bool) -> io::Result<CommandOutput> {
-        self.world.run(command, shell)
+        let output = self.world.run(command, shell)?;
+        redaction::note_input(absolute_paths(command), &output.text);
+        Ok(output)
     }
     fn lstat(&self, path: &BStr) -> Option<FileFacts> {
         let planned = self.planned.facts(path.as_path());
@@ -266,7 +270,9 @@ impl World for Reader<'_> {
     fn read_file(&self, path: &BStr, limit: usize) -> io::Result<Vec<u8>> {
         self.used.data.borrow_mut().insert(path.as_path().to_path_buf());
         let planned = self.planned.content(path.as_path(), limit);
-        planned.unwrap_or_else(|| self.world.read_file(path, limit))
+        let content = planned.unwrap_or_else(|| self.world.read_file(path, limit))?;
+        redaction::note_input(std::iter::once(path.as_path()), &content);
+        Ok(content)
     }
     fn user_exists(&self, user: &BStr) -> bool {
         self.world.user_exists(user)

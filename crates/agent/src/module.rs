@@ -19,6 +19,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
             .verbose(format_args!("Dry run: module {name} was not run"));
     }
     let classes = all_classes(run);
+    run.effects.report.redaction.expire();
     match run.query.machine.run_module(name, args, classes.as_bstr()) {
         None => run.effects.report.verbose(format_args!("Module {name} not found")),
         Some(Err(error)) => run
@@ -31,7 +32,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
             odd_classes(run, output.text.as_bstr());
             for line in run.apply_module_output(output.text.as_bstr()) {
                 let mut text = format!("module:{name}: ").into_bytes();
-                text.extend_from_slice(&line);
+                text.extend_from_slice(&run.effects.report.redaction.output(&line));
                 run.effects.report.say_bytes(Level::Silent, &text);
             }
             if output.status != 0 {
@@ -44,9 +45,7 @@ pub fn run(run: &mut Run<'_>, entry: &BStr) {
             }
         }
     }
-    for note in run.query.machine.take_notes() {
-        run.effects.report.verbose(note);
-    }
+    run.effects.report.notes(run.query.machine.take_notes());
 }
 
 /// Reports invalid class names. Separators of a list count as invalid, too, as in cfengine 2.

@@ -50,6 +50,14 @@ pub fn is_pattern(path: &BStr) -> bool {
     path.iter().any(|byte| matches!(byte, b'*' | b'?' | b'['))
 }
 
+/// The words of a command line that are absolute paths, also behind `=` or a redirection.
+pub fn absolute_paths(line: &[u8]) -> impl Iterator<Item = &Path> {
+    let words = line.split(|byte| b" \t\"'=<>;|&()".contains(byte));
+    words
+        .filter(|word| word.starts_with(b"/"))
+        .map(|word| Path::new(std::ffi::OsStr::from_bytes(word)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

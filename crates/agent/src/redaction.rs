@@ -1,6 +1,7 @@
 //! Takes the secrets of a host out of what programs print, and remembers which of its files have had one.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -8,6 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bstr::{BString, ByteSlice, ByteVec};
 
+use crate::services::links::Route;
 use dsau_base::sys::{Paths, at};
 use dsau_base::text::read_to_limit;
 use dsau_transfer::state::{Store, key_of};
@@ -32,6 +34,22 @@ pub struct Redaction {
     /// The longest first.
     lines: Vec<BString>,
     files: BTreeSet<String>,
+    /// For [`Redaction::output`].
+    of_files: OnceCell<Box<Redaction>>,
+}
+
+/// A path as it is written, and without links.
+fn keys_of(path: &Path) -> [String; 2] {
+    [path, &Route::of(path).end].map(|path| key_of(path.as_os_str().as_encoded_bytes()))
+}
+
+/// For a function of the policy: what it has got from a secret file is a secret value from now on.
+pub fn note_input<'p>(mut sources: impl Iterator<Item = &'p Path>, text: &[u8]) {
+    let files = recorded_files(&Paths::from_env());
+    if !files.is_empty() && sources.any(|path| keys_of(path).iter().any(|key| files.contains(key))) {
+        let mut values = VALUES.lock().unwrap_or_else(PoisonError::into_inner);
+        values.insert(text.to_str_lossy().into_owned());
+    }
 }
 
 fn recorded_files(paths: &Paths) -> BTreeSet<String> {
@@ -56,7 +74,7 @@ pub fn remove_secret_files(output: &mut [String], max_length: usize) {
 impl Redaction {
     /// For a program that may quote any file: the lines of those with a secret, what follows the name of a setting in them, and their
     /// words that are not plain ones. Also the secret values.
-    pub fn of_files(paths: &Paths) -> Redaction {
+    fn of_files(paths: &Paths) -> Redaction {
         let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
         let files = recorded_files(paths);
         let texts = Vec::from_iter(files.iter().filter_map(|key| Some(read(key).ok()?.into_string_lossy())));
@@ -123,16 +141,29 @@ impl Redaction {
 
     /// Before a file gets a secret. Without a store, only this run knows of it.
     pub fn add_file(&mut self, path: &Path, store: Option<&Store>) -> io::Result<()> {
-        let key = key_of(path.as_os_str().as_encoded_bytes());
-        if let Some(store) = store.filter(|_| !self.files.contains(&key)) {
-            store.update(FILES, |files: &mut BTreeSet<String>| files.extend([key.clone()]))?;
+        let keys = keys_of(path);
+        if let Some(store) = store.filter(|_| keys.iter().any(|key| !self.files.contains(key))) {
+            store.update(FILES, |files: &mut BTreeSet<String>| files.extend(keys.clone()))?;
         }
-        self.files.insert(key);
+        self.files.extend(keys);
         Ok(())
     }
 
-    pub fn has_file(&self, path: impl AsRef<[u8]>) -> bool {
-        !self.files.is_empty() && self.files.contains(&key_of(path.as_ref()))
+    pub fn has_file(&self, path: &Path) -> bool {
+        !self.files.is_empty() && keys_of(path).iter().any(|key| self.files.contains(key))
+    }
+
+    /// For a line that a program has printed, or that is quoted from a file. It also loses the parts of secret files.
+    pub fn output<'t>(&self, line: &'t [u8]) -> Cow<'t, [u8]> {
+        let of_files = self
+            .of_files
+            .get_or_init(|| Box::new(Redaction::of_files(&Paths::from_env())));
+        of_files.bytes(line)
+    }
+
+    /// Secret files may have changed since the last [`Redaction::output`].
+    pub fn expire(&mut self) {
+        self.of_files.take();
     }
 
     pub fn bytes<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {

@@ -8,6 +8,7 @@ use bstr::BString;
 use super::event::{Digest, Event, Finding, PolicyFault, PromiseLog};
 use super::outcome::Tally;
 use super::redaction::Redaction;
+use crate::BytesPath;
 use crate::lastgood::PolicyFile;
 use dsau_base::diag::plain;
 use dsau_base::log::clean;
@@ -251,13 +252,21 @@ impl<'a> Report<'a> {
 
     /// A line of a command's output: `PREFIX:LABEL: text`.
     pub fn labelled(&mut self, label: &[u8], text: &[u8]) {
-        let text = &self.redaction.bytes(text);
+        let text = &self.redaction.output(text);
         self.record(Level::Silent, text);
         let mut line = format!("{}:", self.head()).into_bytes();
         line.extend_from_slice(label);
         line.extend_from_slice(b": ");
         line.extend_from_slice(text);
         self.sink.out(&line);
+    }
+
+    /// The notes of a [`Machine`](dsau_policy::facts::Machine), which quote programs.
+    pub fn notes(&mut self, notes: Vec<String>) {
+        self.redaction.expire();
+        for note in notes {
+            self.verbose(String::from_utf8_lossy(&self.redaction.output(note.as_bytes())));
+        }
     }
 
     /// A line without the prefix.
@@ -295,7 +304,11 @@ impl<'a> Report<'a> {
 
     /// Records a change of content for the event of the promise.
     pub fn changed(&mut self, path: &[u8], before: Option<Digest>, after: Option<Digest>) {
-        if let Some(heard) = self.heard.as_mut().filter(|_| !self.redaction.has_file(path)) {
+        if let Some(heard) = self
+            .heard
+            .as_mut()
+            .filter(|_| !self.redaction.has_file(bstr::BStr::new(path).as_path()))
+        {
             heard.change(path, before, after);
         }
     }

@@ -127,7 +127,7 @@ impl Site {
 
     /// The place of the first rule or template of a host that agents without values would misread.
     pub fn first_use_of_values(&self, host: &str) -> Option<Pos> {
-        Host::new(self, host, false).first_use_of_values()
+        Host::new(self, host, false).knowing_values(false).first_use_of_values()
     }
 
     /// Whether some host has a value of this name.

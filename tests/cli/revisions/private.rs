@@ -199,6 +199,20 @@ fn deleted_private_file_is_remembered_until_consent() {
 }
 
 #[test]
+fn lost_mode_is_noticed_wherever_the_file_is() {
+    for key in ["token", "master_files/web/etc/key"] {
+        let site = Site::staged(1);
+        site.write("master_files/web/etc/motd", "hello");
+        site.chmod("master_files/web", 0o700);
+        site.write(key, SECRET);
+        site.chmod(key, 0o600);
+        site.cfrun(&[]).success();
+        site.chmod(key, 0o644);
+        site.cfrun(&[]).code(1).stderr(contains(key));
+    }
+}
+
+#[test]
 fn lost_mode_needs_a_rule_or_consent() {
     let (site, key) = (Site::staged(1), "master_files/all/etc/key");
     site.write(key, SECRET);

@@ -1,7 +1,7 @@
 //! `shellcommands`: runs commands.
 
-use std::cell::OnceCell;
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
@@ -10,7 +10,7 @@ use crate::action::iterate;
 use crate::check::{self, Exit, Failed};
 use crate::commands::{label, number, surround};
 use crate::event::{ChangeKind, program_of};
-use crate::redaction::Redaction;
+use crate::path_text::absolute_paths;
 use crate::{Action, BytesPath, Job, Level, Outcome, Query, Run, Work, owed_commands};
 use dsau_base::diag::plain;
 use dsau_base::sys::process::{Argv, Command, run_until};
@@ -67,12 +67,23 @@ fn work(run: &mut Run<'_>, job: &Job) {
             return run.record(job, Outcome::Failed);
         }
     };
-    let test = test_line(&run.query, job).map(|line| Test::of(line, &command));
+    let test_line = test_line(&run.query, job);
+    let is_planned = |path: &Path| run.effects.files.changed(path).is_some();
+    let reads_planned = test_line
+        .as_ref()
+        .is_some_and(|line| absolute_paths(line).any(is_planned));
+    let test = test_line.map(|line| Test::of(line, &command));
     match test.as_ref().map(Test::run) {
         None
         | Some(Err(Failed {
             exit: Exit::Status(_), ..
         })) => {}
+        // The test has seen the file as it is now.
+        Some(Ok(())) if reads_planned => {
+            run.would_run(job);
+            run.may_follow(job, &job.object, "executed");
+            return;
+        }
         Some(Ok(())) => {
             if !run.effects.dry {
                 owed_commands::conclude(run, job, None);
@@ -124,13 +135,13 @@ fn work(run: &mut Run<'_>, job: &Job) {
         id(command.gid),
     ));
     let mark = label(&job.object);
-    let (report, paths, of_files) = (&mut run.effects.report, run.query.paths, OnceCell::new());
+    let report = &mut run.effects.report;
     let mut output = Vec::new();
     let result = run_until(&command, &mut |line| {
         if line.contains_str(DIE) {
             return ControlFlow::Break(());
         }
-        let line = &of_files.get_or_init(|| Redaction::of_files(paths)).bytes(line);
+        let line = &report.redaction.output(line);
         check::push_line(&mut output, line);
         if preview {
             show_preview(report, mark, line);

@@ -107,9 +107,7 @@ impl AgentRun<'_> {
         let mut reader = reader.in_run(inputs, parts.files.clone());
         let loaded = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader);
         let (read, used) = (reader.read, reader.used);
-        for note in parts.machine.take_notes() {
-            parts.report.verbose(note);
-        }
+        parts.report.notes(parts.machine.take_notes());
         let loaded = loaded.and_then(|program| {
             // `Warnings = ( off )` concerns this policy only.
             parts.report.levels.no_warnings |= !is_on(&program.context, "Warnings", true);

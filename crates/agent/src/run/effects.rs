@@ -45,6 +45,8 @@ pub struct Effects<'a> {
     pub written: HashSet<PathBuf>,
     pub(crate) conflicts: Conflicts,
     pub(crate) accounts: AccountPasses,
+    /// The escaped paths of elements of a list that the copy of a tree provides now.
+    pub(crate) former_elements: HashSet<String>,
     /// The file system, in a dry run with what earlier rules would have done.
     pub files: Planned,
     /// The output goes to the master: diffs of private files stay out of it.

@@ -90,7 +90,7 @@ impl Effects<'_> {
     /// Shows how the content of a file changes, with `--diff`. `modes` are those of the file before and after, and of its
     /// source. The result belongs to the finding of a dry run.
     pub fn show_diff(&mut self, path: &Path, lines: Vec<BString>, modes: &[u32]) -> ShownDiff {
-        if !lines.is_empty() && self.report.redaction.has_file(path.as_os_str().as_encoded_bytes()) {
+        if !lines.is_empty() && self.report.redaction.has_file(path) {
             self.report.diff(&diff::secret(path));
             return (diff::secret(path), false);
         }

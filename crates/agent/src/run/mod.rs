@@ -100,6 +100,7 @@ impl<'a> Run<'a> {
             written: HashSet::new(),
             conflicts: Conflicts::default(),
             accounts: effects::AccountPasses::default(),
+            former_elements: Default::default(),
             files: parts.files,
             hides_private: parts.options.hide_private,
             sync: Sync::default(),

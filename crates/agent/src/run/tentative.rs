@@ -39,6 +39,7 @@ impl Run<'_> {
     /// Sets the promise that is carried out from now on.
     pub fn enter(&mut self, job: &Job) {
         self.effects.conflicts.enter(&job.rule.pos);
+        self.effects.report.redaction.expire();
         self.query.has_class_dirs = self.query.flag(job, "classdirs", false);
         let depends = !self.query.tentative.is_empty() && !self.query.possible_and_certain(&job.rule.class).1;
         self.effects.is_tentative = depends;

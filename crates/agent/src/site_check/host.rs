@@ -136,6 +136,12 @@ impl<'s> Host<'s> {
         }
     }
 
+    /// False for an agent before 0.4.0.
+    pub fn knowing_values(mut self, knows_values: bool) -> Self {
+        self.key.knows_values = knows_values;
+        self
+    }
+
     /// Equal for hosts with the same verdict.
     pub fn key(&self) -> (PolicyKey, Vec<Membership>, Vec<BString>) {
         let groups = self.site.groups.iter().map(|group| self.has(group.as_str().into()));

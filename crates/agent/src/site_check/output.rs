@@ -27,6 +27,8 @@ struct Installed {
     /// With the mode on the host.
     entry: Entry,
     is_certain: bool,
+    /// A rule keeps others out of a directory above it.
+    is_enclosed: bool,
 }
 
 impl Host<'_> {
@@ -101,6 +103,10 @@ impl Host<'_> {
             .and_then(|mode| ModeChange::parse(&mode).ok())
             .map_or(entry.mode, |change| change.apply(entry.mode));
         let is_certain = source.membership == Membership::Yes;
+        let is_enclosed = destination
+            .ancestors()
+            .skip(1)
+            .any(|dir| rules.mode_for(dir, 0o755, true) & 0o001 == 0);
         Some((
             destination,
             Installed {
@@ -108,6 +114,7 @@ impl Host<'_> {
                 content,
                 entry,
                 is_certain,
+                is_enclosed,
             },
         ))
     }
@@ -154,16 +161,23 @@ impl Site {
     }
 
     /// For each of these golden files that a host gets: whether a host makes it readable by every user.
-    pub fn readable(&self, wanted: &dyn Fn(&BStr) -> bool) -> BTreeMap<BString, bool> {
+    pub fn readable(
+        &self,
+        wanted: &dyn Fn(&BStr) -> bool,
+        knows_values: &dyn Fn(&str) -> bool,
+    ) -> BTreeMap<BString, bool> {
         let (mut seen, mut readable) = (std::collections::HashSet::new(), BTreeMap::new());
-        let hosts = self.hosts.iter().map(|name| Host::new(self, name, false));
+        let hosts = self
+            .hosts
+            .iter()
+            .map(|name| Host::new(self, name, false).knowing_values(knows_values(name)));
         for host in hosts.filter(|host| seen.insert(host.key())) {
             for (_, file) in host
                 .installed(wanted)
                 .into_iter()
                 .filter(|(_, file)| file.entry.kind == Kind::File)
             {
-                *readable.entry(file.path).or_default() |= file.entry.mode & 0o004 != 0;
+                *readable.entry(file.path).or_default() |= file.entry.mode & 0o004 != 0 && !file.is_enclosed;
             }
         }
         readable

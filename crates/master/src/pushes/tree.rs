@@ -166,8 +166,17 @@ impl TreeState {
 
     /// Whether a path is a golden file that not everybody may read. The policy is for all hosts, whatever its mode.
     pub(crate) fn is_private(&self, path: &[u8]) -> bool {
+        self.is_private_below(path, 1)
+    }
+
+    /// The same without the class directory, whose mode no host gets.
+    pub(crate) fn is_private_on_hosts(&self, path: &[u8]) -> bool {
+        self.is_private_below(path, 2)
+    }
+
+    fn is_private_below(&self, path: &[u8], depth: usize) -> bool {
         let is_enclosed = || {
-            let mut above = path.find_iter("/").skip(1).filter_map(|end| self.get(&path[..end]));
+            let mut above = path.find_iter("/").skip(depth).filter_map(|end| self.get(&path[..end]));
             path.starts_with(b"master_files/") && above.any(|directory| directory.mode & 0o001 == 0)
         };
         let closed =

@@ -23,8 +23,9 @@ use crate::pushes::{Contents, ObjectKind, TreeState, path_of};
 use crate::secrets::SUFFIX;
 use audience::Privacy;
 pub use directories::{Directory, Owner};
+use dsau_base::template::{GoldenTemplate, TemplateError};
 use dsau_policy::Outline;
-use dsau_policy::data::Layer;
+use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
 pub use modes::PrivateFiles;
 pub use refusal::Refusal;
 
@@ -162,6 +163,12 @@ impl Staging<'_> {
                 Ok(text) if path.starts_with(b"values/") => {
                     Layer::secret("", &[], Some(text)).err().map(|error| error.message)
                 }
+                // The message could quote the secret.
+                Ok(text) if path.ends_with(TEMPLATE_SUFFIX) => match GoldenTemplate::compile("", text) {
+                    Ok(_) => None,
+                    Err(TemplateError::Bad { line, .. }) => Some(format!("the template has an error in line {line}")),
+                    Err(_) => Some("the template is invalid".into()),
+                },
                 Ok(_) => None,
             };
             if let Some(cause) = privacy.doubt_about_secrets(class).or(cause) {

@@ -10,6 +10,8 @@ use crate::tools::cf::policy_check;
 use dsau_agent::site_check::Site;
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_master::Master;
+use dsau_master::fleet::NewestReports;
 use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request};
 use dsau_master::pushes::git_repository;
 use dsau_master::staging::{RollbackError, StagingError};
@@ -141,10 +143,19 @@ impl Operator for Terminal<'_> {
 
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
         let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
+        let reports = Master::find(self.paths)
+            .ok()
+            .and_then(|master| NewestReports::read(&master).ok());
+        let knows_values = |host: &str| {
+            let version = reports
+                .as_ref()
+                .and_then(|reports| Some(reports.of(host)?.version.as_str()));
+            !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
+        };
         let readable = self
             .site
             .iter()
-            .flat_map(|site| site.readable(&|path| wanted.contains(path)));
+            .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values));
         readable
             .filter(|(_, is_readable)| !is_readable)
             .map(|(path, _)| path)

@@ -5,7 +5,6 @@ mod returns;
 
 use bstr::{BString, ByteSlice};
 
-use crate::redaction::Redaction;
 use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work, action};
 use dsau_policy::{Body, Section, World};
 use dsau_transfer::state::{Classes, key_of};
@@ -73,9 +72,9 @@ fn print_file(run: &mut Run<'_>, args: &[BString]) -> Result<(), String> {
     let content = planned
         .unwrap_or_else(|| run.query.machine.read_file(file.as_bstr(), LIMIT))
         .map_err(|error| format!("PrintFile: cannot read {}: {error}", file.as_path().display()))?;
-    let of_files = Redaction::of_files(run.query.paths);
     for line in content.lines().take(lines) {
-        run.effects.report.bare(Level::Silent, &of_files.bytes(line));
+        let line = run.effects.report.redaction.output(line);
+        run.effects.report.bare(Level::Silent, &line);
     }
     Ok(())
 }

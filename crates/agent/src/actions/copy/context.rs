@@ -1,6 +1,7 @@
 //! What the steps of one copy share: its options, its source and destination, and the messages that several steps have.
 
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -50,6 +51,8 @@ pub(super) struct CopyContext<'c> {
     /// `classdirs=true`: the objects that did not exist.
     pub created: RefCell<Vec<BString>>,
     pub last_swept: LastSwept,
+    /// With `--diff`: the directories of the source that others cannot enter. Their files are private.
+    pub closed_directories: HashSet<BString>,
     last_desired: RefCell<Option<(DesiredKey, Rc<DesiredPerms>)>>,
     /// `AutoDefine`: classes, and the patterns of the files whose copy defines them.
     auto_define: Vec<(ClassExpr, BString)>,
@@ -70,6 +73,7 @@ impl<'c> CopyContext<'c> {
     ) -> Self {
         let auto_define = run.query.bound("AutoDefine").into_iter();
         CopyContext {
+            closed_directories: HashSet::new(),
             auto_define: auto_define
                 .map(|(class, pattern)| (class, run.query.expand(pattern.as_bstr())))
                 .collect(),

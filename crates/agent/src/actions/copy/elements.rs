@@ -3,22 +3,22 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice, ByteVec};
 
 use super::ledger::{self, Copied, short};
 use crate::{BytesPath, Job, Outcome, Run};
-use dsau_policy::Section;
+use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::Place;
 use dsau_transfer::state::{Store, key_of};
 
 /// By destination. An entry outlasts its file, which a rollback may bring back.
 type Entries = BTreeMap<String, Copied>;
 
-/// The record of the set of a job.
-fn record_of(run: &Run<'_>, job: &Job) -> Option<(Store, String)> {
-    let set = job.rule.origin.as_ref()?.set.as_ref()?;
+/// The record of the set of a rule.
+fn record_of(run: &Run<'_>, rule: &Rule) -> Option<(Store, String)> {
+    let set = rule.origin.as_ref()?.set.as_ref()?;
     let store = Store::reading(&run.effects.state.store()?.dir().join(ledger::DIR));
     Some((store, format!("{}.elements", short(blake3::hash(set).as_bytes()))))
 }
@@ -36,16 +36,37 @@ fn update(store: &Store, name: &str, path: &Path, change: impl Fn(&mut Copied)) 
 
 /// Before the file of an element is installed, with the digest of its content.
 pub(super) fn note(run: &Run<'_>, job: &Job, path: &Path, digest: Option<[u8; 32]>) -> io::Result<()> {
-    let Some((store, name)) = record_of(run, job).filter(|_| !run.effects.dry) else {
+    let Some((store, name)) = record_of(run, &job.rule).filter(|_| !run.effects.dry) else {
         return Ok(());
     };
     let is_new = path.symlink_metadata().is_err();
     update(&store, &name, path, |entry| entry.note(is_new, digest))
 }
 
+/// The copy of a tree provides these paths, so no set removes them any more.
+pub(super) fn hand_over(run: &mut Run<'_>, paths: impl Iterator<Item = PathBuf> + Clone) -> io::Result<()> {
+    let rules = run.query.rules(Section::Copy);
+    let mut seen = HashSet::new();
+    let sets = rules
+        .iter()
+        .filter(|rule| rule.origin.as_ref().is_some_and(|origin| seen.insert(&origin.set)));
+    for (store, name) in Vec::from_iter(sets.filter_map(|rule| record_of(run, rule))) {
+        let entries = store.read::<Entries>(&name)?.0;
+        let keys = paths.clone().map(|path| key_of(path.as_os_str().as_encoded_bytes()));
+        let taken = HashSet::<String>::from_iter(keys.filter(|key| entries.contains_key(key)));
+        if !taken.is_empty() && !run.effects.dry {
+            Store::open(store.dir())?.update(&name, |entries: &mut Entries| {
+                entries.retain(|key, _| !taken.contains(key))
+            })?;
+        }
+        run.effects.former_elements.extend(taken);
+    }
+    Ok(())
+}
+
 /// Removes the files of the set that no rule has any more.
 pub(super) fn remove_dropped(run: &mut Run<'_>, job: &Job) {
-    let Some((store, name)) = record_of(run, job) else {
+    let Some((store, name)) = record_of(run, &job.rule) else {
         return;
     };
     let rules = run.query.rules(Section::Copy);
@@ -57,7 +78,7 @@ pub(super) fn remove_dropped(run: &mut Run<'_>, job: &Job) {
     for (key, entry) in entries.unwrap_or_default() {
         let path = BString::from(Vec::unescape_bytes(&key));
         let path = path.as_path();
-        if wanted.contains(path) {
+        if wanted.contains(path) || run.effects.former_elements.contains(&key) {
             continue;
         }
         if let Err(error) = remove(run, job, (&store, &name), path, &entry) {

@@ -155,7 +155,15 @@ pub(super) fn copy(
     if top.entry.kind == Kind::File && !options.warn {
         elements::note(run, job, to, top.entry.digest)?;
     }
+    if is_tree && !options.warn {
+        elements::hand_over(run, items.iter().map(|item| copy.target_path(item.rel.as_ref())))?;
+    }
     note_secrets(run, &copy, &items)?;
+    if run.query.options.diff {
+        let is_closed = |item: &&Item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
+        let below_top = items.iter().skip(1);
+        copy.closed_directories = below_top.filter(is_closed).map(|item| item.rel.clone()).collect();
+    }
     let wanted = plan(run, &copy, &items);
     if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
         ledger.record(&copy, &items, &wanted)?;
@@ -169,12 +177,10 @@ pub(super) fn copy(
 
 /// Records the files that get a secret, from the master or from a file of this host that has one.
 fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> io::Result<()> {
+    let is_local = !run.effects.report.redaction.files().is_empty() && is_local(copy.host.as_str().into());
     for item in items.iter().filter(|item| item.entry.kind == Kind::File) {
         let redaction = &run.effects.report.redaction;
-        let is_copy_of_secret = || {
-            !redaction.files().is_empty() && redaction.has_file(copy.source_path(item).as_os_str().as_encoded_bytes())
-        };
-        if copy.is_secret(item) || is_copy_of_secret() {
+        if copy.is_secret(item) || (is_local && redaction.has_file(&copy.source_path(item))) {
             let store = run.effects.state.store().filter(|_| !run.effects.dry);
             let path = copy.target_path(item.rel.as_ref());
             run.effects.report.redaction.add_file(&path, store)?;

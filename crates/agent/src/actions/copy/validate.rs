@@ -112,7 +112,7 @@ fn shell_word(text: &[u8]) -> BString {
 
 fn report(run: &mut Run<'_>, copy: &CopyContext<'_>, path: &Path, failed: &Failed) {
     let mut failed = failed.clone();
-    if run.effects.report.redaction.has_file(path.as_os_str().as_bytes()) {
+    if run.effects.report.redaction.has_file(path) {
         failed.output = vec!["the output is not shown, because the file has a secret".into()];
     }
     let path = path.display();

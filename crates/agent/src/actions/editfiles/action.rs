@@ -285,7 +285,7 @@ fn try_edit_file(
         made,
         meta,
         saved: false,
-        has_secret: false.into(),
+        secret_mode: None,
     };
     let edited = edit(
         name.as_bstr(),
@@ -300,7 +300,12 @@ fn try_edit_file(
         failed,
         ..
     } = edited;
-    if changed && let Err(why) = disk.save(run, options, &edited.content) {
+    let saved = if changed {
+        disk.save(run, options, &edited.content)
+    } else {
+        disk.note_secret(run)
+    };
+    if let Err(why) = saved {
         if made {
             save::take_back(run, &place);
         }

@@ -51,7 +51,7 @@ impl Text<'_> {
                 }
             }
             Add::InsertLine => self.insert_after(vec![arg.to_owned()], true),
-            Add::InsertFile => match self.world.read(arg) {
+            Add::InsertFile => match self.world.read_lines_from(arg) {
                 Ok(content) => self.insert_after(lines_of_file(&content), false),
                 Err(error) => self.say(
                     MessageLevel::Inform,

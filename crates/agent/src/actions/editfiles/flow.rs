@@ -229,7 +229,7 @@ fn next_turn(text: &mut Text<'_>, looping: &mut Option<Loop>) -> Option<usize> {
 /// The lines of another file without the empty ones. An unreadable file is reported and has none.
 pub fn items(text: &mut Text<'_>, command: &str, arg: &BStr) -> Vec<BString> {
     let path = text.world.expand(arg);
-    match text.world.read(path.as_bstr()) {
+    match text.world.read_lines_from(path.as_bstr()) {
         Ok(content) => {
             let all = lines_of_file(&content);
             let count = all.len();

@@ -98,6 +98,11 @@ pub trait EditWorld {
     /// Reads another file.
     fn read(&self, path: &BStr) -> io::Result<Vec<u8>>;
 
+    /// As [`EditWorld::read`], for a file whose lines go into the edited one.
+    fn read_lines_from(&mut self, path: &BStr) -> io::Result<Vec<u8>> {
+        self.read(path)
+    }
+
     /// Saves the content if it differs, runs `command FILE HARDCLASS`, and reads the file again. `None`: a dry run did not
     /// run it.
     fn run_script(&mut self, command: &BStr, content: &[u8]) -> io::Result<Option<Vec<u8>>>;

@@ -1,17 +1,15 @@
 //! Connects the engine with the machine: saves files, runs scripts, answers questions about variables and classes.
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::{EditBackup, EditOptions, EditWorld, MessageLevel};
 use crate::commands::{environment, label};
 use crate::event::{ChangeKind, Digest, program_of};
-use crate::redaction::Redaction;
 use crate::run::NewObject;
 use crate::{BytesPath, Level, Run, diff};
 use dsau_base::sys::process::{Argv, Command};
@@ -100,11 +98,26 @@ pub struct OnDisk<'a> {
     pub meta: Meta,
     /// This edit saved the file.
     pub saved: bool,
-    /// This edit has read a file with a secret.
-    pub has_secret: Cell<bool>,
+    /// If this edit has taken lines from files with secrets: the mode that all of them have.
+    pub secret_mode: Option<u32>,
 }
 
 impl OnDisk<'_> {
+    pub(crate) fn note_secret(&self, run: &mut Run<'_>) -> Result<(), String> {
+        if self.secret_mode.is_none() {
+            return Ok(());
+        }
+        let (path, store) = (&self.place.path, run.effects.state.store().filter(|_| !run.effects.dry));
+        let noted = run.effects.report.redaction.add_file(path, store);
+        noted.map_err(|error| format!("Cannot record that {} has a secret: {error}", path.display()))
+    }
+
+    /// A secret does not become world-readable by an edit.
+    fn new_mode(&self, mode: u32) -> u32 {
+        let would_open = mode & 0o004 != 0 && self.secret_mode.is_some_and(|source| source & 0o004 == 0);
+        if would_open { mode & 0o700 } else { mode }
+    }
+
     /// Saves the content atomically, with a backup; mode and owner stay. A dry run only reports it.
     pub(crate) fn save(&mut self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> Result<(), String> {
         let shown = self.place.path.display().to_string();
@@ -118,11 +131,7 @@ impl OnDisk<'_> {
                 .inform(format_args!("Saving edit changes to file {shown}"));
         }
         let path = &self.place.path;
-        if self.has_secret.get() {
-            let store = run.effects.state.store().filter(|_| !run.effects.dry);
-            let noted = run.effects.report.redaction.add_file(path, store);
-            noted.map_err(|error| format!("cannot record that {shown} has a secret: {error}"))?;
-        }
+        self.note_secret(run)?;
         let lines = run
             .query
             .options
@@ -135,7 +144,7 @@ impl OnDisk<'_> {
             if let Some(backup) = self.backup(run, options) {
                 run.effects.files.back_up(path, &backup);
             }
-            let new = NewObject::file(self.meta.mode(), content.to_vec());
+            let new = NewObject::file(self.new_mode(self.meta.mode()), content.to_vec());
             let new = new.owned_by(Some(self.meta.uid()), Some(self.meta.gid()));
             run.effects
                 .plan_showing(path, new, diff)
@@ -161,7 +170,7 @@ impl OnDisk<'_> {
         let old = self.place.look()?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {
-            mode: old.unwrap_or(self.meta).mode(),
+            mode: self.new_mode(old.unwrap_or(self.meta).mode()),
             uid: old.filter(|_| root).map(|old| old.uid()),
             gid: old.filter(|_| root).map(|old| old.gid()),
             ..Wanted::default()
@@ -172,6 +181,9 @@ impl OnDisk<'_> {
                 Level::Silent,
                 format_args!("File {shown} has other hard links, which still point to the old content"),
             );
+        }
+        if self.secret_mode.is_some() {
+            run.effects.state.trial.note_secret(&self.place.path);
         }
         let keep = self.backup(run, options);
         write(run, self.place, content, &wanted, keep.as_ref())
@@ -212,6 +224,13 @@ impl<'a, 'r, 'd> Machine<'a, 'r, 'd> {
 
     pub fn has(&self, class: &BStr) -> bool {
         self.run.query.has(class)
+    }
+
+    /// In a dry run, behind the links that earlier rules would have made.
+    fn real_path(&self, path: &BStr) -> PathBuf {
+        let files = &self.run.effects.files;
+        let followed = (!files.is_empty()).then(|| files.follow(path.as_path()).ok()).flatten();
+        followed.map_or_else(|| path.as_path().into(), |(real, _)| real)
     }
 
     /// `BinaryPaddingChar`, which may be `\0`, `\n` or `\\`.
@@ -262,23 +281,29 @@ impl EditWorld for Machine<'_, '_, '_> {
     }
 
     fn read(&self, path: &BStr) -> io::Result<Vec<u8>> {
-        let real = path.as_path().canonicalize().unwrap_or_default();
-        let redaction = &self.run.effects.report.redaction;
-        if let Some((disk, _)) = &self.disk
-            && (redaction.has_file(path) || redaction.has_file(real.as_os_str().as_encoded_bytes()))
-        {
-            disk.has_secret.set(true);
-        }
-        if let Some(content) = self.run.effects.planned_content(path.as_path()) {
+        let path = self.real_path(path);
+        if let Some(content) = self.run.effects.planned_content(&path) {
             return Ok(content);
         }
-        let file = dsau_base::sys::at::open_plain(path.as_path())?;
+        let file = dsau_base::sys::at::open_plain(&path)?;
         let mut content = Vec::new();
         file.take(MAX_BYTES + 1).read_to_end(&mut content)?;
         if content.len() as u64 > MAX_BYTES {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, "the file is too large"));
         }
         Ok(content)
+    }
+
+    fn read_lines_from(&mut self, path: &BStr) -> io::Result<Vec<u8>> {
+        let (real, effects) = (self.real_path(path), &self.run.effects);
+        let is_secret = [path.as_path(), &real]
+            .iter()
+            .any(|path| effects.report.redaction.has_file(path));
+        if let Some((disk, _)) = self.disk.as_mut().filter(|_| is_secret) {
+            let mode = effects.files.meta(&real).map_or(0, |meta| meta.mode());
+            disk.secret_mode = Some(disk.secret_mode.unwrap_or(mode) & mode);
+        }
+        self.read(path)
     }
 
     fn run_script(&mut self, command: &BStr, content: &[u8]) -> io::Result<Option<Vec<u8>>> {
@@ -344,9 +369,9 @@ impl EditWorld for Machine<'_, '_, '_> {
     }
 
     fn say(&mut self, level: MessageLevel, text: &BStr) {
-        let has_secret = self.disk.as_ref().is_some_and(|(disk, _)| disk.has_secret.get());
+        let has_secret = self.disk.as_ref().is_some_and(|(disk, _)| disk.secret_mode.is_some());
         let text = if has_secret {
-            Redaction::of_files(self.run.query.paths).bytes(text)
+            self.run.effects.report.redaction.output(text)
         } else {
             Cow::Borrowed(text.as_bytes())
         };

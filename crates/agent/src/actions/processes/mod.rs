@@ -13,7 +13,6 @@ use nix::unistd::Pid;
 use crate::action::whole;
 use crate::commands::surround;
 use crate::event::{ChangeKind, program_of};
-use crate::redaction::Redaction;
 use crate::{Action, Job, Level, Outcome, Promises, RuleSwitches, Run, Work, filters};
 use dsau_base::sys::process::{Argv, Command, run, run_until};
 use dsau_base::sys::procfs;
@@ -288,9 +287,8 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
         .inform(format_args!("Executing shell command: {command}"));
     let report = &mut run.effects.report;
     let mut last = BString::default();
-    let of_files = std::cell::LazyCell::new(|| Redaction::of_files(run.query.paths));
     let result = run_until(&line, &mut |text| {
-        let text = &*of_files.bytes(text);
+        let text = &*report.redaction.output(text);
         if !text.trim().is_empty() {
             last = text.into();
         }

@@ -128,8 +128,7 @@ impl Host<'_> {
             )
     }
 
-    pub fn first_use_of_values(mut self) -> Option<Pos> {
-        self.key.knows_values = false;
+    pub fn first_use_of_values(&self) -> Option<Pos> {
         let prepared = self.prepare().ok()?;
         let is_new = |rule: &&Rule| rule.origin.is_some() || rule.attrs.get("unless").is_some();
         let in_template = || {

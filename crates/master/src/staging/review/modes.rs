@@ -38,7 +38,7 @@ impl PrivateFiles {
         let old = PrivateFiles::read(master)?;
         let mut new = old.clone();
         for (path, digest) in sources(tree) {
-            let (key, is_readable_on_master) = (key_of(&path), !tree.is_private(&path));
+            let (key, is_readable_on_master) = (key_of(&path), !tree.is_private_on_hosts(&path));
             if !is_readable_on_master || review.private_by_rule.contains(&path) {
                 new.0.insert(
                     key,
@@ -64,7 +64,9 @@ impl PrivateFiles {
 
 /// The files whose modes a copy may take over, with their digests.
 fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
-    let is_source = |key: &str| key.contains('/') && !key.starts_with("inputs/") && !key.starts_with("values/");
+    let is_source = |key: &str| {
+        key != "recipients" && !key.starts_with('.') && !key.starts_with("inputs/") && !key.starts_with("values/")
+    };
     let files = tree
         .objects
         .iter()
@@ -93,7 +95,7 @@ impl Review {
     /// What holds with or without staging: files whose mode has opened.
     pub fn of_modes(old: &TreeState, new: &TreeState, known: &PrivateFiles) -> Review {
         let (before, after) = (sources(old), sources(new));
-        let is_private = |path: &BString| old.is_private(path) || known.get(path).is_some();
+        let is_private = |path: &BString| old.is_private_on_hosts(path) || known.get(path).is_some();
         let earlier = Vec::from_iter(known.0.iter().map(|(key, file)| (path_of(key), file.digest.as_str())));
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
         let private = || before.iter().filter(|(path, _)| is_private(path));
@@ -116,9 +118,9 @@ impl Review {
                     || names.contains(name_of(path))
             }
         };
-        let opened = after
-            .iter()
-            .filter(|(path, digest)| !new.is_private(path) && was_private(path, digest));
+        let opened = after.iter().filter(|(path, digest)| {
+            !new.is_private_on_hosts(path) && was_private(path, digest) || old.is_private(path) && !new.is_private(path)
+        });
         let opened = Vec::from_iter(opened.map(|(path, _)| path.clone()));
         let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
         Review {
