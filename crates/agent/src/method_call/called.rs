@@ -187,14 +187,13 @@ impl Called {
     }
 }
 
-/// The method may have given the file another mode or owner. In a directory that others can write to, they may have made it.
+/// The method may have given the file another mode or owner. In a directory such as /tmp, anybody may have made it.
 fn has_content(place: &Place, content: &[u8]) -> bool {
     let Ok(file) = place.dir.read(place.name()) else {
         return false;
     };
-    let is_own = |meta: Meta| {
-        meta.is_file() && (is_protected(&meta) || place.dir.self_meta().is_ok_and(|dir| is_protected(&dir)))
-    };
+    let is_shared = || place.dir.self_meta().map_or(true, |dir| dir.mode() & 0o002 != 0);
+    let is_own = |meta: Meta| meta.is_file() && (is_protected(&meta) || !is_shared());
     dsau_base::sys::at::file_meta(&file).is_ok_and(is_own)
         && read_to_limit(file, content.len() as u64).is_ok_and(|old| old == content)
 }

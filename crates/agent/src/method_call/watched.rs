@@ -47,8 +47,10 @@ impl Watched {
 
     /// For the caller, after the method has ended. One that was killed has still left its changes in the journals.
     pub(crate) fn take_back(self, spool: &SpoolDir, undo: &Undo) {
-        for (journal, loan) in self.journals.iter().zip(read(spool, &self.name).unwrap_or_default()) {
-            journal.note_borrower(loan.touched.into_iter().map(PathBuf::from), &undo.cause());
+        let mut loans = read(spool, &self.name).unwrap_or_default().into_iter();
+        for journal in &self.journals {
+            let touched = loans.next().map(|loan| loan.touched).unwrap_or_default();
+            journal.note_borrower(touched.into_iter().map(PathBuf::from), &undo.cause());
         }
         spool.remove(self.name.as_bstr());
     }

@@ -62,6 +62,11 @@ pub struct RunParts<'a> {
 }
 
 impl<'a> Run<'a> {
+    /// Whether methods or callers take part in this run, which know nothing of each other's rules.
+    pub fn has_other_agents(&self) -> bool {
+        self.effects.called.is_some() || !self.query.rules(dsau_policy::Section::Methods).is_empty()
+    }
+
     /// For one phase.
     pub fn new(mut parts: RunParts<'a>, phase: Phase, mut program: Program) -> Run<'a> {
         parts.report.redaction.add_values(program.context.values().secrets());

@@ -12,6 +12,7 @@
 //! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
+//! | `other_rules` | the rules of a method's callers, and of interrupted methods, for the same service |
 //! | `rejection` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
 mod activate;
@@ -20,6 +21,7 @@ mod family;
 mod history;
 pub mod links;
 mod manager;
+mod other_rules;
 mod rejection;
 mod script;
 mod sources;
@@ -36,4 +38,4 @@ pub use manager::{Status, Step};
 pub use rejection::{Intent, PromiseId};
 pub use spec::{PathRules, Spec, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Attempt, Loaded, StateName, Watch, Watches, dismiss_rejections};
+pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections};

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::activate::{Change, Failure};
 use super::checks::Passed;
 use super::history::monotonic_now;
+use super::other_rules::RuleFile;
 use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, is_stable, key_of_path};
 use super::spec::Spec;
 use crate::undo::{Journal, Scope, Undo};
@@ -20,40 +21,8 @@ use dsau_transfer::state::Store;
 
 const DIR: &str = "services";
 const RECORD: &str = "record";
-/// Separates the name of a service from the suffix of a directory that only a method uses.
+/// `services/NAME#ID` has the rejection of one call of a method. Unlike the rest of the state, it describes the rules of one policy.
 const METHOD_MARK: char = '#';
-
-/// Where the state of a service is, below `services`.
-#[derive(Debug)]
-pub struct StateName {
-    /// The journal, the owed reload and the accepted checks: facts about the service.
-    pub service: String,
-    /// The rejection. It describes the rules of one policy, so each call of a method has its own.
-    pub rejection: Option<String>,
-}
-
-impl StateName {
-    pub fn of(key: &str) -> StateName {
-        StateName {
-            service: key.into(),
-            rejection: None,
-        }
-    }
-
-    /// `call` identifies the method and its arguments. If a caller in `lent` has the state of the service, the method gets a
-    /// [scratch](Watch::is_scratch) one.
-    pub fn in_method(key: &str, call: &str, lent: &[Journal]) -> StateName {
-        let mut service = key.to_string();
-        while lent.iter().any(|journal| journal.dir().ends_with(&service)) {
-            service.push(METHOD_MARK);
-        }
-        let call = blake3::hash(call.as_bytes()).to_hex();
-        StateName {
-            service,
-            rejection: Some(format!("{key}{METHOD_MARK}{}", &call[..16])),
-        }
-    }
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Record {
@@ -88,6 +57,9 @@ pub struct Watch {
     pub record: Record,
     /// The directory of the rejection, if it is not that of the journal.
     rejection_dir: Option<PathBuf>,
+    pub rule_file: RuleFile,
+    /// The journal was empty when the watching began.
+    pub began_empty: bool,
     /// The promises of the service, once they have been carried out.
     pub promises: Vec<PromiseId>,
     /// The changed files with which the service has failed in this run, while they are not reverted yet.
@@ -122,11 +94,37 @@ pub struct Watches {
 
 impl Watch {
     /// A damaged record counts as an owed reload.
-    pub fn open(state: &Path, name: &StateName, scope: Scope) -> Watch {
+    pub fn open(state: &Path, key: &str, scope: Scope) -> Watch {
+        Watch::of(Journal::new(state.join(DIR).join(key), scope), None)
+    }
+
+    /// For a method; `call` identifies it and its arguments. If a caller watches the service, its journal is among the `lent` ones.
+    pub fn in_method(state: &Path, key: &str, scope: Scope, (call, lent): (&str, &[Journal])) -> Watch {
+        let dir = state.join(DIR).join(key);
+        let journal = match lent
+            .iter()
+            .find(|journal| journal.is_borrowed() && journal.dir() == dir)
+        {
+            Some(journal) => {
+                journal.widen_scope(scope);
+                journal.clone()
+            }
+            None => Journal::new(dir, scope),
+        };
+        Watch::of(journal, Some(&blake3::hash(call.as_bytes()).to_hex()[..16]))
+    }
+
+    fn of(journal: Journal, call: Option<&str>) -> Watch {
         let mut watch = Watch {
-            journal: Journal::new(state.join(DIR).join(&name.service), scope),
             record: Record::default(),
-            rejection_dir: name.rejection.as_ref().map(|name| state.join(DIR).join(name)),
+            rejection_dir: call.map(|call| {
+                let mut dir = journal.dir().as_os_str().to_owned();
+                dir.push(format!("{METHOD_MARK}{call}"));
+                dir.into()
+            }),
+            rule_file: RuleFile::new(journal.dir(), call.unwrap_or_default()),
+            began_empty: journal.is_empty(),
+            journal,
             promises: Vec::new(),
             postponed: None,
             loaded: None,
@@ -150,11 +148,6 @@ impl Watch {
         if let Some(dir) = &self.rejection_dir {
             self.record.rejection = read(dir).ok().and_then(|record| record.rejection);
         }
-    }
-
-    /// Whether a caller has the real journal of the service. It may accept newer files than this one could return to.
-    pub fn is_scratch(&self) -> bool {
-        self.journal.dir().to_string_lossy().ends_with(METHOD_MARK)
     }
 
     /// Keeps other agents away from the service, and reads what they have recorded meanwhile.
@@ -453,7 +446,7 @@ fn keys(state: &Path) -> io::Result<Vec<String>> {
 pub fn dismiss_rejections(state: &Path) -> io::Result<Vec<String>> {
     let mut dismissed = Vec::new();
     for key in keys(state)? {
-        let mut watch = Watch::open(state, &StateName::of(&key), Scope::Below(Vec::new()));
+        let mut watch = Watch::open(state, &key, Scope::Below(Vec::new()));
         watch.lock()?;
         watch.dismiss()?;
         let service = key.split(METHOD_MARK).next().map(String::from);

@@ -13,7 +13,7 @@ use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::check;
 use crate::event::ChangeKind;
-use crate::services::{self, Change, Failure, Spec, StateName, Step, Watch};
+use crate::services::{self, Change, Failure, Spec, Step, Watch};
 use crate::undo::{NetChange, Undo, Verdict};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
@@ -183,7 +183,7 @@ impl Withdrawal {
         self.changes.extend(step_changes(spec, &done));
         let Err(failure) = result else { return Ok(None) };
         self.failures.push((spec.name.clone(), failure.to_string()));
-        let mut watch = Watch::open(&paths.state(), &StateName::of(spec.key()), spec.scope(paths));
+        let mut watch = Watch::open(&paths.state(), spec.key(), spec.scope(paths));
         watch.lock()?;
         watch.update(|record| record.owed = record.owed.max(change))?;
         Ok(Some(failure))

@@ -86,13 +86,14 @@ impl Journal {
         self.0.state.borrow().is_borrowed
     }
 
-    /// A method has changed these paths. Later changes go to a new log, so that a revert finds all in their order.
+    /// A method has run, and changed these paths. It may also have cleared the journal. Later changes go to a new log, so that a revert finds all in their
+    /// order.
     pub fn note_borrower(&self, paths: impl ExactSizeIterator<Item = PathBuf>, cause: &str) {
+        let mut state = self.0.state.borrow_mut();
+        state.log = None;
         if paths.len() > 0 {
-            let mut state = self.0.state.borrow_mut();
             state.touched.extend(paths);
             state.causes.insert(cause.into());
-            state.log = None;
         }
     }
 
@@ -354,6 +355,7 @@ impl Journal {
         let mut state = self.0.state.borrow_mut();
         *state = State {
             lock: state.lock.take(),
+            is_borrowed: state.is_borrowed,
             ..State::default()
         };
         UndoStore::discard(self.dir())

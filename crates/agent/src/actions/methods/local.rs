@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use bstr::{BString, ByteSlice};
 
 use super::method_rule::MethodRule;
-use crate::actions::services;
+use crate::actions::{services, users};
 use crate::method_call::bundle::{Call, MAX_DEPTH, Reply};
 use crate::method_call::spool::SpoolDir;
 use crate::method_call::{Watched, bundle, spool};
@@ -60,6 +60,9 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
         &call.client
     };
     let name = spool::file_name(client, b"localhost", &call.name, &digest);
+    if !run.effects.dry {
+        users::announce_sources(run);
+    }
     let undo = run.effects.state.undo();
     let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;
     let begun = SystemTime::now();

@@ -128,6 +128,14 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
         };
     }
     if !promises.begin(run, job) {
+        if results::has_failed(run, &asked) {
+            let text = format_args!(
+                "{}: method {}: its last call failed, and the next is not due yet",
+                job.rule.pos, job.object
+            );
+            run.effects.report.error(text);
+            run.effects.count(Outcome::Failed);
+        }
         return results::recall(run, &asked);
     }
     let result = match asked.server {
@@ -140,6 +148,7 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
         }
         MethodServer::Here | MethodServer::Host(_) => call_local(run, job, &asked),
     };
+    results::note_outcome(run, &asked, result.is_err());
     if let Err(why) = result {
         failed(run, job, &why);
     }

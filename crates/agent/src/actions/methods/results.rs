@@ -1,7 +1,7 @@
 //! The state of methods between runs: their last results, calls that wait for an answer, and calls of other hosts that were
 //! answered. While a call is locked, its last result counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BString, ByteVec};
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ pub struct Methods {
     /// Calls of other hosts that ran here, by digest: the time when they expire, in seconds since the epoch.
     #[serde(default)]
     pub answered: BTreeMap<String, i64>,
+    /// The keys of the calls on this host that have failed the last time.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed: BTreeSet<String>,
 }
 
 /// A call on another host without an answer so far.
@@ -128,6 +131,25 @@ pub fn recall(run: &mut Run<'_>, asked: &MethodRule) {
         && let Some(kept) = methods.given.get(&asked.key)
     {
         super::bind(run, asked, &kept.given(asked));
+    }
+}
+
+pub fn has_failed(run: &Run<'_>, asked: &MethodRule) -> bool {
+    let read = run
+        .effects
+        .state
+        .store()
+        .and_then(|store| store.read::<Methods>(Methods::FILE).ok());
+    read.is_some_and(|(methods, _)| methods.failed.contains(&asked.key))
+}
+
+pub fn note_outcome(run: &mut Run<'_>, asked: &MethodRule, is_failure: bool) {
+    if has_failed(run, asked) != is_failure {
+        change(run, |methods| {
+            if !methods.failed.remove(&asked.key) && methods.failed.len() < MAX_RESULTS {
+                methods.failed.insert(asked.key.clone());
+            }
+        });
     }
 }
 

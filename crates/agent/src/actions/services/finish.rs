@@ -32,6 +32,27 @@ pub(super) fn accept_all(run: &mut Run<'_>) {
     run.effects.state.services.by_key = watches;
 }
 
+pub(super) fn explain_hold(run: &mut Run<'_>, name: &str) {
+    run.effects.report.error(format_args!(
+        "Service {name}: this change was reverted by an earlier run; it is retried when the files or the rule change, \
+         with the next push, or after 'cfagent --dismiss'"
+    ));
+}
+
+/// Fails for each held change whose service has had no promise: its class may depend on that very change.
+pub(super) fn report_silent_holds(run: &mut Run<'_>) {
+    let watches = run.effects.state.services.by_key.iter();
+    let silent = watches.filter(|(_, watch)| watch.has_held() && watch.promises.is_empty());
+    let failures =
+        silent.filter_map(|(key, watch)| Some((key.clone(), watch.record.rejection.as_ref()?.failure.clone())));
+    for (name, failure) in Vec::from_iter(failures) {
+        run.effects.report.error(format_args!("Service {name}: {failure}"));
+        run.effects.failed(&name, failure.cause(), failure.output());
+        explain_hold(run, &name);
+        run.effects.count(Outcome::Failed);
+    }
+}
+
 pub(super) fn report_state_error(run: &mut Run<'_>, name: &str, watch: &Watch, error: &io::Error) {
     let cause = format!("cannot update its state in {}: {error}", watch.journal.dir().display());
     run.effects.report.error(format_args!("Service {name}: {cause}"));

@@ -14,11 +14,11 @@ use std::time::{Duration, SystemTime};
 
 use bstr::ByteSlice;
 
+use super::users;
 use crate::report::RuleSwitches;
-use crate::services::{Change, Failure, Spec, StateName, Watch, Watches, key_of_name, manager_of, plan};
-use crate::undo::{Journal, expand};
+use crate::services::{Change, Failure, Spec, Watch, Watches, key_of_name, manager_of, plan};
+use crate::undo::expand;
 use crate::{Action, Job, Outcome, Promises, Run, Work};
-use dsau_base::sys::Paths;
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
 
@@ -39,26 +39,23 @@ pub static ACTION: Action = Action {
 pub fn watch(run: &mut Run<'_>) {
     let paths = run.query.paths;
     for (key, spec) in rules::candidates(&run.query) {
-        let name = state_name(run, &key);
-        let state = &mut run.effects.state;
-        let watch = state.services.by_key.remove(&key);
+        let watch = run.effects.state.services.by_key.remove(&key);
         let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
         let mut watch = watch.unwrap_or_else(|| {
-            let mut watch = Watch::open(&paths.state(), &name, spec.scope(paths));
-            if watch.is_scratch()
-                && !run.effects.dry
-                && let Err(error) = discard_journal(&mut watch, &spec, paths)
-            {
-                run.effects
-                    .report
-                    .error(format_args!("Service {key}: cannot update its state: {error}"));
+            let watch = open(run, &spec);
+            if !watch.journal.is_borrowed() {
+                run.effects.state.undo().attach(&watch.journal);
             }
-            state.undo().attach(&watch.journal);
             watch
         });
-        if !run.query.options.pushed {
-            watch.hold_rejected(&spec, || rules::digest_of_changers(&run.query, &spec));
+        if run.has_other_agents() && !run.effects.dry {
+            // A method with another owner has no state.
+            let _ = watch.rule_file.write(&spec);
         }
+        if !run.query.options.pushed {
+            watch.hold_rejected(&spec, || digest_of_causes(run, &spec));
+        }
+        let state = &mut run.effects.state;
         state.services.by_key.insert(key, watch);
         if let Err(error) = state.trial.watch_service(spec) {
             run.effects.report.error(error);
@@ -66,25 +63,27 @@ pub fn watch(run: &mut Run<'_>) {
     }
 }
 
-fn state_name(run: &Run<'_>, key: &str) -> StateName {
-    let Some(called) = &run.effects.called else {
-        return StateName::of(key);
-    };
-    let mut lent = run.effects.state.undo().service_journals();
-    lent.retain(Journal::is_borrowed);
-    StateName::in_method(key, &called.lock(), &lent)
+fn open(run: &Run<'_>, spec: &Spec) -> Watch {
+    let (state, scope) = (run.query.paths.state(), spec.scope(run.query.paths));
+    match &run.effects.called {
+        Some(called) => {
+            let lent = run.effects.state.undo().service_journals();
+            Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent))
+        }
+        None => Watch::open(&state, spec.key(), scope),
+    }
 }
 
-/// Keeps only the reload of what an interrupted run has left.
-fn discard_journal(watch: &mut Watch, spec: &Spec, paths: &Paths) -> io::Result<()> {
-    if watch.journal.is_empty() {
-        return Ok(());
+/// What a rejection depends on, besides the files. A file that has turned out to have login keys must not be held any longer.
+fn digest_of_causes(run: &Run<'_>, spec: &Spec) -> String {
+    let (mut digest, scope) = (rules::digest_of_changers(&run.query, spec), spec.scope(run.query.paths));
+    for file in users::recorded_key_files(run)
+        .iter()
+        .filter(|file| scope.contains(file))
+    {
+        digest.push_str(&file.to_string_lossy());
     }
-    watch.lock()?;
-    let has_unit = spec.has_unit_file(paths, &watch.journal.earlier_paths()?);
-    let change = Some(if has_unit { Change::Unit } else { Change::Files });
-    watch.update(|record| (record.owed, record.is_reload_enough) = (record.owed.max(change), false))?;
-    watch.journal.clear()
+    digest
 }
 
 /// After a method that began at `start`. If it has installed a unit, the journal did not have the unit's environment files, so
@@ -100,12 +99,17 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
             let mut metas = [file.metadata(), file.symlink_metadata()].into_iter().flatten();
             !scope.contains(&file) && metas.any(|meta| changed_at(&meta) >= start)
         };
-        if files.iter().flat_map(|pattern| expand(pattern)).any(is_new)
-            && let Err(error) = watch
-                .lock()
-                .and_then(|()| watch.update(|record| record.owed = Some(Change::Unit)))
+        let owed = files
+            .iter()
+            .flat_map(|pattern| expand(pattern))
+            .any(is_new)
+            .then_some(Change::Unit);
+        // This also reads what the method has recorded.
+        if let Err(error) = watch
+            .lock()
+            .and_then(|()| watch.update(|record| record.owed = record.owed.max(owed)))
         {
-            let text = format!("Service {key}: cannot record that it needs a restart: {error}");
+            let text = format!("Service {key}: cannot update its state: {error}");
             run.effects.report.error(text);
             run.effects.count(Outcome::Failed);
         }
@@ -121,6 +125,7 @@ fn changed_at(meta: &Metadata) -> SystemTime {
 /// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
     finish::accept_all(run);
+    finish::report_silent_holds(run);
     if !run.effects.dry
         && run.effects.stop.is_none()
         && let Err(error) = forget_unused(run)
@@ -144,8 +149,13 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     };
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.query.holds(&job.rule.class));
-        if !applies && watch.journal.is_touched() && watch.journal.earlier_paths()?.is_empty() {
+        let is_borrowed = watch.journal.is_borrowed();
+        if !applies && !is_borrowed && watch.journal.is_touched() && watch.began_empty && !watch.rule_file.has_others()
+        {
             watch.journal.clear()?;
+        }
+        if watch.journal.is_empty() {
+            watch.rule_file.remove(!is_borrowed);
         }
     }
     // The rules of methods are not known here.
@@ -289,7 +299,10 @@ fn keep(
     let watch = (!warns)
         .then(|| run.effects.state.services.by_key.remove(key))
         .flatten();
-    let mut watch = watch.unwrap_or_else(|| Watch::open(&paths.state(), &state_name(run, key), spec.scope(paths)));
+    let mut watch = watch.unwrap_or_else(|| open(run, spec));
+    let combined = watch
+        .rule_file
+        .combine(spec, || watch.journal.changed().unwrap_or_default(), paths);
     let is_pending = !warns && watch.is_pending();
     if !warns {
         run.effects.state.trial.note_service(spec);
@@ -314,7 +327,7 @@ fn keep(
             None if *warns => Settled::Done(settle::warn(run, spec)),
             None => {
                 let turn = if index == 0 { turn } else { Turn::Alone };
-                settle::settle(run, spec, watched.unwrap_or(spec), &mut watch, turn)
+                settle::settle(run, &combined, watched.unwrap_or(spec), &mut watch, turn)
             }
         };
         match settled {

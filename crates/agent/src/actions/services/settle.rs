@@ -314,11 +314,7 @@ impl Promise<'_, '_> {
     fn still_rejected(&mut self) -> Option<Outcome> {
         let failure = self.watch.record.rejection.as_ref()?.failure.clone();
         let outcome = fail(self.run, self.spec, &failure);
-        self.run.effects.report.error(format_args!(
-            "Service {}: this change was reverted by an earlier run; it is retried when the files or the rule change, \
-             with the next push, or after 'cfagent --dismiss'",
-            self.spec.name
-        ));
+        finish::explain_hold(self.run, &self.spec.name);
         outcome
     }
 

@@ -36,13 +36,8 @@ pub(super) fn note_revocations(run: &mut Run<'_>, lists: Vec<PathBuf>) {
     }
 }
 
-/// Whether another agent of this run may revert files without knowing the rules of this one.
-fn has_other_agents(run: &Run<'_>) -> bool {
-    run.effects.called.is_some() || !run.query.rules(Section::Methods).is_empty()
-}
-
 fn record(run: &mut Run<'_>, list: &str, path: &Path) {
-    if !has_other_agents(run) && !run.effects.state.undo().is_watched(path) {
+    if !run.has_other_agents() && !run.effects.state.undo().is_watched(path) {
         return;
     }
     if let Some(store) = run
@@ -69,7 +64,7 @@ pub(super) fn note_sources(run: &mut Run<'_>, job: &Job) {
         .passwords
         .extend(passwords.filter(|path| path.exists()));
     for path in sources(&run.query, job) {
-        if has_other_agents(run) && !run.effects.dry {
+        if run.has_other_agents() && !run.effects.dry {
             record(run, KEY_FILES, &path);
         }
         let seen = version(&path);
@@ -142,13 +137,42 @@ fn recorded(store: &Store, list: &str) -> BTreeSet<PathBuf> {
 /// a revert of `journal` must leave alone.
 pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let query = &run.query;
-    let read = |list| run.effects.state.store().map(|store| recorded(store, list));
-    let mut files = read(KEY_FILES).unwrap_or_default();
+    let mut files = recorded_key_files(run);
     let accounts = &run.effects.accounts;
     files.extend(accounts.key_files.keys().chain(accounts.sources.keys()).cloned());
     // Without its list, sshd refuses all keys.
-    let lists = &read(REVOCATIONS).unwrap_or_default() | &accounts.revocations;
+    let lists = &run
+        .effects
+        .state
+        .store()
+        .map(|store| recorded(store, REVOCATIONS))
+        .unwrap_or_default()
+        | &accounts.revocations;
     files.extend(lists.into_iter().filter(|path| path.exists()));
+    files.extend(sources_of_all_rules(query));
+    files.retain(|path| path.is_absolute() && !path.is_dir());
+    // The old name of a key file would bring its old keys again.
+    for rule in query.rules(Section::Disable) {
+        let destination = rule
+            .attrs
+            .get("destination")
+            .map(|attr| query.expand(attr.value.as_bstr()));
+        for origin in query.iterate(rule.promiser.as_bstr()) {
+            if destination
+                .as_ref()
+                .is_some_and(|to| files.contains(&origin.as_path().with_file_name(to.as_path())))
+            {
+                files.insert(origin.as_path().into());
+            }
+        }
+    }
+    let (old_links, moves) = (journal.old_links(), journal.moves());
+    let protected = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
+    Scope::below(files.iter().flat_map(protected))
+}
+
+fn sources_of_all_rules(query: &Query<'_>) -> Vec<PathBuf> {
+    let mut files = Vec::new();
     for rule in query.rules(Section::Users) {
         for object in query.iterate(rule.promiser.as_bstr()) {
             let job = Job {
@@ -160,10 +184,23 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
             files.extend(sources(query, &job));
         }
     }
-    files.retain(|path| path.is_absolute() && !path.is_dir());
-    let (old_links, moves) = (journal.old_links(), journal.moves());
-    let protected = |file: &PathBuf| [protected(file, &old_links), protected_moves(file, &moves)].concat();
-    Scope::below(files.iter().flat_map(protected))
+    files
+}
+
+/// Before a method, whose services must not revert the sources of rules that come after it.
+pub fn announce_sources(run: &mut Run<'_>) {
+    for path in sources_of_all_rules(&run.query) {
+        record(run, KEY_FILES, &path);
+    }
+}
+
+/// Those of all agents of this host.
+pub fn recorded_key_files(run: &Run<'_>) -> BTreeSet<PathBuf> {
+    run.effects
+        .state
+        .store()
+        .map(|store| recorded(store, KEY_FILES))
+        .unwrap_or_default()
 }
 
 fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
@@ -171,31 +208,26 @@ fn state(path: &Path) -> Option<(u32, u32, [u8; 32])> {
     Some((meta.mode(), meta.uid(), at::open_plain(path).and_then(digest_of).ok()?))
 }
 
-/// The renames of a directory above a file or a link to it, if the one that was moved away has another content for it.
+/// The directories that were renamed above a file or a link to it, with all below them, if the file had another content before.
 fn protected_moves(file: &Path, moves: &[(PathBuf, PathBuf)]) -> Vec<PathBuf> {
     let resolved = |path: &PathBuf| resolve_parent(path).unwrap_or_else(|| path.clone());
     let moves = Vec::from_iter(moves.iter().map(|(from, to)| (resolved(from), resolved(to))));
     let route = Route::of(file);
-    let mut protected = Vec::new();
-    for path in route.links.iter().chain([&route.end]) {
-        let Some(old) = moves
-            .iter()
-            .find_map(|(from, to)| Some(to.join(path.strip_prefix(from).ok()?)))
-        else {
-            continue;
-        };
-        // A link to a directory may lead to other keys.
-        let is_same = if path.is_dir() {
-            Route::of(&old).end == Route::of(path).end
-        } else {
-            state(&old) == state(path)
-        };
-        let above = moves
-            .iter()
-            .filter(|(from, to)| !is_same && (path.starts_with(from) || path.starts_with(to)));
-        protected.extend(above.map(|(from, _)| Scope::only(from)));
+    let is_above = |dir: &Path| route.links.iter().chain([&route.end]).any(|path| path.starts_with(dir));
+    let away = moves.iter().rev().filter(|(from, _)| is_above(from));
+    let as_links = BTreeMap::from_iter(away.map(|(from, to)| (from.clone(), Some(to.clone()))));
+    if as_links.is_empty() || state(&Route::with(file, &as_links).end) == state(&route.end) {
+        return Vec::new();
     }
-    protected
+    // Each rename of a rotation has made room for another.
+    let mut staying = BTreeSet::from_iter(as_links.into_keys());
+    while let Some((from, to)) = moves
+        .iter()
+        .find(|(from, to)| staying.contains(from) != staying.contains(to))
+    {
+        staying.extend([from.clone(), to.clone()]);
+    }
+    Vec::from_iter(staying)
 }
 
 /// What has to stay so that a path keeps its content.
@@ -204,7 +236,13 @@ fn protected(path: &Path, old_links: &BTreeMap<PathBuf, Option<PathBuf>>) -> Vec
     // Where a link has replaced a directory, the old file is no longer at its path.
     let old = state(&before.end).filter(|_| Route::of(&before.end).links.is_empty());
     if now.end == before.end || old.is_some() && old == state(&now.end) {
-        return vec![now.end, before.end];
+        let is_to_file = |link: &PathBuf| !link.is_dir() && !old_links.contains_key(link);
+        return now
+            .links
+            .into_iter()
+            .filter(is_to_file)
+            .chain([now.end, before.end])
+            .collect();
     }
     // The files behind a link that stays belong together: one of them may name the list of revoked keys.
     let changed = now

@@ -52,7 +52,7 @@ use error::UserError;
 use rule::{Attributes, State};
 use sshd_reload::Loaded;
 
-pub use managed_files::managed_files;
+pub use managed_files::{announce_sources, managed_files, recorded_key_files};
 
 pub static ACTION: Action = Action {
     name: "users",

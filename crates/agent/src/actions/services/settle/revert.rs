@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::{Promise, fail};
-use crate::actions::services::rules;
+use crate::actions::services::digest_of_causes;
 use crate::actions::users;
 use crate::event::ChangeKind;
 use crate::services::{self, Change, Failure, PromiseId, Spec};
@@ -151,7 +151,7 @@ impl Promise<'_, '_> {
         if reverted.failed.is_empty() {
             self.watch.journal.clear()?;
             if !reverted.restored.is_empty() {
-                let rules = rules::digest_of_changers(&self.run.query, self.watched);
+                let rules = digest_of_causes(self.run, self.watched);
                 self.watch.note_baseline(self.watched, &rules)?;
             }
         }
