@@ -69,18 +69,31 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
 fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
     let nodes = members::connect(&mut site, Purpose::Delete)?;
-    if nodes.running().is_some() {
-        let what = format!("the cluster {}", site.cluster.name);
-        let halt = "cmhaltcl".to_string();
-        return Err(super::fail(ControlError::MustBeHalted { what, halt }));
+    let require_halted = || {
+        if nodes.running().is_some() {
+            let what = format!("the cluster {}", site.cluster.name);
+            return Err(ControlError::MustBeHalted {
+                what,
+                halt: "cmhaltcl".into(),
+            });
+        }
+        refuse_detached(&nodes, |_| true)
+    };
+    require_halted()?;
+    for node in site.node_names() {
+        if nodes.members.iter().all(|member| member.name != node) {
+            super::warner(&TOOL)(&format!(
+                "{node} is no longer in this cluster, and is left alone; so is a node that has replaced it"
+            ));
+        }
     }
-    refuse_detached(&nodes, |_| true)?;
     if !force {
         super::confirm(&format!("Delete the cluster {} from all its nodes", site.cluster.name))?;
     }
-    distribute::lock(&nodes)
-        .and_then(|()| nodes.tell_all(&Request::Forget))
-        .map_err(|error| super::fail(error.into()))?;
+    distribute::lock(&nodes).map_err(ControlError::from)?;
+    // It may have been started during the question.
+    require_halted()?;
+    nodes.tell_all(&Request::Forget).map_err(ControlError::from)?;
     super::print("cmdeleteconf: Completed the cluster deletion.");
     Ok(Exit::Done)
 }

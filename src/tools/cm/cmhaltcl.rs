@@ -7,6 +7,7 @@ use super::members::{self, Purpose};
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
+use dsau_cluster::control::apply::may_miss_a_change;
 use dsau_cluster::control::{ControlError, Presence, detach_cluster, halt_cluster, halt_packages, presence};
 use dsau_cluster::engine::Engine;
 use dsau_cluster::model::Node;
@@ -59,6 +60,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let is_whole = running.as_ref().is_some_and(|(member, state)| {
         state.quorate && state.nodes.iter().all(|node| !node.unclean) && is_formed(member)
     });
+    let is_quorate = running.as_ref().is_some_and(|(_, state)| state.quorate);
     if let Some((member, state)) = running {
         nodes.require_online(&state, |_| true)?;
         if !options.detach {
@@ -81,6 +83,9 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     silent.retain(|_, presence| *presence != Presence::Down);
     if !silent.is_empty() {
         return Err(ControlError::PartlyHalted(Vec::from_iter(silent.into_keys()).join(", ")).into());
+    }
+    if !is_quorate && may_miss_a_change(nodes.members.len(), site.cluster.nodes.len()) {
+        return Err(ControlError::PartlyHalted("a node that was added while they were down".into()).into());
     }
     super::print("cmhaltcl: Cluster successfully halted.");
     Ok(Exit::Done)

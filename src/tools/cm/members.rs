@@ -12,7 +12,7 @@ use dsau_cluster::node::{Member, MemberError};
 pub(super) enum Purpose<'a> {
     /// Needs none.
     Halt,
-    /// Needs all.
+    /// Needs all that are still members.
     Delete,
     /// Needs all.
     StartAll,
@@ -42,7 +42,7 @@ struct Survey {
 
 impl Survey {
     fn of(site: &Site) -> Survey {
-        let (mut members, mut failed) = site.connect(&site.node_names());
+        let (mut members, mut failed) = site.connect_any(&site.node_names());
         let (probed, mut infos, mut others) = (distribute::probe(&members), Vec::new(), Vec::new());
         for (member, info) in std::mem::take(&mut members.members).into_iter().zip(probed) {
             match info.map(|info| (Standing::of(&info, &site.paths), info)) {
@@ -100,6 +100,9 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNo
     }
     let mut blank = Vec::new();
     for (member, standing, info) in others {
+        if matches!(purpose, Purpose::Delete) {
+            continue;
+        }
         let is_needed = needed.contains(&member.name.as_str());
         let would_be_fenced = matches!(purpose, Purpose::StartOnly(_)) && (info.pacemaker || !info.packages.is_empty());
         if standing == Standing::Foreign && (is_needed || would_be_fenced) {
@@ -108,9 +111,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNo
         blank.extend(is_needed.then_some(member));
     }
     if let Some(first) = blank.first() {
-        if !matches!(purpose, Purpose::Delete) {
-            distribute::vouch_for(&nodes, &infos, &first.name)?;
-        }
+        distribute::vouch_for(&nodes, &infos, &first.name)?;
         nodes.members.extend(blank);
         let infos: Result<Vec<_>, _> = distribute::probe(&nodes).into_iter().collect();
         distribute::catch_up(&nodes, &infos.map_err(ControlError::from)?, &needed)?;

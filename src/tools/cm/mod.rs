@@ -41,10 +41,12 @@ use dsau_base::sys::Paths;
 use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
+use dsau_cluster::control::distribute::Standing;
 use dsau_cluster::control::{ClusterNodes, ControlError, Packages, Proposal, ProposalError};
 use dsau_cluster::engine::{Engine, EngineState, Runner};
 use dsau_cluster::files::unfenced_nodes;
 use dsau_cluster::model::{ClusterConfig, Node, PackageConfig};
+use dsau_cluster::node::protocol::{Reply, Request};
 use dsau_cluster::node::{Member, MemberError, connect, missing, root_ssh, this_node};
 pub(super) use recording::conclude;
 use recording::record;
@@ -152,8 +154,29 @@ impl Site {
         }
     }
 
-    /// Connections with these nodes; one that cannot be reached is in the second list.
+    /// Connections with these nodes; one that cannot be reached, or is in another cluster by now, is in the second list.
     pub(super) fn connect(&self, names: &[&str]) -> (ClusterNodes, Vec<MemberError>) {
+        let (mut nodes, mut failed) = self.connect_any(names);
+        let is_foreign = |member: &Member| {
+            Ok(!member.is_local()
+                && matches!(member.ask(&Request::Probe)?, Reply::Node(info) if Standing::of(&info, &self.paths) == Standing::Foreign))
+        };
+        let answers = nodes.for_each(is_foreign);
+        for (member, answer) in std::mem::take(&mut nodes.members).into_iter().zip(answers) {
+            match answer {
+                Ok(false) => nodes.members.push(member),
+                Ok(true) => failed.push(MemberError::Refused {
+                    node: member.name.clone(),
+                    why: "it belongs to another cluster".into(),
+                }),
+                Err(error) => failed.push(error),
+            }
+        }
+        (nodes, failed)
+    }
+
+    /// As [`Site::connect`], whatever cluster they are in.
+    fn connect_any(&self, names: &[&str]) -> (ClusterNodes, Vec<MemberError>) {
         let addresses = |name: &str| self.cluster.node(name).map(Node::ips).unwrap_or_default();
         let targets = names.iter().map(|name| (*name, addresses(name)));
         let (members, failed) = connect(targets, &self.here, &root_ssh(), &self.paths);

@@ -71,6 +71,12 @@ pub(super) fn may_start_packages(info: &NodeInfo, paths: &Paths) -> bool {
     info.pacemaker && Standing::of(info, paths) != Standing::Blank
 }
 
+/// Such a node must not be fenced.
+pub(super) fn runs_another_cluster(node: &Node, paths: &Paths) -> bool {
+    let is_active = |info: &NodeInfo| info.pacemaker || !info.packages.is_empty();
+    probe(node, paths).is_some_and(|info| Standing::of(&info, paths) == Standing::Foreign && is_active(&info))
+}
+
 pub(super) fn probe(node: &Node, paths: &Paths) -> Option<Box<NodeInfo>> {
     let (members, _) = connect([(node.name.as_str(), node.ips())], &this_node(), &root_ssh(), paths);
     match members.first()?.ask(&Request::Probe) {

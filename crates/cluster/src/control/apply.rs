@@ -153,13 +153,12 @@ impl Change {
         }
     }
 
-    /// The silent members whose old files could start a second cluster: they do not account for an added node, and the others do
-    /// not account for them once they are removed. Those in `gone` are left out.
+    /// The silent members that would miss a change of the list of nodes, without those in `gone`. With their old files they could
+    /// start a second cluster, or fence a removed node.
     pub fn outdated(&self, nodes: &ClusterNodes, gone: &[String]) -> Vec<&str> {
-        let (has_added, removed) = (!self.added().is_empty(), self.removed());
+        let is_changed = !self.added().is_empty() || !self.removed().is_empty();
         let mut silent = Vec::from_iter(self.before.iter().flat_map(|(_, before)| Change::names(before)));
-        silent
-            .retain(|name| (has_added || removed.contains(name)) && nodes.members.iter().all(|one| one.name != *name));
+        silent.retain(|name| is_changed && nodes.members.iter().all(|one| one.name != *name));
         silent.retain(|name| !gone.iter().any(|one| one == name));
         silent
     }
@@ -391,7 +390,7 @@ fn await_timeouts(nodes: &ClusterNodes) -> Result<(), ControlError> {
 
 /// Has Pacemaker forget a node that was removed; false: it does not. When Corosync reports late that the node has left, Pacemaker
 /// lists it again, so the list must stay without it for two seconds.
-fn forget_node(engine: &Engine<'_>, node: &str) -> Result<bool, EngineError> {
+pub(super) fn forget_node(engine: &Engine<'_>, node: &str) -> Result<bool, EngineError> {
     engine.remove_node(node)?;
     let mut absent = 0;
     for _ in 0..20 {

@@ -49,6 +49,35 @@ pub(super) fn keep_current(paths: &Paths, state: &EngineState) -> Result<(), Con
     fetched.and(loaded)
 }
 
+/// For a cluster that has just formed. A node with an old list makes it wait for the fencing of a removed one, and until then
+/// nothing runs [`keep_current`].
+pub(super) fn forget_removed(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
+    let engine = Engine::new(&LocalRunner);
+    let Some(running) = state
+        .nodes
+        .iter()
+        .any(|node| node.unclean)
+        .then(|| engine.generation())
+        .flatten()
+    else {
+        return Ok(());
+    };
+    if Some(running) > own_generation(paths) {
+        keep_current(paths, state)?;
+    }
+    let Some(configuration) = Configuration::load(paths).filter(|_| Some(running) == own_generation(paths)) else {
+        return Ok(());
+    };
+    for node in state
+        .nodes
+        .iter()
+        .filter(|node| node.unclean && configuration.cluster.node(&node.name).is_none())
+    {
+        super::apply::forget_node(&engine, &node.name)?;
+    }
+    Ok(())
+}
+
 /// With old timeouts a node could keep its packages after the others have taken them over. Each file is tried once, because a reload
 /// resets the votes.
 fn load_corosync_conf(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), ControlError> {

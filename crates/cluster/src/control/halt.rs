@@ -28,7 +28,12 @@ pub(super) fn await_halt(
         let settled = engine.settle(REPORT)?;
         let state = engine.state()?;
         let left = left(&state);
-        if !settled {
+        let is_fencing_stuck = state
+            .nodes
+            .iter()
+            .any(|node| node.unclean && state.has_fencing_failed(&node.name));
+        let is_halting = state.resources.iter().any(|resource| resource.is_stopping());
+        if !settled && (is_halting || !is_fencing_stuck) {
             busy = Instant::now();
         }
         // During an election, or a change of the membership, Pacemaker looks idle before it has planned the halt.

@@ -184,15 +184,16 @@ impl Proposal {
         let (_, first) = texts.merge(here.as_ref())?;
         let known = here.as_ref().and_then(|applied| Configuration::read(applied).ok());
         let mut named = first.cluster.nodes.clone();
-        for node in known.iter().flat_map(|known| &known.cluster.nodes) {
-            if !named.iter().any(|other| other.name == node.name) {
-                named.push(node.clone());
+        add_nodes(&mut named, known.as_ref());
+        let (mut nodes, mut infos, failed, before, auth_key) = loop {
+            let (nodes, infos, failed) = reach(&first.cluster, &named, paths);
+            let (before, auth_key) = match newest(&infos, &first.cluster.name) {
+                Some((applied, key)) => (Some(read_applied(applied)?), key),
+                None => (None, None),
+            };
+            if !add_nodes(&mut named, before.as_ref().map(|(_, before)| before)) {
+                break (nodes, infos, failed, before, auth_key);
             }
-        }
-        let (mut nodes, mut infos, failed) = reach(&first.cluster, &named, paths);
-        let (before, auth_key) = match newest(&infos, &first.cluster.name) {
-            Some((applied, key)) => (Some(read_applied(applied)?), key),
-            None => (None, None),
         };
         let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
         let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
@@ -254,7 +255,7 @@ impl Proposal {
         change.check_running(&nodes)?;
         for node in change.outdated(&nodes, &moved) {
             warn(&format!(
-                "{node} keeps the old list of nodes, and could start a second cluster: boot it only beside a running node that it knows"
+                "{node} keeps the old list of nodes, and could start a second cluster or fence a removed node: boot it only beside a running node that it knows"
             ));
         }
         let is_concerned = |package: &PackageConfig, node: &str| {
@@ -352,6 +353,17 @@ impl Proposal {
         let log = config.map(PackageConfig::log_file).unwrap_or_default();
         Err(ProposalError::Online { package, log, error })
     }
+}
+
+/// Whether the configuration has any node that was not named yet.
+fn add_nodes(named: &mut Vec<crate::model::Node>, configuration: Option<&Configuration>) -> bool {
+    let count = named.len();
+    for node in configuration.iter().flat_map(|known| &known.cluster.nodes) {
+        if !named.iter().any(|other| other.name == node.name) {
+            named.push(node.clone());
+        }
+    }
+    named.len() > count
 }
 
 fn read_applied(applied: Applied) -> Result<(Applied, Configuration), ProposalError> {

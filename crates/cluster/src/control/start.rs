@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::absent::{Absent, Presence, decide, presence};
-use super::{ClusterNodes, ControlError, Progress, detach, formation};
+use super::absent::{Absent, Presence, decide, presence, runs_another_cluster};
+use super::{ClusterNodes, ControlError, Progress, current, detach, formation};
 use crate::configuration::Configuration;
 use crate::engine::{Detached, Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
@@ -32,7 +32,7 @@ fn begin(
     state: &EngineState,
     absent: &Absent,
     patience: &Patience,
-) -> Result<(), EngineError> {
+) -> Result<(), ControlError> {
     let (engine, paths) = (Engine::new(first), Paths::from_env());
     let Some(configuration) = Configuration::load(&paths) else {
         return Ok(());
@@ -53,6 +53,16 @@ fn begin(
     let Some(down) = decide(&configuration, now, absent, waited, is_down) else {
         return Ok(());
     };
+    let fenced = state
+        .nodes
+        .iter()
+        .filter(|node| !node.online && !down.contains(&node.name));
+    if let Some(node) = fenced
+        .filter_map(|node| configuration.cluster.node(&node.name))
+        .find(|node| runs_another_cluster(node, &paths))
+    {
+        return Err(ControlError::Foreign(node.name.to_string()));
+    }
     // If a node is just starting, its Pacemaker would take the confirmation for a fencing, and stop.
     let alive = engine.reachable_nodes();
     for node in state.nodes.iter().filter(|node| !node.online) {
@@ -196,6 +206,9 @@ fn form(
             }
             Some(_) if !late.is_empty() => format!("waiting for {}", late.join(", ")),
             Some((member, state)) if state.quorate => {
+                if let Err(error) = current::forget_removed(&Paths::from_env(), state) {
+                    log::warn!("cannot update the list of nodes: {error}");
+                }
                 match formation::require_accounted(&Engine::new(*member), state, absent, &Paths::from_env()) {
                     Ok(()) => return Ok(()),
                     Err(error @ ControlError::UnknownPackage { .. }) => return Err(error),
@@ -205,8 +218,11 @@ fn form(
             Some((member, state)) => {
                 match (begin(nodes, member, state, absent, patience), names(state, false)) {
                     // A daemon that is busy with a new membership answers the next time.
-                    (Err(error @ (EngineError::Failed { .. } | EngineError::Silent { .. })), _) => error.to_string(),
-                    (Err(error), _) => return Err(error.into()),
+                    (
+                        Err(ControlError::Engine(error @ (EngineError::Failed { .. } | EngineError::Silent { .. }))),
+                        _,
+                    ) => error.to_string(),
+                    (Err(error), _) => return Err(error),
                     (Ok(()), missing) if missing.is_empty() => "there is no quorum".to_string(),
                     (Ok(()), missing) => format!("waiting for {}", missing.join(", ")),
                 }

@@ -199,6 +199,14 @@ impl EngineState {
         self.successful_fencing(node).is_some_and(|last| !last.confirmed)
     }
 
+    /// Whether an attempt to fence this node has failed, and none has succeeded since.
+    pub fn has_fencing_failed(&self, node: &str) -> bool {
+        let mut attempts = self.fencing.iter().filter(|fencing| fencing.node == node);
+        attempts
+            .find(|fencing| fencing.status != "pending")
+            .is_some_and(|last| last.status == "failed")
+    }
+
     /// Whether this node was declared off in place of fencing.
     pub fn was_confirmed_off(&self, node: &str) -> bool {
         self.successful_fencing(node).is_some_and(|last| last.confirmed)
