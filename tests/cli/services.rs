@@ -426,3 +426,33 @@ fn argument_file_keeps_the_mode_that_its_method_gave_it() {
     client.file("etc/a.conf", "old", 0o644);
     assert_eq!((run(&client).status, calls(&client).as_str()), (0, ""));
 }
+
+#[test]
+fn held_change_fails_although_its_rule_needs_a_class() {
+    let client = client(&format!(
+        "{COPY} define=changed\n{}",
+        SERVICE.replace("any::", "changed::")
+    ));
+    client.file("golden/a.conf", "typo\n", 0o644);
+    for _ in 0..2 {
+        assert_ran(&run(&client), 1, "validation failed");
+        assert_eq!(client.read("etc/a.conf"), "old\n");
+    }
+}
+
+#[test]
+fn method_applies_the_checks_of_its_caller() {
+    let unchecked = "services: any:: app watch=W/etc settle=0";
+    let client = with_method("a", SERVICE, ("name", &format!("{COPY}\n{unchecked}")));
+    client.file("golden/a.conf", "typo\n", 0o644);
+    assert_eq!(run(&client).status, 1);
+    assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["old\n"; 2]);
+}
+
+#[test]
+fn locked_method_keeps_its_failure() {
+    let client = with_method("a", "", ("name", &format!("{COPY}\n{SERVICE}")));
+    client.file("golden/a.conf", "typo\n", 0o644);
+    assert_eq!(client.run(&["--exit-status"]).status, 1);
+    assert_ran(&client.run(&["--exit-status"]), 1, "not due yet");
+}
