@@ -9,7 +9,6 @@ use std::sync::{Mutex, PoisonError};
 
 use bstr::{BString, ByteSlice, ByteVec};
 
-use crate::services::links::Route;
 use dsau_base::sys::{Paths, at};
 use dsau_base::text::read_to_limit;
 use dsau_transfer::state::{Store, key_of};
@@ -40,7 +39,9 @@ pub struct Redaction {
 
 /// A path as it is written, and without links.
 fn keys_of(path: &Path) -> [String; 2] {
-    [path, &Route::of(path).end].map(|path| key_of(path.as_os_str().as_encoded_bytes()))
+    let resolve = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
+    let real = path.ancestors().find_map(resolve).unwrap_or_else(|| path.into());
+    [path, real.components().as_path()].map(|path| key_of(path.as_os_str().as_encoded_bytes()))
 }
 
 /// For a function of the policy: what it has got from a secret file is a secret value from now on.

@@ -213,6 +213,21 @@ fn lost_mode_is_noticed_wherever_the_file_is() {
 }
 
 #[test]
+fn plain_file_does_not_replace_a_secret_unasked() {
+    testkit::needs!("age");
+    let (site, path) = (Site::staged(1), "master_files/all/key.age");
+    master::secrets::enable(&site.master()).unwrap();
+    site.write(path, "");
+    let mut age = Command::new("age");
+    age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
+    age.write_stdin(SECRET).assert().success();
+    site.cfrun(&[]).success();
+    fs::remove_file(site.path(path)).unwrap();
+    site.write("master_files/all/key", "renewed");
+    site.cfrun(&[]).code(1).stderr(contains("--allow-readable"));
+}
+
+#[test]
 fn lost_mode_needs_a_rule_or_consent() {
     let (site, key) = (Site::staged(1), "master_files/all/etc/key");
     site.write(key, SECRET);

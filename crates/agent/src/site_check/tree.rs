@@ -123,6 +123,10 @@ impl Tree {
             let error = self.error(path, "a secret cannot be a link".into());
             self.errors
                 .push(error.with_hint(Some("copy the encrypted file".into())));
+        } else if kind == Kind::Link && path.starts_with(b"master_files/") && path.ends_with(TEMPLATE_SUFFIX) {
+            let error = self.error(path, "a golden template cannot be a link".into());
+            self.errors
+                .push(error.with_hint(Some("copy it, or name it in a copy rule of its own".into())));
         } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
         } else if path.starts_with(b"inputs/") {

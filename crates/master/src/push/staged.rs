@@ -1,7 +1,7 @@
 //! A push with staging: the working tree becomes the revision of its hosts.
 
 use super::{Doubt, Kind, Notice, Operator, Prepared, PushError, Request};
-use crate::pushes::TreeState;
+use crate::pushes::{MEMBERS, TreeState};
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError};
 use dsau_transfer::fsx::Revision;
 
@@ -44,7 +44,13 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        staging.register(request.managed, request.hosts);
+        // The members of groups need the current address of every host.
+        let newest = self.master.push_log().and_then(|log| log.newest());
+        let has_members = request.kind == Kind::Push && newest.is_ok_and(|tree| tree.get(MEMBERS.as_bytes()).is_some());
+        staging.register(
+            request.managed,
+            if has_members { request.managed } else { request.hosts },
+        );
         staging.adopt_new_hosts();
         if request.kind == Kind::Rerun || request.hosts.is_empty() {
             // With a full disk, hosts can still run the revisions that they have.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::decrypted::Decrypted;
 use super::hosts::access::Site;
 use super::{Staging, StagingError};
 use crate::pushes::{Contents, MAX_POLICY, MEMBERS, ObjectKind, TreeState};
@@ -22,6 +23,13 @@ impl Staging<'_> {
             if is_template || key.starts_with("inputs/") {
                 let text = contents.text(&object.digest, MAX_POLICY).unwrap_or_default();
                 named.extend(member_groups(&text, is_template));
+            }
+        }
+        if tree.objects.keys().any(|key| key.ends_with(".cftemplate.age")) {
+            for (path, text) in Decrypted::of(self.master, tree).0 {
+                if let (true, Ok(text)) = (path.ends_with(TEMPLATE_SUFFIX), text) {
+                    named.extend(member_groups(&text, true));
+                }
             }
         }
         let groups = outline.groups();

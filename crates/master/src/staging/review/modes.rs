@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Review, Warning, directory};
 use crate::Master;
 use crate::pushes::{ObjectKind, TreeState, path_of};
+use crate::secrets::SUFFIX;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::state::{Store, key_of};
 
@@ -38,7 +39,7 @@ impl PrivateFiles {
         let old = PrivateFiles::read(master)?;
         let mut new = old.clone();
         for (path, digest) in sources(tree) {
-            let (key, is_readable_on_master) = (key_of(&path), !tree.is_private_on_hosts(&path));
+            let (key, is_readable_on_master) = (key_of(&path), !is_closed(tree, &path));
             if !is_readable_on_master || review.private_by_rule.contains(&path) {
                 new.0.insert(
                     key,
@@ -76,10 +77,17 @@ fn sources(tree: &TreeState) -> BTreeMap<BString, &str> {
         .collect()
 }
 
-/// The path of a file without the directory of its class, and without the suffix of a template.
+/// Whether hosts install a file as a private one. A secret is private whatever its mode.
+fn is_closed(tree: &TreeState, path: &BString) -> bool {
+    let is_secret = path.ends_with(SUFFIX.as_bytes()) && directory(path).is_some() && tree.get(b"recipients").is_some();
+    is_secret || tree.is_private_on_hosts(path)
+}
+
+/// The path of a file without the directory of its class, and without the suffixes of a template and a secret.
 fn place_of(path: &BString) -> &[u8] {
     let parts = if directory(path).is_some() { 3 } else { 1 };
     let rest = path.splitn_str(parts, "/").last().unwrap_or_default();
+    let rest = rest.strip_suffix(SUFFIX.as_bytes()).unwrap_or(rest);
     rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest)
 }
 
@@ -95,7 +103,7 @@ impl Review {
     /// What holds with or without staging: files whose mode has opened.
     pub fn of_modes(old: &TreeState, new: &TreeState, known: &PrivateFiles) -> Review {
         let (before, after) = (sources(old), sources(new));
-        let is_private = |path: &BString| old.is_private_on_hosts(path) || known.get(path).is_some();
+        let is_private = |path: &BString| is_closed(old, path) || known.get(path).is_some();
         let earlier = Vec::from_iter(known.0.iter().map(|(key, file)| (path_of(key), file.digest.as_str())));
         // Git also loses the mode of a file that was renamed, copied for another class, or made a template.
         let private = || before.iter().filter(|(path, _)| is_private(path));
@@ -119,7 +127,8 @@ impl Review {
             }
         };
         let opened = after.iter().filter(|(path, digest)| {
-            !new.is_private_on_hosts(path) && was_private(path, digest) || old.is_private(path) && !new.is_private(path)
+            !is_closed(new, path) && was_private(path, digest)
+                || old.is_private(path) && !new.is_private(path) && !is_closed(new, path)
         });
         let opened = Vec::from_iter(opened.map(|(path, _)| path.clone()));
         let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
