@@ -456,3 +456,16 @@ fn locked_method_keeps_its_failure() {
     assert_eq!(client.run(&["--exit-status"]).status, 1);
     assert_ran(&client.run(&["--exit-status"]), 1, "not due yet");
 }
+
+#[test]
+fn method_makes_the_restart_that_its_caller_asks_for() {
+    let method = format!("{COPY}\n{SERVICE} onchange=reload");
+    let client = with_method(
+        "a",
+        "services: any:: app watch=W/etc/a.conf onchange=restart",
+        ("name", &method),
+    );
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_eq!(run(&client).status, 0);
+    assert!(calls(&client).contains("start"));
+}

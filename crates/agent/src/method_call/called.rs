@@ -23,6 +23,7 @@ const LARGEST: u64 = 32 << 20;
 
 /// The call that this run carries out.
 pub struct Called {
+    pub is_pushed: bool,
     call: Call,
     /// The path and content of the policy file.
     pub policy: (PathBuf, Vec<u8>),
@@ -31,6 +32,9 @@ pub struct Called {
 }
 
 impl Called {
+    /// In the environment: whether the caller belongs to a push. Every caller sets it, so it is never inherited.
+    pub const PUSHED: &str = "DSAU_CALLER_PUSHED";
+
     pub(crate) fn open(paths: &Paths, digest: &[u8], now: i64) -> Result<Called, String> {
         let digest = std::str::from_utf8(digest)
             .ok()
@@ -60,6 +64,7 @@ impl Called {
             ..Reply::default()
         };
         Ok(Called {
+            is_pushed: std::env::var_os(Called::PUSHED).is_some_and(|value| value == "true"),
             call,
             policy,
             answer,

@@ -67,6 +67,11 @@ impl<'a> Run<'a> {
         self.effects.called.is_some() || !self.query.rules(dsau_policy::Section::Methods).is_empty()
     }
 
+    /// Whether a push has started this run, or the caller of this method.
+    pub fn is_pushed(&self) -> bool {
+        self.query.options.pushed || self.effects.called.as_ref().is_some_and(|called| called.is_pushed)
+    }
+
     /// For one phase.
     pub fn new(mut parts: RunParts<'a>, phase: Phase, mut program: Program) -> Run<'a> {
         parts.report.redaction.add_values(program.context.values().secrets());

@@ -75,8 +75,7 @@ impl Schedule {
             let now = run.query.now.timestamp().as_second();
             if let Some(elapsed) = run.effects.state.elapsed(&key, now)
                 && elapsed < minutes
-                && !((run.query.options.pushed || run.effects.state.trial.is_due())
-                    && self.is_due_when_pushed(run, action, job))
+                && !((run.is_pushed() || run.effects.state.trial.is_due()) && self.is_due_when_pushed(run, action, job))
                 && !copies_revision(run, job)
             {
                 let object = RunState::shown(action.operator, job);

@@ -61,7 +61,9 @@ impl RuleFile {
     pub fn combine(&self, own: &Spec, changed: impl FnOnce() -> BTreeSet<PathBuf>, paths: &Paths) -> Spec {
         let read = |path: PathBuf| serde_json::from_slice::<Spec>(&fs::read(path).ok()?).ok();
         let (changed, mut all) = (std::cell::LazyCell::new(changed), own.clone());
-        for other in self.others().filter_map(read) {
+        for mut other in self.others().filter_map(read) {
+            // The file does not say to which of its paths the restart applies.
+            other.onchange.restart = other.watch.iter().filter(|_| other.restart).cloned().collect();
             let scope = other.scope(paths);
             if changed.iter().any(|path| scope.contains(path)) {
                 all.merge(Spec {

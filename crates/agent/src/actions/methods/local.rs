@@ -8,7 +8,7 @@ use super::method_rule::MethodRule;
 use crate::actions::{services, users};
 use crate::method_call::bundle::{Call, MAX_DEPTH, Reply};
 use crate::method_call::spool::SpoolDir;
-use crate::method_call::{Watched, bundle, spool};
+use crate::method_call::{Called, Watched, bundle, spool};
 use crate::{Query, Run};
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -150,6 +150,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
         return Err("its time limit has already expired".into());
     };
     let mut command = Command::new(Argv::Direct(argv));
+    command.env = vec![(Called::PUSHED.into(), run.is_pushed().to_string().into())];
     command.timeout = Some(Duration::from_secs(seconds));
     let report = &mut run.effects.report;
     // Its lines have the prefix already.

@@ -52,7 +52,7 @@ pub fn watch(run: &mut Run<'_>) {
             // A method with another owner has no state.
             let _ = watch.rule_file.write(&spec);
         }
-        if !run.query.options.pushed {
+        if !run.is_pushed() {
             watch.hold_rejected(&spec, || digest_of_causes(run, &spec));
         }
         let state = &mut run.effects.state;
