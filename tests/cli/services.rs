@@ -3,6 +3,7 @@
 mod checks;
 mod commands;
 mod held;
+mod methods;
 mod revisions;
 mod validate;
 mod withdrawal;
@@ -325,109 +326,6 @@ fn push_waits_for_another_agent() {
 }
 
 #[test]
-fn change_by_a_method_is_watched() {
-    let copy = "copy: W/golden/$(name).conf dest=W/etc/$(name).conf type=checksum";
-    let client = with_method("a", SERVICE, ("name", copy));
-    assert_ran(&run(&client), 0, "");
-    client.file("golden/a.conf", "new\n", 0o644);
-    assert_ran(&client.run(&["-n"]), 0, "Need to reload service app");
-    assert_ran(&run(&client), 0, "Reloaded service app");
-    client.file("golden/a.conf", "typo\n", 0o644);
-    for _ in 0..2 {
-        assert_ran(&run(&client), 1, "validation failed");
-        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
-    }
-}
-
-/// A client whose default policy calls `Put(ARGUMENT)`, and has `rules`.
-fn with_method(argument: &str, rules: &str, (parameter, method): (&str, &str)) -> Client {
-    let client = client("");
-    let control = "control: moduledirectory = ( W/modules ) actionsequence = ( methods )";
-    let call = format!("{control}\nmethods: any:: Put({argument}) action=put\n{rules}");
-    client.policy("cfagent.conf", &call);
-    let control = format!("control: MethodName = ( Put ) MethodParameters = ( {parameter} ) actionsequence = ( copy )");
-    let method = format!("{control}\n{method}").replace("W/", &format!("{}/", client.w().display()));
-    client.file("modules/put", &method, 0o600);
-    client
-}
-
-#[test]
-fn method_and_caller_may_name_one_service() {
-    let client = with_method("a", SERVICE, ("name", &format!("{COPY}\n{SERVICE}")));
-    client.file("golden/a.conf", "new\n", 0o644);
-    assert_ran(&run(&client), 0, "Reloaded service app");
-    assert_eq!(client.read("loaded"), "new\n");
-    client.file("golden/a.conf", "typo\n", 0o644);
-    for _ in 0..2 {
-        assert_ran(&run(&client), 1, "validation failed");
-        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
-    }
-}
-
-#[test]
-fn service_of_a_method_remembers_its_rejection() {
-    let client = with_method("a", "", ("name", &format!("{COPY}\n{SERVICE}")));
-    client.file("golden/a.conf", "sick\n", 0o644);
-    assert_eq!(run(&client).status, 1);
-    assert_eq!(calls(&client), "reload reload");
-    assert_eq!(run(&client).status, 1);
-    assert_eq!([calls(&client), client.read("loaded")], ["", "old\n"]);
-}
-
-#[test]
-fn argument_that_is_a_file_is_watched() {
-    for (caller, method) in [(SERVICE, ""), ("", SERVICE)] {
-        let client = with_method("new", caller, ("W/etc/a.conf", method));
-        for expected in ["reload", ""] {
-            assert_eq!(run(&client).status, 0);
-            assert_eq!([calls(&client), client.read("loaded")], [expected, "new"]);
-        }
-    }
-}
-
-#[test]
-fn reload_that_a_method_owes_follows_its_rule() {
-    let client = with_method("a", "", ("name", &format!("{COPY}\n{SERVICE}")));
-    client.file("golden/a.conf", "new\n", 0o644);
-    client.file("kill", "", 0o644);
-    assert_eq!(run(&client).status, 1);
-    assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n", "old\n"]);
-    policy(&client, &format!("{COPY}\n{SERVICE}"));
-    assert_eq!(run(&client).status, 0);
-    assert_eq!(client.read("loaded"), "new\n");
-}
-
-#[test]
-fn method_does_not_revert_what_its_caller_has_accepted() {
-    let client = with_method("a", SERVICE, ("name", &format!("{COPY}\n{SERVICE}")));
-    client.file("golden/a.conf", "new\n", 0o644);
-    client.file("kill", "", 0o644);
-    run(&client);
-    assert_eq!(client.read("loaded"), "new\n");
-    client.file("golden/a.conf", "sick\n", 0o644);
-    assert_eq!(run(&client).status, 1);
-    assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["new\n"; 2]);
-}
-
-#[test]
-fn each_call_of_a_method_remembers_its_rejection() {
-    let copy = "copy: W/golden/$(name).conf dest=W/etc/$(name).conf type=checksum";
-    let client = with_method("a", "Put(b) action=put", ("name", &format!("{copy}\n{SERVICE}")));
-    client.file("golden/b.conf", "sick\n", 0o644);
-    for expected in ["reload reload", ""] {
-        assert_eq!(run(&client).status, 1);
-        assert_eq!(calls(&client), expected);
-    }
-}
-
-#[test]
-fn argument_file_keeps_the_mode_that_its_method_gave_it() {
-    let client = with_method("old", SERVICE, ("W/etc/a.conf", ""));
-    client.file("etc/a.conf", "old", 0o644);
-    assert_eq!((run(&client).status, calls(&client).as_str()), (0, ""));
-}
-
-#[test]
 fn held_change_fails_although_its_rule_needs_a_class() {
     let client = client(&format!(
         "{COPY} define=changed\n{}",
@@ -441,31 +339,14 @@ fn held_change_fails_although_its_rule_needs_a_class() {
 }
 
 #[test]
-fn method_applies_the_checks_of_its_caller() {
-    let unchecked = "services: any:: app watch=W/etc settle=0";
-    let client = with_method("a", SERVICE, ("name", &format!("{COPY}\n{unchecked}")));
-    client.file("golden/a.conf", "typo\n", 0o644);
-    assert_eq!(run(&client).status, 1);
-    assert_eq!([client.read("etc/a.conf"), client.read("loaded")], ["old\n"; 2]);
-}
-
-#[test]
-fn locked_method_keeps_its_failure() {
-    let client = with_method("a", "", ("name", &format!("{COPY}\n{SERVICE}")));
-    client.file("golden/a.conf", "typo\n", 0o644);
-    assert_eq!(client.run(&["--exit-status"]).status, 1);
-    assert_ran(&client.run(&["--exit-status"]), 1, "not due yet");
-}
-
-#[test]
-fn method_makes_the_restart_that_its_caller_asks_for() {
-    let method = format!("{COPY}\n{SERVICE} onchange=reload");
-    let client = with_method(
-        "a",
-        "services: any:: app watch=W/etc/a.conf onchange=restart",
-        ("name", &method),
-    );
-    client.file("golden/a.conf", "new\n", 0o644);
-    assert_eq!(run(&client).status, 0);
-    assert!(calls(&client).contains("start"));
+fn interrupted_change_is_loaded_although_its_rule_needs_a_class() {
+    for (content, status, loaded) in [("new\n", 0, "new\n"), ("sick\n", 1, "old\n")] {
+        let service = SERVICE.replace("any::", "changed::");
+        let client = client(&format!("{COPY} define=changed\n{service}"));
+        client.file("golden/a.conf", content, 0o644);
+        client.file("kill", "", 0o644);
+        client.command(&["-K"]).output().unwrap();
+        assert_eq!(run(&client).status, status);
+        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], [loaded; 2]);
+    }
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use super::agent_id::AgentId;
 use super::bundle::{self, Call, Reply, meant};
 use super::spool::{self, SpoolDir};
 use crate::job::BytesPath;
@@ -23,6 +24,7 @@ const LARGEST: u64 = 32 << 20;
 
 /// The call that this run carries out.
 pub struct Called {
+    pub id: AgentId,
     pub is_pushed: bool,
     call: Call,
     /// The path and content of the policy file.
@@ -63,7 +65,11 @@ impl Called {
             until: call.until,
             ..Reply::default()
         };
+        let id = std::env::var(AgentId::VARIABLE).ok();
         Ok(Called {
+            id: id
+                .and_then(|id| AgentId::parse(&id))
+                .unwrap_or_else(|| AgentId::of_policy(&call.file)),
             is_pushed: std::env::var_os(Called::PUSHED).is_some_and(|value| value == "true"),
             call,
             policy,

@@ -8,14 +8,17 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use super::spool::SpoolDir;
-use crate::undo::{Journal, Scope, Undo};
+use crate::undo::{EarlyLoad, Journal, Scope, Undo};
 
 /// Paths as `OsString`, which need not be UTF-8.
 #[derive(Serialize, Deserialize)]
 struct Loan {
     dir: OsString,
     scope: Vec<OsString>,
-    touched: Vec<OsString>,
+    is_contested: bool,
+    early_load: Option<EarlyLoad>,
+    /// `None` until the method returns it.
+    touched: Option<Vec<OsString>>,
 }
 
 pub struct Watched {
@@ -41,7 +44,7 @@ impl Watched {
         }
         undo.flush();
         let watched = Watched { name, journals };
-        watched.write(spool, |_| Vec::new())?;
+        watched.write(spool, |_| None)?;
         Ok(watched)
     }
 
@@ -49,7 +52,9 @@ impl Watched {
     pub(crate) fn take_back(self, spool: &SpoolDir, undo: &Undo) {
         let mut loans = read(spool, &self.name).unwrap_or_default().into_iter();
         for journal in &self.journals {
-            let touched = loans.next().map(|loan| loan.touched).unwrap_or_default();
+            let returned = loans.next().and_then(|loan| Some((loan.touched?, loan.early_load)));
+            let (touched, early_load) = returned.unwrap_or_default();
+            journal.set_early_load(early_load);
             journal.note_borrower(touched.into_iter().map(PathBuf::from), &undo.cause());
         }
         spool.remove(self.name.as_bstr());
@@ -64,7 +69,10 @@ impl Watched {
         };
         let journal = |loan: Loan| {
             let scope = Scope::Below(loan.scope.into_iter().map(PathBuf::from).collect());
-            Journal::borrowed(loan.dir.into(), scope)
+            let journal = Journal::borrowed(loan.dir.into(), scope);
+            journal.set_contested(loan.is_contested);
+            journal.set_early_load(loan.early_load);
+            journal
         };
         let journals: Vec<Journal> = loans.into_iter().map(journal).collect();
         journals.iter().for_each(|journal| undo.attach(journal));
@@ -74,11 +82,11 @@ impl Watched {
     /// For the method, after its last change.
     pub(crate) fn give_back(self, spool: &SpoolDir) -> Result<(), String> {
         self.write(spool, |journal| {
-            journal.take_touched().into_iter().map(Into::into).collect()
+            Some(journal.take_for_caller().into_iter().map(Into::into).collect())
         })
     }
 
-    fn write(&self, spool: &SpoolDir, touched: impl Fn(&Journal) -> Vec<OsString>) -> Result<(), String> {
+    fn write(&self, spool: &SpoolDir, touched: impl Fn(&Journal) -> Option<Vec<OsString>>) -> Result<(), String> {
         if self.journals.is_empty() {
             return Ok(());
         }
@@ -88,6 +96,8 @@ impl Watched {
                 Scope::Below(paths) => paths.iter().map(Into::into).collect(),
                 Scope::Everything => Vec::new(),
             },
+            is_contested: journal.is_contested(),
+            early_load: journal.early_load(),
             touched: touched(journal),
         };
         let text = serde_json::to_vec(&Vec::from_iter(self.journals.iter().map(loan)));

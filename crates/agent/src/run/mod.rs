@@ -19,6 +19,7 @@ use std::time::Duration;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::job::{BadAttr, Job, boolean};
+use super::method_call::AgentId;
 use super::options::RunOptions;
 use super::outcome::{Counts, Outcome};
 use super::path_text::is_absolute_or_home;
@@ -65,6 +66,23 @@ impl<'a> Run<'a> {
     /// Whether methods or callers take part in this run, which know nothing of each other's rules.
     pub fn has_other_agents(&self) -> bool {
         self.effects.called.is_some() || !self.query.rules(dsau_policy::Section::Methods).is_empty()
+    }
+
+    pub fn agent_id(&self) -> AgentId {
+        let options = self.query.options;
+        match (&self.effects.called, &options.file) {
+            (Some(called), _) => called.id.clone(),
+            (None, Some(file)) if !options.applies_revision() => AgentId::of_policy(file),
+            (None, _) => AgentId::of_policy(format!("{:?}", self.query.phase).as_bytes()),
+        }
+    }
+
+    /// Whether the class of a rule holds, or would hold with the classes of the changes that its service has yet to load.
+    pub fn applies(&self, rule: usize) -> bool {
+        let class = &self.query.all_rules()[rule].class;
+        let holds_with =
+            |classes: &Vec<BString>| class.eval(&|name| self.query.has(name) || classes.iter().any(|own| own == name));
+        self.query.holds(class) || self.effects.state.services.resumed.get(&rule).is_some_and(holds_with)
     }
 
     /// Whether a push has started this run, or the caller of this method.

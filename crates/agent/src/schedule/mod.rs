@@ -320,7 +320,7 @@ impl Schedule {
     pub(super) fn expansions(&self, run: &Run<'_>, action: &Action, number: usize) -> Vec<Job> {
         let rule = &run.query.all_rules()[number];
         // Its class may hold in a later pass.
-        if !run.query.holds(&rule.class) {
+        if !run.applies(number) {
             return Vec::new();
         }
         (action.expand)(&run.query, rule)

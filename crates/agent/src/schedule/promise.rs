@@ -97,7 +97,7 @@ impl Schedule {
     }
 
     fn begin_unlocked(&mut self, run: &mut Run<'_>, action: &Action, job: &Job) -> bool {
-        if !run.query.holds(&job.rule.class) || !self.done.insert(job.id) {
+        if !run.applies(job.id.0) || !self.done.insert(job.id) {
             return false;
         }
         enter(run, action, job);

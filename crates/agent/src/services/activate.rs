@@ -1,6 +1,8 @@
 //! Brings a service to its state and has it load its configuration: validate, start or reload, health check.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,6 +22,13 @@ pub enum Change {
     Files,
     /// A file that systemd reads, which needs a daemon-reload and a restart.
     Unit,
+}
+
+impl Change {
+    pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<Change> {
+        let has_unit = spec.has_unit_file(paths, changed);
+        (!changed.is_empty()).then_some(if has_unit { Change::Unit } else { Change::Files })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

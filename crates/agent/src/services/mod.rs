@@ -12,7 +12,7 @@
 //! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
-//! | `other_rules` | the rules of a method's callers, and of interrupted methods, for the same service |
+//! | `other_rules` | the rules that a policy and its methods have for the same service: [`OtherRules`] |
 //! | `rejection` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
 mod activate;
@@ -35,7 +35,8 @@ pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predi
 pub use checks::{AcceptedChecks, Passed};
 pub use history::monotonic_now;
 pub use manager::{Status, Step};
+pub use other_rules::OtherRules;
 pub use rejection::{Intent, PromiseId};
 pub use spec::{PathRules, Spec, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections};
+pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections, state_dirs};

@@ -1,78 +1,127 @@
-//! The rules that other agents have for a service: the callers of a method, and methods that were interrupted. They share its
-//! journal, so the agent that loads their files must also use their checks and their `onchange`.
-//!
-//! In a policy with methods, each agent keeps its rule in `rule-ID` beside the journal while it watches the service.
+//! The rules that a policy and its methods have for one service. Each agent keeps the rules that apply to it in `rule-ID`
+//! beside the journal. The file outlasts the call, so the checks of a method also count while it is not due.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::spec::Spec;
+use serde::{Deserialize, Serialize};
+
+use super::spec::{PathRules, Spec};
+use crate::method_call::AgentId;
 use dsau_base::sys::Paths;
 use dsau_transfer::state::Store;
 
 const PREFIX: &str = "rule-";
 
-/// The file of one agent.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct Stored(Option<(Spec, PathRules)>);
+
+/// The rules for one service, as one agent sees them.
 #[derive(Debug)]
-pub struct RuleFile {
+pub struct OtherRules {
     dir: PathBuf,
-    name: String,
+    own: AgentId,
 }
 
-impl RuleFile {
-    /// `id` identifies the call of a method; it is empty for the main policy.
-    pub(super) fn new(dir: &Path, id: &str) -> RuleFile {
-        RuleFile {
+impl OtherRules {
+    pub fn new(dir: &Path, own: &AgentId) -> OtherRules {
+        OtherRules {
             dir: dir.into(),
-            name: format!("{PREFIX}{id}"),
+            own: own.clone(),
         }
     }
 
-    /// Not synced: it is written in every run.
-    pub fn write(&self, spec: &Spec) -> io::Result<()> {
-        Store::open(&self.dir)?;
-        fs::write(self.dir.join(&self.name), serde_json::to_vec(spec)?)
-    }
-
-    /// `with_others`: also those of interrupted methods.
-    pub fn remove(&self, with_others: bool) {
-        let others = self.others().filter(|_| with_others);
-        for path in others.chain([self.dir.join(&self.name)]) {
-            // One that stays only adds checks.
-            let _ = fs::remove_file(path);
+    /// Makes the agent's own rule known to the others, or withdraws it.
+    pub fn publish(&self, spec: Option<&Spec>) -> io::Result<()> {
+        let Some(spec) = spec else {
+            return self.remove(&self.own);
+        };
+        if self.read(&self.own).as_ref() == Some(spec) {
+            return Ok(());
         }
+        let write = |stored: &mut Stored| stored.0 = Some((spec.clone(), spec.onchange.clone()));
+        Store::open(&self.dir)?.update(&file_name(&self.own), write).map(drop)
     }
 
-    pub fn has_others(&self) -> bool {
-        self.others().next().is_some()
+    /// Removes the rules of the agent's methods, except those that `calls` lead to.
+    pub fn keep_methods(&self, calls: &BTreeSet<AgentId>) -> io::Result<()> {
+        let is_obsolete = |id: &AgentId| self.own.leads_to(id) && !is_reached(id, calls);
+        self.agents()
+            .iter()
+            .filter(|id| is_obsolete(id))
+            .try_for_each(|id| self.remove(id))
     }
 
-    fn others(&self) -> impl Iterator<Item = PathBuf> {
-        let names = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let names = names.filter_map(|entry| entry.file_name().into_string().ok());
-        names
-            .filter(|name| name.starts_with(PREFIX) && *name != self.name)
-            .map(|name| self.dir.join(name))
+    pub fn of_callers(&self) -> Vec<Spec> {
+        self.select(|id| id.leads_to(&self.own))
     }
 
-    /// `own` with the rules of the others that watch one of the `changed` paths.
-    pub fn combine(&self, own: &Spec, changed: impl FnOnce() -> BTreeSet<PathBuf>, paths: &Paths) -> Spec {
-        let read = |path: PathBuf| serde_json::from_slice::<Spec>(&fs::read(path).ok()?).ok();
-        let (changed, mut all) = (std::cell::LazyCell::new(changed), own.clone());
-        for mut other in self.others().filter_map(read) {
-            // The file does not say to which of its paths the restart applies.
-            other.onchange.restart = other.watch.iter().filter(|_| other.restart).cloned().collect();
-            let scope = other.scope(paths);
-            if changed.iter().any(|path| scope.contains(path)) {
-                all.merge(Spec {
-                    running: own.running,
-                    enabled: own.enabled,
-                    ..other
-                });
+    /// Those of `calls`, and of the methods that these call.
+    pub fn of_methods(&self, calls: &BTreeSet<AgentId>) -> Vec<Spec> {
+        self.select(|id| is_reached(id, calls))
+    }
+
+    /// The rules of other calls that watch one of the paths which an interrupted run has `left`. A call of the same method
+    /// may have had a wrong argument, so it counts only for paths that the `own` rule does not watch.
+    pub fn of_interrupted(&self, left: &BTreeSet<PathBuf>, own: &Spec, paths: &Paths) -> Vec<Spec> {
+        let own = own.scope(paths);
+        let concerns = |id: &AgentId, spec: &Spec| {
+            let scope = spec.scope(paths);
+            let is_superseded = |path: &Path| id.is_same_method(&self.own) && own.contains(path);
+            left.iter().any(|path| scope.contains(path) && !is_superseded(path))
+        };
+        let others = self.agents().into_iter().filter(|id| id.is_beside(&self.own));
+        others
+            .filter_map(|id| self.read(&id).filter(|spec| concerns(&id, spec)))
+            .collect()
+    }
+
+    /// Those of all other agents.
+    pub fn all(&self) -> Vec<Spec> {
+        self.select(|id| *id != self.own)
+    }
+
+    /// Changes with the rules of the agent's methods; empty without any.
+    pub fn digest_of_methods(&self) -> String {
+        let specs = self.select(|id| self.own.leads_to(id));
+        let digest = |spec: &Spec| blake3::hash(&serde_json::to_vec(spec).unwrap_or_default()).to_string();
+        specs.iter().map(digest).collect()
+    }
+
+    fn select(&self, is_wanted: impl Fn(&AgentId) -> bool) -> Vec<Spec> {
+        let agents = self.agents().into_iter().filter(is_wanted);
+        agents.filter_map(|id| self.read(&id)).collect()
+    }
+
+    fn agents(&self) -> BTreeSet<AgentId> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        entries
+            .filter_map(|entry| AgentId::parse(entry.file_name().to_str()?.strip_prefix(PREFIX)?))
+            .collect()
+    }
+
+    fn read(&self, id: &AgentId) -> Option<Spec> {
+        let (spec, onchange) = Store::peek::<Stored>(&self.dir.join(file_name(id))).ok()??.0?;
+        Some(Spec { onchange, ..spec })
+    }
+
+    fn remove(&self, id: &AgentId) -> io::Result<()> {
+        for name in [file_name(id), file_name(id) + ".lock"] {
+            match fs::remove_file(self.dir.join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                result => result?,
             }
         }
-        all
+        Ok(())
     }
+}
+
+fn file_name(id: &AgentId) -> String {
+    format!("{PREFIX}{id}")
+}
+
+fn is_reached(id: &AgentId, calls: &BTreeSet<AgentId>) -> bool {
+    calls.iter().any(|call| call == id || call.leads_to(id))
 }

@@ -53,7 +53,7 @@ pub struct Spec {
 }
 
 /// The watched paths of the rules that have an `onchange`, by its value.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathRules {
     pub reload: Vec<PathBuf>,
     pub restart: Vec<PathBuf>,

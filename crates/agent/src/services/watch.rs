@@ -6,14 +6,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bstr::BString;
 use serde::{Deserialize, Serialize};
 
 use super::activate::{Change, Failure};
 use super::checks::Passed;
 use super::history::monotonic_now;
-use super::other_rules::RuleFile;
 use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, is_stable, key_of_path};
 use super::spec::Spec;
+use crate::method_call::AgentId;
 use crate::undo::{Journal, Scope, Undo};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{self, Dir};
@@ -57,7 +58,12 @@ pub struct Watch {
     pub record: Record,
     /// The directory of the rejection, if it is not that of the journal.
     rejection_dir: Option<PathBuf>,
-    pub rule_file: RuleFile,
+    /// A caller of this method accepts or reverts the changes.
+    pub belongs_to_caller: bool,
+    /// An earlier run has left changes to load.
+    pub is_unfinished: bool,
+    /// A digest of the rules of methods, as last seen.
+    methods: Option<String>,
     /// The journal was empty when the watching began.
     pub began_empty: bool,
     /// The promises of the service, once they have been carried out.
@@ -88,6 +94,10 @@ pub struct Watches {
     pub last_action: Duration,
     /// The rounds of the phase are used up: promises that are still due fail.
     pub is_exhausted: bool,
+    /// The calls of methods that were made, or were not due.
+    pub calls: BTreeSet<AgentId>,
+    /// For the rules of unfinished services, by their numbers: the classes that an earlier run may have defined with its changes.
+    pub resumed: BTreeMap<usize, Vec<BString>>,
     /// By path.
     stated: BTreeMap<String, Stated>,
 }
@@ -122,7 +132,9 @@ impl Watch {
                 dir.push(format!("{METHOD_MARK}{call}"));
                 dir.into()
             }),
-            rule_file: RuleFile::new(journal.dir(), call.unwrap_or_default()),
+            belongs_to_caller: false,
+            is_unfinished: false,
+            methods: None,
             began_empty: journal.is_empty(),
             journal,
             promises: Vec::new(),
@@ -136,6 +148,7 @@ impl Watch {
             missed: BTreeSet::new(),
         };
         watch.read();
+        watch.is_unfinished = !watch.began_empty || watch.record.owed.is_some();
         watch
     }
 
@@ -146,7 +159,25 @@ impl Watch {
             ..Record::default()
         });
         if let Some(dir) = &self.rejection_dir {
-            self.record.rejection = read(dir).ok().and_then(|record| record.rejection);
+            let record = read(dir).ok().filter(|_| !self.belongs_to_caller);
+            self.record.rejection = record.and_then(|record| record.rejection);
+        }
+    }
+
+    pub fn leave_to_caller(&mut self) {
+        (self.belongs_to_caller, self.record.rejection) = (true, None);
+    }
+
+    /// Once the rules of methods have changed, a rejection no longer holds in this run.
+    pub fn note_methods(&mut self, digest: String) {
+        self.is_holding &= self.methods.as_ref().is_none_or(|old| *old == digest);
+        self.methods = Some(digest);
+    }
+
+    /// Tells methods whether their changes may be rejected ones.
+    pub fn warn_methods(&self) {
+        if !self.belongs_to_caller {
+            self.journal.set_contested(self.is_holding);
         }
     }
 
@@ -440,6 +471,16 @@ fn keys(state: &Path) -> io::Result<Vec<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(error),
     }
+}
+
+/// The directories of the services that have a state, and of `more`, by their keys.
+pub fn state_dirs<'k>(
+    state: &Path,
+    more: impl IntoIterator<Item = &'k String>,
+) -> io::Result<BTreeMap<String, PathBuf>> {
+    let known = keys(state)?.into_iter().filter(|key| !key.contains(METHOD_MARK));
+    let with_dir = |key: String| (key.clone(), state.join(DIR).join(key));
+    Ok(known.chain(more.into_iter().cloned()).map(with_dir).collect())
 }
 
 /// Lets the next run try rejected changes again. Returns the services that had any.

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bstr::BString;
+use serde::{Deserialize, Serialize};
 
 use super::{
     ObjectChange, ObjectState, OldContent, Restore, Restored, Scope, Undo, UndoStore, Verdict, expand, path_of,
@@ -48,6 +49,11 @@ struct State {
     is_borrowed: bool,
     /// The paths that this run changed, or would change in a dry run.
     touched: BTreeSet<PathBuf>,
+    /// Those of a method that it has left to its caller.
+    set_aside: BTreeSet<PathBuf>,
+    early_load: Option<EarlyLoad>,
+    /// Its owner holds back changes that the service has rejected.
+    is_contested: bool,
     /// Those of a revision since [`Journal::take_recent`].
     recent: Vec<PathBuf>,
     /// The lock keys of the promises that changed them.
@@ -59,6 +65,13 @@ struct State {
     only_known: bool,
     /// The paths of earlier runs; read when first needed.
     known: Option<BTreeSet<PathBuf>>,
+}
+
+/// A method has had the service load all changes in the journal.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct EarlyLoad {
+    /// With `onchange=restart`.
+    pub restart: bool,
 }
 
 /// The result of [`Journal::revert`].
@@ -95,6 +108,34 @@ impl Journal {
             state.touched.extend(paths);
             state.causes.insert(cause.into());
         }
+    }
+
+    /// The next change resets it.
+    pub fn early_load(&self) -> Option<EarlyLoad> {
+        self.0.state.borrow().early_load
+    }
+
+    pub fn set_early_load(&self, load: Option<EarlyLoad>) {
+        self.0.state.borrow_mut().early_load = load;
+    }
+
+    pub fn is_contested(&self) -> bool {
+        self.0.state.borrow().is_contested
+    }
+
+    pub fn set_contested(&self, is_contested: bool) {
+        self.0.state.borrow_mut().is_contested = is_contested;
+    }
+
+    /// As [`Journal::take_touched`], but the paths are kept for [`Journal::take_for_caller`].
+    pub fn set_touched_aside(&self) {
+        let touched = self.take_touched();
+        self.0.state.borrow_mut().set_aside.extend(touched);
+    }
+
+    pub fn take_for_caller(&self) -> BTreeSet<PathBuf> {
+        self.set_touched_aside();
+        std::mem::take(&mut self.0.state.borrow_mut().set_aside)
     }
 
     pub fn dir(&self) -> &Path {
@@ -213,7 +254,9 @@ impl Journal {
     }
 
     pub(super) fn touch(&self, path: &Path) {
-        self.0.state.borrow_mut().touched.insert(path.to_path_buf());
+        let mut state = self.0.state.borrow_mut();
+        state.touched.insert(path.to_path_buf());
+        state.early_load = None;
     }
 
     pub(super) fn flush(&self) {
@@ -356,6 +399,7 @@ impl Journal {
         *state = State {
             lock: state.lock.take(),
             is_borrowed: state.is_borrowed,
+            is_contested: state.is_contested,
             ..State::default()
         };
         UndoStore::discard(self.dir())

@@ -42,7 +42,7 @@ use log::OpenLog;
 use record::LogLine;
 
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
-pub use journal::{Journal, Reverted};
+pub use journal::{EarlyLoad, Journal, Reverted};
 pub use net_change::NetChange;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use recording::PendingChange;

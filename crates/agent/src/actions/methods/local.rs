@@ -8,7 +8,7 @@ use super::method_rule::MethodRule;
 use crate::actions::{services, users};
 use crate::method_call::bundle::{Call, MAX_DEPTH, Reply};
 use crate::method_call::spool::SpoolDir;
-use crate::method_call::{Called, Watched, bundle, spool};
+use crate::method_call::{AgentId, Called, Watched, bundle, spool};
 use crate::{Query, Run};
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -63,6 +63,8 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     if !run.effects.dry {
         users::announce_sources(run);
     }
+    services::note_call(run, run.agent_id().call(&call.name, &call.args));
+    services::publish_rules(run);
     let undo = run.effects.state.undo();
     let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;
     let begun = SystemTime::now();
@@ -150,7 +152,11 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
         return Err("its time limit has already expired".into());
     };
     let mut command = Command::new(Argv::Direct(argv));
-    command.env = vec![(Called::PUSHED.into(), run.is_pushed().to_string().into())];
+    let id = run.agent_id().call(&call.name, &call.args);
+    command.env = vec![
+        (Called::PUSHED.into(), run.is_pushed().to_string().into()),
+        (AgentId::VARIABLE.into(), id.to_string().into()),
+    ];
     command.timeout = Some(Duration::from_secs(seconds));
     let report = &mut run.effects.report;
     // Its lines have the prefix already.

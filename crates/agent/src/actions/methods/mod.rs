@@ -21,6 +21,7 @@ mod results;
 
 use bstr::{BString, ByteSlice};
 
+use crate::actions::services;
 use crate::method_call::bundle::Reply;
 use crate::method_call::{bundle, spool};
 use crate::{Action, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
@@ -128,6 +129,7 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
         };
     }
     if !promises.begin(run, job) {
+        services::note_call(run, run.agent_id().call(&asked.name, &asked.args));
         if results::has_failed(run, &asked) {
             let text = format_args!(
                 "{}: method {}: its last call failed, and the next is not due yet",

@@ -1,28 +1,26 @@
 //! `services:`: keeps services running or stopped, and has them load the watched files that other rules change. It runs after
-//! the passes. `rules` reads the attributes, `settle` carries out the promise of one service, `finish` ends a round of them.
+//! the passes. `rules` reads the attributes, `settle` carries out the promise of one service, `finish` ends a round of them,
+//! and `sharing` combines the rules of a policy and its methods.
 
 mod finish;
 mod rules;
 mod settle;
+mod sharing;
 
 use std::collections::VecDeque;
-use std::fs::Metadata;
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
 
 use bstr::ByteSlice;
 
 use super::users;
 use crate::report::RuleSwitches;
-use crate::services::{Change, Failure, Spec, Watch, Watches, key_of_name, manager_of, plan};
-use crate::undo::expand;
+use crate::services::{Failure, OtherRules, Spec, Watch, Watches, key_of_name, manager_of, plan};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
 
 pub use finish::unsettled;
+pub use sharing::{note_call, publish_rules, watch_after_method};
 
 pub static ACTION: Action = Action {
     name: "services",
@@ -48,19 +46,28 @@ pub fn watch(run: &mut Run<'_>) {
             }
             watch
         });
-        if run.has_other_agents() && !run.effects.dry {
-            // A method with another owner has no state.
-            let _ = watch.rule_file.write(&spec);
+        if watch.is_unfinished {
+            for (rule, classes) in rules::triggers(&run.query, &spec) {
+                run.effects.state.services.resumed.insert(rule, classes);
+            }
         }
+        watch.note_methods(other_rules(run, &watch).digest_of_methods());
         if !run.is_pushed() {
-            watch.hold_rejected(&spec, || digest_of_causes(run, &spec));
+            let others = other_rules(run, &watch);
+            watch.hold_rejected(&spec, || digest_of_causes(run, &spec, &others));
         }
+        watch.warn_methods();
         let state = &mut run.effects.state;
         state.services.by_key.insert(key, watch);
         if let Err(error) = state.trial.watch_service(spec) {
             run.effects.report.error(error);
         }
     }
+    publish_rules(run);
+}
+
+fn other_rules(run: &Run<'_>, watch: &Watch) -> OtherRules {
+    OtherRules::new(watch.journal.dir(), &run.agent_id())
 }
 
 fn open(run: &Run<'_>, spec: &Spec) -> Watch {
@@ -68,14 +75,18 @@ fn open(run: &Run<'_>, spec: &Spec) -> Watch {
     match &run.effects.called {
         Some(called) => {
             let lent = run.effects.state.undo().service_journals();
-            Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent))
+            let mut watch = Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent));
+            if watch.journal.is_borrowed() && !other_rules(run, &watch).of_callers().is_empty() {
+                watch.leave_to_caller();
+            }
+            watch
         }
         None => Watch::open(&state, spec.key(), scope),
     }
 }
 
 /// What a rejection depends on, besides the files. A file that has turned out to have login keys must not be held any longer.
-fn digest_of_causes(run: &Run<'_>, spec: &Spec) -> String {
+fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
     let (mut digest, scope) = (rules::digest_of_changers(&run.query, spec), spec.scope(run.query.paths));
     for file in users::recorded_key_files(run)
         .iter()
@@ -83,49 +94,15 @@ fn digest_of_causes(run: &Run<'_>, spec: &Spec) -> String {
     {
         digest.push_str(&file.to_string_lossy());
     }
+    digest.extend(run.has_other_agents().then(|| others.digest_of_methods()));
     digest
-}
-
-/// After a method that began at `start`. If it has installed a unit, the journal did not have the unit's environment files, so
-/// the unit may have started before their last change.
-pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
-    let paths = run.query.paths;
-    for (key, spec) in rules::candidates(&run.query) {
-        let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
-            continue;
-        };
-        let (scope, files) = (watch.journal.scope(), spec.environment_files(paths));
-        let is_new = |file: PathBuf| {
-            let mut metas = [file.metadata(), file.symlink_metadata()].into_iter().flatten();
-            !scope.contains(&file) && metas.any(|meta| changed_at(&meta) >= start)
-        };
-        let owed = files
-            .iter()
-            .flat_map(|pattern| expand(pattern))
-            .any(is_new)
-            .then_some(Change::Unit);
-        // This also reads what the method has recorded.
-        if let Err(error) = watch
-            .lock()
-            .and_then(|()| watch.update(|record| record.owed = record.owed.max(owed)))
-        {
-            let text = format!("Service {key}: cannot update its state: {error}");
-            run.effects.report.error(text);
-            run.effects.count(Outcome::Failed);
-        }
-    }
-    watch(run);
-}
-
-fn changed_at(meta: &Metadata) -> SystemTime {
-    let (seconds, nanoseconds) = (meta.ctime().try_into(), meta.ctime_nsec().try_into());
-    SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
 }
 
 /// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
     finish::accept_all(run);
     finish::report_silent_holds(run);
+    publish_rules(run);
     if !run.effects.dry
         && run.effects.stop.is_none()
         && let Err(error) = forget_unused(run)
@@ -147,15 +124,14 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             .filter(|job| job.object.to_str().ok().and_then(key_of_name) == Some(key))
             .collect()
     };
+    if run.has_other_agents() && run.effects.state.store().is_some() {
+        sharing::forget_calls(run)?;
+    }
     for (key, watch) in &run.effects.state.services.by_key {
-        let applies = jobs_of(key).iter().any(|job| run.query.holds(&job.rule.class));
-        let is_borrowed = watch.journal.is_borrowed();
-        if !applies && !is_borrowed && watch.journal.is_touched() && watch.began_empty && !watch.rule_file.has_others()
-        {
+        let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
+        let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();
+        if !applies && watch.journal.is_touched() && watch.began_empty && !is_shared() {
             watch.journal.clear()?;
-        }
-        if watch.journal.is_empty() {
-            watch.rule_file.remove(!is_borrowed);
         }
     }
     // The rules of methods are not known here.
@@ -295,14 +271,12 @@ fn keep(
     }: &Service,
     (watched, turn): (Option<&Spec>, Turn),
 ) -> bool {
-    let (key, paths) = (spec.key(), run.query.paths);
+    let key = spec.key();
     let watch = (!warns)
         .then(|| run.effects.state.services.by_key.remove(key))
         .flatten();
     let mut watch = watch.unwrap_or_else(|| open(run, spec));
-    let combined = watch
-        .rule_file
-        .combine(spec, || watch.journal.changed().unwrap_or_default(), paths);
+    let combined = sharing::combine(run, spec, &watch);
     let is_pending = !warns && watch.is_pending();
     if !warns {
         run.effects.state.trial.note_service(spec);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bstr::{BString, ByteSlice};
 
 use crate::services::{PathRules, Spec, key_of_name};
-use crate::{BadAttr, BytesPath, Job, Query};
+use crate::{BadAttr, BytesPath, Job, Query, Run};
 use dsau_policy::{Body, Rule, Section};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -105,9 +105,18 @@ pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
 
 /// The services that this run may have to reload, by their keys. A class may still be defined after the files have changed.
 pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
+    merged(query, |job| query.could_hold(&job.rule.class))
+}
+
+/// The services whose rules apply now, by their keys.
+pub fn applying(run: &Run<'_>) -> BTreeMap<String, Spec> {
+    merged(&run.query, |job| run.applies(job.id.0))
+}
+
+fn merged(query: &Query<'_>, is_wanted: impl Fn(&Job) -> bool) -> BTreeMap<String, Spec> {
     let mut specs = BTreeMap::<String, Spec>::new();
     let jobs = all_jobs(query).into_iter();
-    let jobs = jobs.filter(|job| query.could_hold(&job.rule.class) && !only_warns(query, job));
+    let jobs = jobs.filter(|job| is_wanted(job) && !only_warns(query, job));
     for spec in jobs.filter_map(|job| spec(query, &job).ok()) {
         match specs.get_mut(spec.key()) {
             Some(earlier) => earlier.merge(spec),
@@ -120,10 +129,32 @@ pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
 /// A digest of the rules that may change the watched files of a service. While a change is held, a run cannot see what such a
 /// rule would do to its result.
 pub fn digest_of_changers(query: &Query<'_>, spec: &Spec) -> String {
+    let mut hasher = blake3::Hasher::new();
+    for rule in changers(query, spec) {
+        hasher.update(format!("{:?}", (rule.class.text(), expanded(query, rule))).as_bytes());
+    }
+    hasher.finalize().to_hex().to_string()
+}
+
+/// For each rule of a service, by its number: the classes that a change of the service's files may define.
+pub fn triggers(query: &Query<'_>, spec: &Spec) -> Vec<(usize, Vec<BString>)> {
+    let methods = query.all_rules().iter().filter(|rule| rule.section == Section::Methods);
+    let rules = changers(query, spec).into_iter().chain(methods.map(Rc::as_ref));
+    let classes: Vec<BString> = rules
+        .flat_map(|rule| expanded(query, rule))
+        .filter(|(name, _)| ["define", "DefineClasses"].contains(name))
+        .flat_map(|(_, list)| dsau_policy::class_list(&list))
+        .collect();
+    let is_own = |job: &Job| job.object.to_str().ok().and_then(key_of_name) == Some(spec.key());
+    let jobs = all_jobs(query).into_iter().filter(is_own);
+    jobs.map(|job| (job.id.0, classes.clone())).collect()
+}
+
+/// The rules that may change the watched files of a service.
+fn changers<'q>(query: &'q Query<'_>, spec: &Spec) -> Vec<&'q Rule> {
     let scope = spec.scope(query.paths);
     let is_related = |path: &Path| scope.contains(path) || spec.watch.iter().any(|top| top.starts_with(path));
-    let mut hasher = blake3::Hasher::new();
-    for rule in query.all_rules().iter() {
+    let may_change = |rule: &&Rule| {
         let written = match rule.section {
             Section::Copy => rule.attrs.get("destination").map(|attr| &attr.value),
             Section::Directories
@@ -135,11 +166,9 @@ pub fn digest_of_changers(query: &Query<'_>, spec: &Spec) -> String {
             _ => None,
         };
         let paths = written.map(|text| query.iterate(text.as_bstr())).unwrap_or_default();
-        if paths.iter().any(|path| is_related(path.as_path())) {
-            hasher.update(format!("{:?}", (rule.class.text(), expanded(query, rule))).as_bytes());
-        }
-    }
-    hasher.finalize().to_hex().to_string()
+        paths.iter().any(|path| is_related(path.as_path()))
+    };
+    query.all_rules().iter().map(Rc::as_ref).filter(may_change).collect()
 }
 
 /// The names and values of a rule, without their positions.

@@ -3,6 +3,7 @@
 //! At every moment the disk says what is still to be done: either the journal has the changes, or the record has an owed
 //! reload. The journal is cleared only after the service is healthy, or after the record is written.
 
+mod early;
 mod revert;
 
 use std::collections::BTreeSet;
@@ -135,12 +136,15 @@ struct Promise<'p, 'r> {
 
 impl Promise<'_, '_> {
     fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<Change> {
-        let has_unit = self.spec.has_unit_file(self.run.query.paths, paths);
-        (!paths.is_empty()).then_some(if has_unit { Change::Unit } else { Change::Files })
+        Change::of(self.spec, self.run.query.paths, paths)
     }
 
     /// What earlier runs have left to do. The service may have loaded any version of the files in their journal.
     fn owed(&self) -> io::Result<Option<Change>> {
+        // Then other logs are those of methods, which record what they have loaded.
+        if self.watch.began_empty {
+            return Ok(self.watch.record.owed);
+        }
         let earlier = self.watch.journal.earlier_paths()?;
         Ok(self.watch.record.owed.max(self.change_of(&earlier)))
     }
@@ -220,6 +224,9 @@ impl Promise<'_, '_> {
             self.watch.lock()?;
         }
         (self.watch.observed, self.watch.is_disturbed) = (None, false);
+        if self.watch.belongs_to_caller && self.watch.has_changes() {
+            return self.load_early().map(Settled::Done);
+        }
         if !self.watch.journal.is_touched() {
             finish::accept(self.run, self.watch)?;
         } else if let Some(loaded) = self.watch.loaded.take() {
@@ -243,19 +250,16 @@ impl Promise<'_, '_> {
         // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
         let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
         let mut spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
-        let is_gone = |path: &Path| !path.exists();
-        spec.has_removals = changed.iter().any(|path| is_gone(path)) || self.watch.journal.has_touched(is_gone);
-        // The files of a service that is stopped may be removed.
-        if !spec.running && spec.has_removals {
-            spec.validate.clear();
-        }
+        self.note_removals(&mut spec, &changed);
         // Another service may have reverted some of the files meanwhile.
         let earlier = self.watch.postponed.take().filter(|(files, _)| *files == changed);
         if let Some((_, failure)) = earlier.filter(|_| turn == Turn::GiveUp) {
             return self.reject(failure, &changed, (change, owed)).map(Settled::Done);
         }
         let may_wait = turn == Turn::Early && !changed.is_empty();
-        match self.activate(&spec, change, !changed.is_empty()) {
+        let is_loaded = self.is_loaded_early();
+        self.watch.journal.set_early_load(None);
+        match self.activate(&spec, change.filter(|_| !is_loaded), !changed.is_empty()) {
             Err(failure) if failure.blames_files() && may_wait && !matches!(failure, Failure::Validate(_)) => {
                 // It may have loaded files that another service reverts.
                 self.owe(change)?;
@@ -274,8 +278,21 @@ impl Promise<'_, '_> {
                     health: activated.is_healthy,
                 });
                 self.keep_files(Loaded { spec, change, passed }, &changed)?;
-                Ok(Settled::Done(self.report_result(result)))
+                let outcome = match self.report_result(result) {
+                    Some(Outcome::Kept) if is_loaded => Some(Outcome::Repaired),
+                    outcome => outcome,
+                };
+                Ok(Settled::Done(outcome))
             }
+        }
+    }
+
+    fn note_removals(&self, spec: &mut Spec, changed: &BTreeSet<PathBuf>) {
+        let is_gone = |path: &Path| !path.exists();
+        spec.has_removals = changed.iter().any(|path| is_gone(path)) || self.watch.journal.has_touched(is_gone);
+        // The files of a service that is stopped may be removed.
+        if !spec.running && spec.has_removals {
+            spec.validate.clear();
         }
     }
 

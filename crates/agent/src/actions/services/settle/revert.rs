@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::{Promise, fail};
-use crate::actions::services::digest_of_causes;
+use crate::actions::services::{digest_of_causes, other_rules, sharing};
 use crate::actions::users;
 use crate::event::ChangeKind;
 use crate::services::{self, Change, Failure, PromiseId, Spec};
@@ -132,7 +132,9 @@ impl Promise<'_, '_> {
             ));
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
-        let recorded = self.owe(owed);
+        let recorded = self
+            .owe(owed)
+            .and(sharing::owe_reverted(self.run, self.watch, &reverted.restored));
         let spec = Spec {
             has_removals: reverted.restored.iter().any(|path| !path.exists()),
             ..self.old_spec()
@@ -151,7 +153,7 @@ impl Promise<'_, '_> {
         if reverted.failed.is_empty() {
             self.watch.journal.clear()?;
             if !reverted.restored.is_empty() {
-                let rules = digest_of_causes(self.run, self.watched);
+                let rules = digest_of_causes(self.run, self.watched, &other_rules(self.run, self.watch));
                 self.watch.note_baseline(self.watched, &rules)?;
             }
         }

@@ -1,0 +1,141 @@
+//! A service for which a policy and its methods have rules. The outermost agent whose rule applies owns its changes: only that
+//! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier (`settle/early.rs`).
+
+use std::collections::BTreeSet;
+use std::fs::Metadata;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use super::{rules, watch};
+use crate::method_call::AgentId;
+use crate::services::{Change, OtherRules, Spec, Watch, state_dirs};
+use crate::undo::{Scope, expand};
+use crate::{Outcome, Run};
+
+/// Makes the rules that apply now known to the other agents.
+pub fn publish_rules(run: &mut Run<'_>) {
+    if !run.has_other_agents() || run.effects.dry || run.effects.state.store().is_none() {
+        return;
+    }
+    let (specs, own) = (rules::applying(run), run.agent_id());
+    let result = state_dirs(&run.query.paths.state(), specs.keys()).and_then(|dirs| {
+        let mut dirs = dirs.iter();
+        dirs.try_for_each(|(key, dir)| OtherRules::new(dir, &own).publish(specs.get(key)))
+    });
+    if let Err(error) = result {
+        let text = format_args!("Cannot record the rules of services: {error}");
+        run.effects.report.error(text);
+        run.effects.count(Outcome::Failed);
+    }
+}
+
+/// The rules of this call count in this run, even if it is not due.
+pub fn note_call(run: &mut Run<'_>, call: AgentId) {
+    run.effects.state.services.calls.insert(call);
+}
+
+/// Removes the rules of the calls that the policy no longer makes.
+pub(super) fn forget_calls(run: &Run<'_>) -> io::Result<()> {
+    let (calls, own) = (&run.effects.state.services.calls, run.agent_id());
+    let dirs = state_dirs(&run.query.paths.state(), [])?;
+    dirs.values()
+        .try_for_each(|dir| OtherRules::new(dir, &own).keep_methods(calls))
+}
+
+/// `own` with the rules of other agents that concern the pending changes.
+pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
+    let mut all = own.clone();
+    if !run.has_other_agents() || !watch.has_changes() {
+        return all;
+    }
+    let others = OtherRules::new(watch.journal.dir(), &run.agent_id());
+    let mut specs = others.of_methods(&run.effects.state.services.calls);
+    if watch.belongs_to_caller {
+        // The health checks of a caller may need files that it has yet to change.
+        let early = |spec| Spec {
+            health: Vec::new(),
+            ..spec
+        };
+        specs.extend(others.of_callers().into_iter().map(early));
+    } else if !watch.began_empty {
+        let left = watch.journal.earlier_paths().unwrap_or_default();
+        specs.extend(others.of_interrupted(&left, own, run.query.paths));
+    }
+    for other in specs {
+        all.merge(Spec {
+            running: own.running,
+            enabled: own.enabled,
+            ..other
+        });
+    }
+    all
+}
+
+/// Has the services of methods load files again that they may have loaded before these were reverted.
+pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<PathBuf>) -> io::Result<()> {
+    if !run.has_other_agents() || restored.is_empty() {
+        return Ok(());
+    }
+    let (paths, own) = (run.query.paths, run.agent_id());
+    let journals = run.effects.state.undo().service_journals();
+    for (key, dir) in state_dirs(&paths.state(), [])? {
+        // A journal has recorded the revert.
+        let has_seen = |path: &PathBuf| {
+            let mut journals = journals.iter();
+            journals.any(|journal| journal.dir() == dir && journal.scope().contains(path))
+        };
+        let change_of = |spec: Spec| {
+            let scope = spec.scope(paths);
+            let is_loaded = restored.iter().any(|path| scope.contains(path) && !has_seen(path));
+            is_loaded.then(|| Change::of(&spec, paths, restored))?
+        };
+        let owed = OtherRules::new(&dir, &own)
+            .all()
+            .into_iter()
+            .filter_map(change_of)
+            .max();
+        if owed.is_some() && dir != reverter.journal.dir() {
+            let mut watch = Watch::open(&paths.state(), &key, Scope::Below(Vec::new()));
+            watch.update(|record| record.owed = record.owed.max(owed))?;
+        }
+    }
+    Ok(())
+}
+
+/// After a method that began at `start`. If it has installed a unit, the journal did not have the unit's environment files, so
+/// the unit may have started before their last change.
+pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
+    let paths = run.query.paths;
+    for (key, spec) in rules::candidates(&run.query) {
+        let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
+            continue;
+        };
+        let (scope, files) = (watch.journal.scope(), spec.environment_files(paths));
+        let is_new = |file: PathBuf| {
+            let mut metas = [file.metadata(), file.symlink_metadata()].into_iter().flatten();
+            !scope.contains(&file) && metas.any(|meta| changed_at(&meta) >= start)
+        };
+        let owed = files
+            .iter()
+            .flat_map(|pattern| expand(pattern))
+            .any(is_new)
+            .then_some(Change::Unit);
+        // This also reads what the method has recorded.
+        if let Err(error) = watch
+            .lock()
+            .and_then(|()| watch.update(|record| record.owed = record.owed.max(owed)))
+        {
+            let text = format!("Service {key}: cannot update its state: {error}");
+            run.effects.report.error(text);
+            run.effects.count(Outcome::Failed);
+        }
+    }
+    watch(run);
+}
+
+fn changed_at(meta: &Metadata) -> SystemTime {
+    let (seconds, nanoseconds) = (meta.ctime().try_into(), meta.ctime_nsec().try_into());
+    SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanoseconds.unwrap_or(0))
+}

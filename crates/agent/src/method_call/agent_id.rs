@@ -1,0 +1,61 @@
+//! Identifies an agent by its policy and the calls that have led to it.
+
+use std::fmt;
+
+use bstr::BString;
+
+use super::bundle;
+
+const CALL_MARK: char = '+';
+const ARGUMENTS_MARK: char = '-';
+
+/// `POLICY+METHOD-ARGUMENTS+...`, with a short digest for each part. Usable in file names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AgentId(String);
+
+fn digest(text: &[u8]) -> String {
+    blake3::hash(text).to_hex()[..10].into()
+}
+
+impl AgentId {
+    /// In the environment of a method: its own identifier.
+    pub const VARIABLE: &str = "DSAU_METHOD_ID";
+
+    pub fn of_policy(name: &[u8]) -> AgentId {
+        AgentId(digest(name))
+    }
+
+    pub fn parse(text: &str) -> Option<AgentId> {
+        let is_valid = |c: char| c.is_ascii_hexdigit() || [CALL_MARK, ARGUMENTS_MARK].contains(&c);
+        (!text.is_empty() && text.chars().all(is_valid)).then(|| AgentId(text.into()))
+    }
+
+    /// The identifier of a method that this agent calls.
+    pub fn call(&self, name: &[u8], args: &[BString]) -> AgentId {
+        let (name, args) = (digest(name), digest(&bundle::join(args)));
+        AgentId(format!("{self}{CALL_MARK}{name}{ARGUMENTS_MARK}{args}"))
+    }
+
+    /// Whether it calls `other`, directly or through other methods.
+    pub fn leads_to(&self, other: &AgentId) -> bool {
+        let rest = other.0.strip_prefix(&self.0);
+        rest.is_some_and(|rest| rest.starts_with(CALL_MARK))
+    }
+
+    /// Whether they are different calls of one policy, of which neither leads to the other.
+    pub fn is_beside(&self, other: &AgentId) -> bool {
+        let [own, others] = [self, other].map(|id| id.0.split(CALL_MARK).next());
+        own == others && self != other && !self.leads_to(other) && !other.leads_to(self)
+    }
+
+    pub fn is_same_method(&self, other: &AgentId) -> bool {
+        let [own, others] = [self, other].map(|id| id.0.rsplit(CALL_MARK).next()?.split(ARGUMENTS_MARK).next());
+        own == others
+    }
+}
+
+impl fmt::Display for AgentId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
