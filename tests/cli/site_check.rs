@@ -148,3 +148,15 @@ fn lint_has_the_errors_of_the_site() {
     let finding = out.lines().find(|line| line.contains("x.cftemplate:1"));
     assert!(finding.is_some_and(|line| line.contains("site-error")), "{linted:?}");
 }
+
+#[test]
+fn misspelled_member_is_reported() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    let policy = fs::read_to_string(clone.path("inputs/cf.site")).unwrap();
+    fs::write(clone.path("inputs/cf.site"), policy.replace("web2", "wbe2")).unwrap();
+    let client = support::agent::Client::new();
+    let mut lint = client.command(&["--lint"]);
+    let linted = lint.env("CFINPUTS", clone.path("inputs")).output().unwrap();
+    assert!(String::from_utf8_lossy(&linted.stdout).contains("'wbe2'"), "{linted:?}");
+}

@@ -135,6 +135,11 @@ impl Site {
         self.tree.value_names.contains(name)
     }
 
+    /// Whether a group has values, or a template or rule lists its members.
+    pub fn needs_members(&self, group: &str) -> bool {
+        self.tree.layers.contains_key(group) || self.tree.member_groups.contains_key(group)
+    }
+
     /// Whether a template has this name in one of its tags.
     pub fn has_template_name(&self, name: &str) -> bool {
         self.tree

@@ -225,6 +225,12 @@ pub(super) fn supports_staging(host: &str) -> ClientStep<()> {
     simple_step("checking the version", call, |_| Ok(()))
 }
 
+/// Checks that a client can follow the rule that keeps a golden file private.
+pub(super) fn supports_values(host: &str, file: &str) -> ClientStep<()> {
+    let call = call(host, scripts::SUPPORTS_VALUES, vec![file.to_string()], b"");
+    simple_step("checking the version", call, |_| Ok(()))
+}
+
 pub(super) fn supports_secrets(host: &str) -> ClientStep<()> {
     let call = call(host, scripts::SUPPORTS_SECRETS, Vec::new(), b"");
     simple_step("checking for age", call, |_| Ok(()))

@@ -122,6 +122,9 @@ impl Wizard<'_> {
             }
         }
         fleet.all(|member| client::probe(&member.host.name));
+        if let Some(file) = super::staging::file_that_old_clients_open(self.paths)? {
+            fleet.all(|member| client::supports_values(&member.host.name, &file));
+        }
         Ok(())
     }
 

@@ -47,6 +47,16 @@ pub(super) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Re
     fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
 }
 
+/// A golden file that is kept private only by a rule which agents before 0.4.0 skip.
+pub(super) fn file_that_old_clients_open(paths: &Paths) -> Result<Option<String>, WizardError> {
+    let Ok(master) = Master::find(paths) else {
+        return Ok(None);
+    };
+    let files =
+        staging::PrivateFiles::read(&master).map_err(WizardError::io("cannot check the modes of golden files"))?;
+    Ok(files.needing_values().next().map(|path| path.to_string()))
+}
+
 /// Applies the wizard's settings in the working tree, and nothing else of it, to the revisions in use.
 pub(super) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
     let Some(master) = staged_master(paths) else {

@@ -172,6 +172,7 @@ pub fn findings(programs: &[Program], paths: &Paths, site: Option<&Site>) -> Vec
     let names = SiteNames {
         is_value: &|name| site.is_some_and(|site| site.has_value(name)),
         is_in_template: &|name| site.is_some_and(|site| site.has_template_name(name)),
+        needs_members: &|group| site.is_some_and(|site| site.needs_members(group)),
     };
     let mut findings: Vec<Finding> = programs
         .iter()

@@ -255,6 +255,22 @@ fn lost_mode_needs_a_rule_or_consent() {
 }
 
 #[test]
+fn file_does_not_leave_its_rule_by_a_rename_unasked() {
+    let (site, key) = (Site::staged(1), "master_files/all/etc/key");
+    let copy = "control: actionsequence = ( copy files )\ncopy: /m/master_files dest=/ classdirs=true server=m";
+    let rule = |path: &str| format!("{copy}\nfiles: dsau_values:: {path} mode=600 action=fixplain");
+    site.write(key, SECRET);
+    site.write("inputs/cfagent.conf", &rule("/etc/key"));
+    site.cfrun(&[]).success();
+    let files = staging::PrivateFiles::read(&site.master()).unwrap();
+    assert_eq!(Vec::from_iter(files.needing_values()), [key]);
+    fs::rename(site.path(key), site.path("master_files/all/etc/renamed")).unwrap();
+    site.cfrun(&[]).code(1).stderr(contains("etc/renamed"));
+    site.write("inputs/cfagent.conf", &rule("/etc/renamed"));
+    site.cfrun(&[]).success();
+}
+
+#[test]
 fn values_and_secrets_reach_only_their_class() {
     testkit::needs!("age");
     let site = Site::staged(2);

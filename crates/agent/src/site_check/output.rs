@@ -1,6 +1,6 @@
 //! The golden files of a host as it would install them, with placeholders for secrets and facts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
@@ -31,9 +31,22 @@ struct Installed {
     is_enclosed: bool,
 }
 
+impl Installed {
+    fn is_readable(&self) -> bool {
+        self.entry.mode & 0o004 != 0 && !self.is_enclosed
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Templates {
+    Rendered,
+    /// They get their names, but no content.
+    Named,
+}
+
 impl Host<'_> {
     /// By destination. `wanted` chooses the sources.
-    fn installed(&self, wanted: &dyn Fn(&BStr) -> bool) -> Vec<(PathBuf, Installed)> {
+    fn installed(&self, wanted: &dyn Fn(&BStr) -> bool, templates: Templates) -> Vec<(PathBuf, Installed)> {
         let Ok(prepared) = self.prepare() else {
             return Vec::new();
         };
@@ -54,7 +67,7 @@ impl Host<'_> {
                 .map(|entry| (BStr::new(""), entry));
             let files = own.into_iter().chain(below.map(|(name, _, entry)| (name, entry)));
             for (name, entry) in files.filter(|(_, entry)| entry.kind != Kind::Dir && wanted(entry.path.as_bstr())) {
-                all.extend(self.file(&source, (name, entry), &prepared, &file_rules));
+                all.extend(self.file(&source, (name, entry), (&prepared, &file_rules), templates));
             }
         }
         all
@@ -64,8 +77,8 @@ impl Host<'_> {
         &self,
         source: &Source<'_>,
         (name, entry): (&BStr, &Entry),
-        prepared: &Prepared,
-        rules: &FileRules,
+        (prepared, rules): (&Prepared, &FileRules),
+        templates: Templates,
     ) -> Option<(PathBuf, Installed)> {
         let (path, mut entry, mut name, mut content) = (entry.path.clone(), entry.clone(), name.as_bytes(), None);
         let is_rendered =
@@ -74,6 +87,8 @@ impl Host<'_> {
             name = name.strip_suffix(ENCRYPTED).unwrap_or(name);
             content = Some(b"<secret>\n".to_vec());
             entry.mark_secret();
+        } else if templates == Templates::Named {
+            content = path.ends_with(TEMPLATE_SUFFIX).then(Vec::new);
         } else if is_rendered
             && path.ends_with(TEMPLATE_SUFFIX)
             && let Some(rendering) = self.render(path.as_bstr(), source, prepared).ok()?
@@ -123,7 +138,9 @@ impl Host<'_> {
 impl Site {
     /// Writes the files that a host certainly gets below `top`.
     pub fn write_files(&self, host: &str, top: &Path) -> io::Result<()> {
-        let installed = Host::new(self, host, true).installed(&|_| true).into_iter();
+        let installed = Host::new(self, host, true)
+            .installed(&|_| true, Templates::Rendered)
+            .into_iter();
         let mut files: BTreeMap<PathBuf, Installed> = installed.filter(|(_, file)| file.is_certain).collect();
         // Nothing is written through a link.
         let links: BTreeSet<PathBuf> = files
@@ -160,24 +177,54 @@ impl Site {
         Ok(())
     }
 
+    /// The golden files that are readable here, but on no host; each with whether an agent without values would leave it readable.
+    pub fn closed_by_rules(&self) -> BTreeMap<BString, bool> {
+        let entries = &self.tree.entries;
+        let is_open = |path: &BStr| {
+            entries
+                .get(path)
+                .is_some_and(|entry| entry.kind == Kind::File && entry.mode & 0o004 != 0)
+        };
+        let readable = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
+            let (mut seen, mut readable) = (HashSet::new(), BTreeMap::<BString, bool>::new());
+            let hosts = self
+                .hosts
+                .iter()
+                .map(|name| Host::new(self, name, false).knowing_values(knows_values));
+            for host in hosts.filter(|host| seen.insert(host.key())) {
+                let is_undecided = |path: &BStr| readable.get(path) != Some(&true) && wanted(path);
+                for (_, file) in host.installed(&is_undecided, Templates::Named) {
+                    *readable.entry(file.path.clone()).or_default() |= file.is_readable();
+                }
+            }
+            readable
+        };
+        let mut closed = readable(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
+        closed.retain(|_, is_readable| !*is_readable);
+        if !closed.is_empty() {
+            closed.extend(readable(&|path| closed.contains_key(path), false));
+        }
+        closed
+    }
+
     /// For each of these golden files that a host gets: whether a host makes it readable by every user.
     pub fn readable(
         &self,
         wanted: &dyn Fn(&BStr) -> bool,
         knows_values: &dyn Fn(&str) -> bool,
     ) -> BTreeMap<BString, bool> {
-        let (mut seen, mut readable) = (std::collections::HashSet::new(), BTreeMap::new());
+        let (mut seen, mut readable) = (HashSet::new(), BTreeMap::new());
         let hosts = self
             .hosts
             .iter()
             .map(|name| Host::new(self, name, false).knowing_values(knows_values(name)));
         for host in hosts.filter(|host| seen.insert(host.key())) {
             for (_, file) in host
-                .installed(wanted)
+                .installed(wanted, Templates::Rendered)
                 .into_iter()
                 .filter(|(_, file)| file.entry.kind == Kind::File)
             {
-                *readable.entry(file.path).or_default() |= file.entry.mode & 0o004 != 0 && !file.is_enclosed;
+                *readable.entry(file.path.clone()).or_default() |= file.is_readable();
             }
         }
         readable

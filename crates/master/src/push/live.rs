@@ -30,7 +30,7 @@ impl Prepared<'_> {
         let mut review = Review::of_modes(&before, &frozen, &PrivateFiles::read(self.master)?);
         review.opened(|paths| operator.stay_private(paths));
         operator.tell(Notice::Review(&review));
-        PrivateFiles::remember(self.master, &frozen, &review)?;
+        PrivateFiles::remember(self.master, &frozen, &review, operator.closed_by_rules())?;
         let left = before.left_on_clients(&frozen);
         if !left.is_empty() {
             operator.tell(Notice::LeftOnClients(&left));

@@ -10,6 +10,7 @@ mod live;
 mod rollback;
 mod staged;
 
+use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::io;
 
@@ -100,6 +101,9 @@ pub trait Operator {
     fn check_policy(&mut self) -> bool;
     /// Those of these golden files that a rule keeps from being readable by every user.
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
+    /// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule. `None` if the site
+    /// was not checked.
+    fn closed_by_rules(&mut self) -> Option<BTreeMap<BString, bool>>;
     fn agrees(&mut self, doubt: &Doubt) -> bool;
     fn tell(&mut self, notice: Notice<'_>);
 }

@@ -115,7 +115,8 @@ impl Prepared<'_> {
             request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
         }
         if !request.is_dry {
-            PrivateFiles::remember(self.master, &frozen, &review).map_err(StagingError::from)?;
+            PrivateFiles::remember(self.master, &frozen, &review, operator.closed_by_rules())
+                .map_err(StagingError::from)?;
         }
         Ok(frozen)
     }

@@ -102,14 +102,17 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
     hosts
 }
 
-/// Members of groups that are nearly the name of a managed host.
+/// Members of groups that are nearly the name of a managed host; in a group whose hosts get values or are listed, all unknown ones.
 fn unknown_members(lint: &mut Lint<'_>) {
     if lint.host_classes.is_empty() {
         return;
     }
     let mut found = Vec::new();
     let groups = lint.program.text.iter().flat_map(|text| &text.assignments);
-    for value in groups.filter(|one| one.groups).flat_map(|one| &one.values) {
+    let members = groups
+        .filter(|one| one.groups)
+        .flat_map(|one| one.values.iter().map(move |value| (&one.name, value)));
+    for (group, value) in members {
         let Value::Word(word, pos) = value else { continue };
         let name = canonify(word.strip_prefix(b"-").unwrap_or(word));
         let is_plain = word
@@ -117,7 +120,11 @@ fn unknown_members(lint: &mut Lint<'_>) {
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if is_plain
             && !is_known(lint, name.as_bstr())
-            && let Some(hint) = near(lint, name.as_bstr())
+            && let Some(hint) = near(lint, name.as_bstr()).or_else(|| {
+                let matters = matches!(hard::shape(name.as_bstr()), Shape::Free | Shape::Domain)
+                    && (lint.site.needs_members)(&group.to_string());
+                matters.then(|| format!("it does not count as a member of '{group}' until cfrun.hosts lists it"))
+            })
         {
             found.push((pos.clone(), format!("no host or class is named '{word}'"), hint));
         }

@@ -128,6 +128,8 @@ pub struct SiteNames<'a> {
     /// Some host has a value of this name.
     pub is_value: &'a dyn Fn(&str) -> bool,
     pub is_in_template: &'a dyn Fn(&str) -> bool,
+    /// The group has values, or its members are listed somewhere.
+    pub needs_members: &'a dyn Fn(&str) -> bool,
 }
 
 /// The classes that hosts have by their names: `db-1.example.org` has `db_1`, `db_1_example_org`, `example_org` and `org`.
@@ -148,15 +150,13 @@ fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
 /// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`super::Options::keep_text`].
 /// Findings are in text order.
 pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
-    let (is_value, is_in_template) = (&|_: &str| false, &|_: &str| false);
-    lint_in_site(
-        program,
-        hosts,
-        &SiteNames {
-            is_value,
-            is_in_template,
-        },
-    )
+    let never = &|_: &str| false;
+    let site = SiteNames {
+        is_value: never,
+        is_in_template: never,
+        needs_members: never,
+    };
+    lint_in_site(program, hosts, &site)
 }
 
 /// As [`lint`], where the rest of the site is known.

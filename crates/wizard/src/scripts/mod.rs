@@ -65,3 +65,4 @@ pub const RESTORE_MEMBER: &str = include_str!("restore_member.sh");
 pub const SUPPORTS_STAGING: &str = include_str!("supports_staging.sh");
 /// Fails if a member could not decrypt secrets.
 pub const SUPPORTS_SECRETS: &str = include_str!("supports_secrets.sh");
+pub const SUPPORTS_VALUES: &str = include_str!("supports_values.sh");

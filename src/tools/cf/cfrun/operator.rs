@@ -1,6 +1,6 @@
 //! The messages and questions of a push, before it calls any host.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io::{self, IsTerminal};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -160,6 +160,10 @@ impl Operator for Terminal<'_> {
             .filter(|(_, is_readable)| !is_readable)
             .map(|(path, _)| path)
             .collect()
+    }
+
+    fn closed_by_rules(&mut self) -> Option<BTreeMap<BString, bool>> {
+        self.site.as_ref().map(Site::closed_by_rules)
     }
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {

@@ -43,8 +43,12 @@ pub(super) fn note(run: &Run<'_>, job: &Job, path: &Path, digest: Option<[u8; 32
     update(&store, &name, path, |entry| entry.note(is_new, digest))
 }
 
-/// The copy of a tree provides these paths, so no set removes them any more.
-pub(super) fn hand_over(run: &mut Run<'_>, paths: impl Iterator<Item = PathBuf> + Clone) -> io::Result<()> {
+/// The copy of a tree provides these paths, so no set removes them any more. Returns the keys of those that a set has created.
+pub(super) fn hand_over(
+    run: &mut Run<'_>,
+    paths: impl Iterator<Item = PathBuf> + Clone,
+) -> io::Result<HashSet<String>> {
+    let mut created = HashSet::new();
     let rules = run.query.rules(Section::Copy);
     let mut seen = HashSet::new();
     let sets = rules
@@ -59,9 +63,33 @@ pub(super) fn hand_over(run: &mut Run<'_>, paths: impl Iterator<Item = PathBuf> 
                 entries.retain(|key, _| !taken.contains(key))
             })?;
         }
+        created.extend(taken.iter().filter(|key| entries[*key].created).cloned());
         run.effects.former_elements.extend(taken);
     }
-    Ok(())
+    Ok(created)
+}
+
+/// A tree no longer provides a path. If it is now the file of an element, the set removes it when the time comes.
+pub(super) fn take_over(run: &Run<'_>, path: &Path, entry: &Copied) -> io::Result<bool> {
+    let provides = |rule: &Rule| {
+        let destinations = rule
+            .attrs
+            .all("destination")
+            .flat_map(|attr| run.query.iterate(attr.value.as_bstr()));
+        run.query.could_hold(&rule.class) && Vec::from_iter(destinations).iter().any(|to| to.as_path() == path)
+    };
+    let rules = run.query.rules(Section::Copy);
+    let Some((store, name)) = rules
+        .iter()
+        .filter(|rule| provides(rule))
+        .find_map(|rule| record_of(run, rule))
+    else {
+        return Ok(false);
+    };
+    if !run.effects.dry {
+        update(&store, &name, path, |own| own.note(entry.created, None))?;
+    }
+    Ok(true)
 }
 
 /// Removes the files of the set that no rule has any more.

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::context::{CopyContext, Item};
 use super::decide::Fetch;
-use super::special;
 use super::taken_paths::TakenPaths;
+use super::{elements, special};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Section;
@@ -29,7 +29,7 @@ pub(super) struct Copied {
     /// The class directory.
     from: String,
     /// The path was free when the rule first wrote it.
-    created: bool,
+    pub created: bool,
     /// Of the content of a file, or the target of a link; none for a directory.
     digests: Vec<String>,
 }
@@ -104,9 +104,20 @@ impl Ledger {
             .map(drop)
     }
 
-    /// Records the objects of one class directory, before its files are installed.
-    pub fn record(&mut self, copy: &CopyContext<'_>, items: &[Item], wanted: &[Fetch]) -> io::Result<()> {
+    /// Records the objects of one class directory, before its files are installed. `inherited` are the keys of the destinations
+    /// that another rule has created.
+    pub fn record(
+        &mut self,
+        copy: &CopyContext<'_>,
+        items: &[Item],
+        wanted: &[Fetch],
+        inherited: &HashSet<String>,
+    ) -> io::Result<()> {
         let created = copy.created.borrow();
+        let is_inherited = |item: &Item| {
+            !inherited.is_empty()
+                && inherited.contains(&key_of(copy.target_path(item.rel.as_ref()).as_os_str().as_bytes()))
+        };
         if self.is_current && wanted.is_empty() && created.is_empty() {
             return Ok(());
         }
@@ -115,7 +126,7 @@ impl Ledger {
         let entries = self.entries()?;
         let mut has_changed = false;
         for item in items.iter().filter(|item| item.root == 0 && !item.rel.is_empty()) {
-            let (key, is_new) = (key_of(&item.rel), created.contains(&item.rel));
+            let (key, is_new) = (key_of(&item.rel), created.contains(&item.rel) || is_inherited(item));
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
                 Kind::Link => Some(*blake3::hash(&special::target(copy, item)).as_bytes()),
@@ -190,6 +201,9 @@ impl Ledger {
     /// False if the object is gone, or stays for good.
     fn remove(&self, run: &mut Run<'_>, job: &Job, rel: &BStr, entry: &Copied) -> io::Result<bool> {
         let path = job.other.as_path().join(rel.as_path());
+        if elements::take_over(run, &path, entry)? {
+            return Ok(false);
+        }
         let (dir, name) = match Dir::open(job.other.as_path()).and_then(|top| top.parent_of(rel)) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(false);

@@ -155,9 +155,9 @@ pub(super) fn copy(
     if top.entry.kind == Kind::File && !options.warn {
         elements::note(run, job, to, top.entry.digest)?;
     }
-    if is_tree && !options.warn {
-        elements::hand_over(run, items.iter().map(|item| copy.target_path(item.rel.as_ref())))?;
-    }
+    let paths = items.iter().map(|item| copy.target_path(item.rel.as_ref()));
+    let inherited = (is_tree && !options.warn).then(|| elements::hand_over(run, paths));
+    let inherited = inherited.transpose()?.unwrap_or_default();
     note_secrets(run, &copy, &items)?;
     if run.query.options.diff {
         let is_closed = |item: &&Item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
@@ -166,7 +166,7 @@ pub(super) fn copy(
     }
     let wanted = plan(run, &copy, &items);
     if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
-        ledger.record(&copy, &items, &wanted)?;
+        ledger.record(&copy, &items, &wanted, &inherited)?;
     }
     install::install(run, &copy, source, &items, &wanted)?;
     if is_tree && options.purge {

@@ -25,6 +25,12 @@ struct PrivateFile {
     digest: String,
     /// Only a rule keeps it private, and a push has warned of that.
     is_readable_on_master: bool,
+    /// It was never private on the master. Its rule may open it, but a rename must not.
+    #[serde(default)]
+    is_only_ruled: bool,
+    /// Agents before 0.4.0 skip its rule.
+    #[serde(default)]
+    needs_values: bool,
 }
 
 impl PrivateFiles {
@@ -34,20 +40,31 @@ impl PrivateFiles {
         read.map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))
     }
 
-    /// Records a tree that is about to be pushed, after [`Review::opened`].
-    pub fn remember(master: &Master, tree: &TreeState, review: &Review) -> io::Result<()> {
+    /// Records a tree that is about to be pushed, after [`Review::opened`]. `ruled` is [`crate::push::Operator::closed_by_rules`].
+    pub fn remember(
+        master: &Master,
+        tree: &TreeState,
+        review: &Review,
+        ruled: Option<BTreeMap<BString, bool>>,
+    ) -> io::Result<()> {
         let old = PrivateFiles::read(master)?;
         let mut new = old.clone();
+        if ruled.is_some() {
+            new.0.retain(|_, file| !file.is_only_ruled);
+            new.0.values_mut().for_each(|file| file.needs_values = false);
+        }
+        let ruled = ruled.unwrap_or_default();
         for (path, digest) in sources(tree) {
             let (key, is_readable_on_master) = (key_of(&path), !is_closed(tree, &path));
-            if !is_readable_on_master || review.private_by_rule.contains(&path) {
-                new.0.insert(
-                    key,
-                    PrivateFile {
-                        digest: digest.into(),
-                        is_readable_on_master,
-                    },
-                );
+            let is_only_ruled = is_readable_on_master && !review.private_by_rule.contains(&path);
+            if !is_only_ruled || ruled.contains_key(&path) {
+                let file = PrivateFile {
+                    digest: digest.into(),
+                    is_readable_on_master,
+                    is_only_ruled,
+                    needs_values: ruled.get(&path) == Some(&true),
+                };
+                new.0.insert(key, file);
             } else if review.warnings.contains(&Warning::Readable(path)) {
                 new.0.remove(&key);
             }
@@ -56,6 +73,14 @@ impl PrivateFiles {
             Store::open(master.records())?.update(FILE, |stored| *stored = new)?;
         }
         Ok(())
+    }
+
+    /// The files whose rule agents before 0.4.0 skip.
+    pub fn needing_values(&self) -> impl Iterator<Item = BString> {
+        self.0
+            .iter()
+            .filter(|(_, file)| file.needs_values)
+            .map(|(key, _)| path_of(key))
     }
 
     fn get(&self, path: &[u8]) -> Option<&PrivateFile> {
@@ -118,7 +143,7 @@ impl Review {
         let (directories, names): (HashSet<_>, HashSet<_>) =
             gone.map(|(path, _)| (directory_of(path), name_of(path))).unzip();
         let was_private = |path: &BString, digest: &str| match before.get(path) {
-            Some(_) => is_private(path),
+            Some(_) => is_closed(old, path) || known.get(path).is_some_and(|file| !file.is_only_ruled),
             None => {
                 places.contains(place_of(path))
                     || digests.contains(digest)
