@@ -38,8 +38,13 @@ impl AgentId {
 
     /// Whether it calls `other`, directly or through other methods.
     pub fn leads_to(&self, other: &AgentId) -> bool {
-        let rest = other.0.strip_prefix(&self.0);
-        rest.is_some_and(|rest| rest.starts_with(CALL_MARK))
+        self.call_towards(other).is_some()
+    }
+
+    /// Its call that is `other`, or leads to it.
+    pub fn call_towards(&self, other: &AgentId) -> Option<AgentId> {
+        let rest = other.0.strip_prefix(&self.0)?.strip_prefix(CALL_MARK)?;
+        Some(AgentId(format!("{self}{CALL_MARK}{}", rest.split(CALL_MARK).next()?)))
     }
 
     /// Whether they are different calls of one policy, of which neither leads to the other.

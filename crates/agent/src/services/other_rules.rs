@@ -45,12 +45,12 @@ impl OtherRules {
         Store::open(&self.dir)?.update(&file_name(&self.own), write).map(drop)
     }
 
-    /// Removes the rules of the agent's methods, except those that `calls` lead to.
-    pub fn keep_methods(&self, calls: &BTreeSet<AgentId>) -> io::Result<()> {
-        let is_obsolete = |id: &AgentId| self.own.leads_to(id) && !is_reached(id, calls);
+    /// Removes the rules of those of the agent's calls that `is_obsolete`, and of the methods that these call.
+    pub fn forget_calls(&self, is_obsolete: &dyn Fn(&AgentId) -> bool) -> io::Result<()> {
+        let is_obsolete = |id: &&AgentId| self.own.call_towards(id).is_some_and(|call| is_obsolete(&call));
         self.agents()
             .iter()
-            .filter(|id| is_obsolete(id))
+            .filter(is_obsolete)
             .try_for_each(|id| self.remove(id))
     }
 
@@ -60,22 +60,17 @@ impl OtherRules {
 
     /// Those of `calls`, and of the methods that these call.
     pub fn of_methods(&self, calls: &BTreeSet<AgentId>) -> Vec<Spec> {
-        self.select(|id| is_reached(id, calls))
+        self.select(|id| self.own.call_towards(id).is_some_and(|call| calls.contains(&call)))
     }
 
-    /// The rules of other calls that watch one of the paths which an interrupted run has `left`. A call of the same method
-    /// may have had a wrong argument, so it counts only for paths that the `own` rule does not watch.
-    pub fn of_interrupted(&self, left: &BTreeSet<PathBuf>, own: &Spec, paths: &Paths) -> Vec<Spec> {
-        let own = own.scope(paths);
-        let concerns = |id: &AgentId, spec: &Spec| {
+    /// The rules of other calls that watch one of the paths which an interrupted run has `left`.
+    pub fn of_interrupted(&self, left: &BTreeSet<PathBuf>, paths: &Paths) -> Vec<Spec> {
+        let mut specs = self.select(|id| id.is_beside(&self.own));
+        specs.retain(|spec| {
             let scope = spec.scope(paths);
-            let is_superseded = |path: &Path| id.is_same_method(&self.own) && own.contains(path);
-            left.iter().any(|path| scope.contains(path) && !is_superseded(path))
-        };
-        let others = self.agents().into_iter().filter(|id| id.is_beside(&self.own));
-        others
-            .filter_map(|id| self.read(&id).filter(|spec| concerns(&id, spec)))
-            .collect()
+            left.iter().any(|path| scope.contains(path))
+        });
+        specs
     }
 
     /// Those of all other agents.
@@ -120,8 +115,4 @@ impl OtherRules {
 
 fn file_name(id: &AgentId) -> String {
     format!("{PREFIX}{id}")
-}
-
-fn is_reached(id: &AgentId, calls: &BTreeSet<AgentId>) -> bool {
-    calls.iter().any(|call| call == id || call.leads_to(id))
 }

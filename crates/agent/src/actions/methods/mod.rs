@@ -19,11 +19,13 @@ mod peers;
 mod remote;
 mod results;
 
+use std::collections::BTreeSet;
+
 use bstr::{BString, ByteSlice};
 
 use crate::actions::services;
 use crate::method_call::bundle::Reply;
-use crate::method_call::{bundle, spool};
+use crate::method_call::{AgentId, bundle, spool};
 use crate::{Action, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
 use dsau_base::text::counted;
 use dsau_policy::{Body, Rule, Section, inert};
@@ -71,6 +73,7 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
 fn all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     if !run.effects.dry && !promises.due(run).is_empty() {
         tidy_up(run, promises);
+        forget_old_arguments(run);
     }
     for rule in promises.rules(run) {
         // Expanded only now: the calls before it may have set classes and variables.
@@ -85,6 +88,26 @@ fn all(run: &mut Run<'_>, promises: &mut dyn Promises) {
                 return;
             }
         }
+    }
+}
+
+/// The checks of a call whose arguments were corrected must not judge the changes that it has left.
+fn forget_old_arguments(run: &mut Run<'_>) {
+    let (own, rules) = (run.agent_id(), run.query.rules(Section::Methods));
+    let (mut calls, mut unknown) = (BTreeSet::new(), Vec::new());
+    for (name, args) in rules.iter().flat_map(|rule| expand(&run.query, rule)) {
+        // Another method may set that variable.
+        unknown.extend(args.contains(&b'$').then(|| own.call(&name, &[])));
+        calls.insert(own.call(&name, &bundle::split(args.as_bstr())));
+    }
+    let is_obsolete = |old: &AgentId| {
+        !calls.contains(old)
+            && calls.iter().any(|call| call.is_same_method(old))
+            && !unknown.iter().any(|call| call.is_same_method(old))
+    };
+    if let Err(error) = services::forget_calls(run, &is_obsolete) {
+        let text = format_args!("Cannot remove the rules of former method calls: {error}");
+        run.effects.report.error(text);
     }
 }
 

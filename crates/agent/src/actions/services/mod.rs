@@ -20,7 +20,7 @@ use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
 
 pub use finish::unsettled;
-pub use sharing::{note_call, publish_rules, watch_after_method};
+pub use sharing::{forget_calls, note_call, publish_rules, watch_after_method};
 
 pub static ACTION: Action = Action {
     name: "services",
@@ -124,9 +124,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             .filter(|job| job.object.to_str().ok().and_then(key_of_name) == Some(key))
             .collect()
     };
-    if run.has_other_agents() && run.effects.state.store().is_some() {
-        sharing::forget_calls(run)?;
-    }
+    forget_calls(run, &|call| !run.effects.state.services.calls.contains(call))?;
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
         let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();

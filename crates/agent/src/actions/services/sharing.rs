@@ -37,11 +37,13 @@ pub fn note_call(run: &mut Run<'_>, call: AgentId) {
 }
 
 /// Removes the rules of the calls that the policy no longer makes.
-pub(super) fn forget_calls(run: &Run<'_>) -> io::Result<()> {
-    let (calls, own) = (&run.effects.state.services.calls, run.agent_id());
-    let dirs = state_dirs(&run.query.paths.state(), [])?;
+pub fn forget_calls(run: &Run<'_>, is_obsolete: &dyn Fn(&AgentId) -> bool) -> io::Result<()> {
+    if !run.has_other_agents() || run.effects.dry || run.effects.state.store().is_none() {
+        return Ok(());
+    }
+    let (dirs, own) = (state_dirs(&run.query.paths.state(), [])?, run.agent_id());
     dirs.values()
-        .try_for_each(|dir| OtherRules::new(dir, &own).keep_methods(calls))
+        .try_for_each(|dir| OtherRules::new(dir, &own).forget_calls(is_obsolete))
 }
 
 /// `own` with the rules of other agents that concern the pending changes.
@@ -61,7 +63,7 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
         specs.extend(others.of_callers().into_iter().map(early));
     } else if !watch.began_empty {
         let left = watch.journal.earlier_paths().unwrap_or_default();
-        specs.extend(others.of_interrupted(&left, own, run.query.paths));
+        specs.extend(others.of_interrupted(&left, run.query.paths));
     }
     for other in specs {
         all.merge(Spec {
