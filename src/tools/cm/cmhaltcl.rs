@@ -7,7 +7,7 @@ use super::members::{self, Purpose};
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
-use dsau_cluster::control::apply::may_miss_a_change;
+use dsau_cluster::control::change::may_miss_a_change;
 use dsau_cluster::control::{ControlError, Presence, detach_cluster, halt_cluster, halt_packages, presence};
 use dsau_cluster::engine::Engine;
 use dsau_cluster::model::Node;

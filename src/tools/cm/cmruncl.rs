@@ -10,7 +10,7 @@ use super::preview::Preview;
 use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::apply::may_miss_a_change;
+use dsau_cluster::control::change::may_miss_a_change;
 use dsau_cluster::control::{Absent, ClusterNodes, Presence, can_be_fenced, presence, refuse_detached, run_cluster};
 
 pub static TOOL: Tool = Tool {

@@ -104,7 +104,7 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNo
             continue;
         }
         let is_needed = needed.contains(&member.name.as_str());
-        let would_be_fenced = matches!(purpose, Purpose::StartOnly(_)) && (info.pacemaker || !info.packages.is_empty());
+        let would_be_fenced = matches!(purpose, Purpose::StartOnly(_)) && info.is_active();
         if standing == Standing::Foreign && (is_needed || would_be_fenced) {
             return Err(ControlError::Foreign(member.name.clone()).into());
         }

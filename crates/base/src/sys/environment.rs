@@ -49,6 +49,15 @@ pub fn complete() {
     }
 }
 
+/// init(8) sets `HOME=/`, and ssh(1) looks there for the files that its configuration includes. To be called first in `main`.
+#[allow(unsafe_code)]
+pub fn correct_home() {
+    if std::env::var_os("HOME").is_some_and(|home| home == "/") {
+        // SAFETY: the only thread of the process, as the caller has to see to.
+        unsafe { std::env::set_var("HOME", home_of(geteuid())) };
+    }
+}
+
 /// The home directory of a user; `/` where there is none.
 pub fn home_of(uid: Uid) -> OsString {
     let user = User::from_uid(uid).ok().flatten();

@@ -73,8 +73,7 @@ pub(super) fn may_start_packages(info: &NodeInfo, paths: &Paths) -> bool {
 
 /// Such a node must not be fenced.
 pub(super) fn runs_another_cluster(node: &Node, paths: &Paths) -> bool {
-    let is_active = |info: &NodeInfo| info.pacemaker || !info.packages.is_empty();
-    probe(node, paths).is_some_and(|info| Standing::of(&info, paths) == Standing::Foreign && is_active(&info))
+    probe(node, paths).is_some_and(|info| Standing::of(&info, paths) == Standing::Foreign && info.is_active())
 }
 
 pub(super) fn probe(node: &Node, paths: &Paths) -> Option<Box<NodeInfo>> {

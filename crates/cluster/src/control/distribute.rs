@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::apply::is_vouched_for;
+use super::change::is_vouched_for;
 use super::{ClusterNodes, ControlError};
 use crate::applied::Applied;
 use crate::configuration::Configuration;

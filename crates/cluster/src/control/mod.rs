@@ -1,8 +1,9 @@
 //! What the cm commands do to a cluster: start and halt it, its nodes and its packages.
 
 mod absent;
-pub mod apply;
+mod apply;
 mod caller;
+pub mod change;
 mod check;
 mod current;
 mod detach;
@@ -12,6 +13,7 @@ pub mod distribute;
 mod formation;
 mod halt;
 mod maintenance;
+mod node_list;
 mod nodes;
 mod obstacle;
 mod packages;
@@ -30,11 +32,12 @@ pub use disks::{DiskConflict, StartCheck, check_new_storage, check_start};
 pub(crate) use formation::ensure_accounted;
 pub use formation::unrecorded;
 pub use halt::{LostRedundancy, halt_cluster, halt_node, halt_packages};
+pub use node_list::renew_node_list;
 pub use nodes::ClusterNodes;
 pub(crate) use obstacle::ClusterView;
 pub use packages::{Packages, running_on};
 pub use proposal::{ChangeRequest, Proposal, ProposalError, Unfenced};
-pub use start::{preview_start, renew_node_list, run_cluster, run_node, waiting};
+pub use start::{preview_start, run_cluster, run_node, waiting};
 pub use votes::keep_votes;
 
 use std::path::PathBuf;

@@ -7,7 +7,8 @@ mod modular;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::apply::{self, Change};
+use super::apply;
+use super::change::Change;
 use super::check::{check_fencing, check_needs, check_nodes, check_reach, check_scripts};
 use super::{ClusterNodes, ControlError, Progress, disks, distribute};
 use crate::applied::Applied;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::absent::{Absent, Presence, decide, presence, runs_another_cluster};
-use super::{ClusterNodes, ControlError, Progress, current, detach, formation};
+use super::{ClusterNodes, ControlError, Progress, current, detach, formation, node_list};
 use crate::configuration::Configuration;
 use crate::engine::{Detached, Engine, EngineError, EngineState, NodeEvent, Simulation, attributes};
 use crate::model::Node;
@@ -53,6 +53,18 @@ fn begin(
     let Some(down) = decide(&configuration, now, absent, waited, is_down) else {
         return Ok(());
     };
+    if !patience.is_aligned.get() {
+        let voting = engine.reachable_nodes();
+        let present = state
+            .nodes
+            .iter()
+            .filter(|node| node.online || voting.contains(&node.id));
+        let present = Vec::from_iter(present.filter_map(|node| configuration.cluster.node(&node.name)));
+        if node_list::align(&nodes.name, &present, &paths)? {
+            patience.is_aligned.set(true);
+            return Ok(());
+        }
+    }
     let fenced = state
         .nodes
         .iter()
@@ -95,36 +107,14 @@ fn drop_old_quorum(member: &Member) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Restarts the daemons of the members that have been waiting since before they got this list of nodes.
-pub fn renew_node_list(nodes: &ClusterNodes, listed: &[Node]) -> Result<(), MemberError> {
-    let renew = |member: &Member| {
-        let is_outdated = || {
-            Engine::new(member)
-                .state()
-                .is_ok_and(|state| state.waits_with_other_nodes(listed))
-        };
-        if listed.iter().any(|node| *node.name == member.name) && is_outdated() {
-            let started = member.ask(&start_request(&Detached::new()));
-            // The agent of 0.3.0 does not restart, and neither does that of a node that could not store the list.
-            if is_outdated() {
-                log::warn!("halting node {}, which waits with an old list of nodes", member.name);
-                member.ask(&Request::StopPacemaker)?;
-                member.ask(&Request::StopCorosync)?;
-            } else if let Err(error) = started {
-                log::warn!("cannot restart {}: {error}", member.name);
-            }
-        }
-        Ok(())
-    };
-    nodes.for_each(renew).into_iter().collect()
-}
-
 /// How long a start waits for nodes.
 struct Patience {
     begun: Instant,
     limit: Duration,
     /// When a missing node was last asked about in vain.
     asked: Cell<Option<Instant>>,
+    /// The present nodes were given one configuration. It is not repeated: one of them may be unable to store it.
+    is_aligned: Cell<bool>,
 }
 
 impl Patience {
@@ -133,6 +123,7 @@ impl Patience {
             begun: Instant::now(),
             limit,
             asked: Cell::default(),
+            is_aligned: Cell::default(),
         }
     }
 }

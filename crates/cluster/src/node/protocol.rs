@@ -274,6 +274,13 @@ pub struct NodeInfo {
     pub has_longer_timeout: bool,
 }
 
+impl NodeInfo {
+    /// Whether it runs Pacemaker or a package.
+    pub fn is_active(&self) -> bool {
+        self.pacemaker || !self.packages.is_empty()
+    }
+}
+
 /// A network interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InterfaceInfo {

@@ -5,7 +5,7 @@ mod start;
 
 use std::collections::BTreeSet;
 
-use super::apply::Change;
+use super::change::Change;
 use super::{ClusterNodes, Progress, ProposalError};
 use crate::configuration::Configuration;
 use crate::model::{ClusterConfig, PackageConfig, PackageType};

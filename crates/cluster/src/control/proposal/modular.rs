@@ -2,7 +2,7 @@
 
 use super::ProposalError;
 use crate::configuration::Configuration;
-use crate::control::apply::Change;
+use crate::control::change::Change;
 use crate::control::{ClusterNodes, ControlError, Progress, running_on};
 use crate::engine::EngineState;
 use crate::files;
