@@ -150,6 +150,14 @@ fn lint_has_the_errors_of_the_site() {
 }
 
 #[test]
+fn linked_values_are_refused() {
+    testkit::needs!("age", "git");
+    let clone = Clone::new();
+    std::os::unix::fs::symlink("web.toml", clone.path("values/lb.toml")).unwrap();
+    clone.check(&[]).code(1).stderr(contains("values cannot be links"));
+}
+
+#[test]
 fn misspelled_member_is_reported() {
     testkit::needs!("age", "git");
     let clone = Clone::new();

@@ -22,10 +22,14 @@ pub fn check_golden_files(dir: &Path, program: &Program, hosts: &[String]) -> io
     let entries = scan(dir, &select, &mut |_, _| ())?;
     let files: Vec<GoldenFile> = entries
         .into_iter()
-        .filter(|entry| !entry.path.is_empty() && matches!(entry.kind, Kind::File | Kind::Dir))
+        .filter(|entry| match entry.kind {
+            Kind::File | Kind::Dir => !entry.path.is_empty(),
+            kind => kind == Kind::Link && !entry.path.is_empty() && !entry.path.contains(&b'/'),
+        })
         .map(|entry| GoldenFile {
             is_dir: entry.kind == Kind::Dir,
-            mode: entry.mode,
+            is_link: entry.kind == Kind::Link,
+            mode: if entry.kind == Kind::Link { 0 } else { entry.mode },
             text: match entry.kind {
                 Kind::File => beginning(&dir.join(entry.path.as_path())).into(),
                 _ => "".into(),

@@ -271,6 +271,15 @@ fn file_does_not_leave_its_rule_by_a_rename_unasked() {
 }
 
 #[test]
+fn copy_of_values_is_served_to_nobody() {
+    let site = Site::staged(2);
+    let paths = ["values/web.bak", "values/.web.toml.kate-swp"];
+    paths.iter().for_each(|path| site.write(path, SECRET));
+    site.cfrun(&[]).success();
+    assert!(paths.iter().all(|path| site.get(1, path).is_err()));
+}
+
+#[test]
 fn values_and_secrets_reach_only_their_class() {
     testkit::needs!("age");
     let site = Site::staged(2);

@@ -127,6 +127,14 @@ impl Tree {
             let error = self.error(path, "a golden template cannot be a link".into());
             self.errors
                 .push(error.with_hint(Some("copy it, or name it in a copy rule of its own".into())));
+        } else if kind == Kind::Link
+            && path
+                .strip_prefix(b"values/")
+                .is_some_and(|name| !name.starts_with(b"."))
+        {
+            let error = self.error(path, "values cannot be links".into());
+            self.errors
+                .push(error.with_hint(Some("define a group that has both classes".into())));
         } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
         } else if path.starts_with(b"inputs/") {
@@ -159,11 +167,6 @@ impl Tree {
     fn add_values(&mut self, path: &BStr, name: &[u8]) {
         let shown = self.name(path);
         let layer = match ValueFile::of(name) {
-            Some(ValueFile::Toml { .. })
-                if self.entries.get(path).is_some_and(|entry| entry.target.contains(&b'/')) =>
-            {
-                Err(self.error(path, "a link in values must name a file beside it".into()))
-            }
             Some(ValueFile::Toml { .. }) => self
                 .content(path, MAX_VALUE_FILE as u64)
                 .and_then(|text| Layer::parse(&shown, &text)),

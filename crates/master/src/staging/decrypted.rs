@@ -59,6 +59,9 @@ impl Decrypted {
                 entry.size = content.map_or(0, |content| content.len() as u64);
                 entry.digest = content.map(dsau_base::digest::blake3);
                 entry.mark_secret();
+                if path.split_str("/").next() == Some(VALUES.as_bytes()) {
+                    entry.keep_to_self();
+                }
             }
         }
         entries.sort_by(|one, other| manifest_order(&one.path, &other.path));

@@ -92,16 +92,24 @@ pub struct Review {
     pub mass_deletion: Option<(usize, usize)>,
     /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
     private_by_rule: BTreeSet<BString>,
+    /// Those of them that were never private on the master, under their former names.
+    only_ruled: BTreeSet<BString>,
 }
 
-/// The golden files of a tree with their digests.
-fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
+/// The golden files and the files of values, with their digests.
+fn files_of_classes(tree: &TreeState) -> BTreeMap<BString, &str> {
     let files = tree
         .objects
         .iter()
         .filter(|(_, object)| object.kind == ObjectKind::File);
     let files = files.map(|(key, object)| (path_of(key), object.digest.as_str()));
-    files.filter(|(path, _)| directory(path).is_some()).collect()
+    files.filter(|(path, _)| class_of(path.as_bstr()).is_some()).collect()
+}
+
+fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
+    let mut files = files_of_classes(tree);
+    files.retain(|path, _| directory(path).is_some());
+    files
 }
 
 /// The name below `master_files` in a path.
@@ -126,10 +134,10 @@ impl Review {
         }
         let is_private =
             |class: String| targets.private.contains(&class) || targets.private.contains(&network_key(&class));
-        let is_restricted = |path: &BString| directory(path).is_some_and(|name| is_private(class_name(name)));
-        let secrets = before
-            .iter()
-            .filter(|(path, _)| old.is_private(path) && is_restricted(path));
+        let is_restricted = |path: &BString| class_of(path.as_bstr()).is_some_and(|name| is_private(class_name(name)));
+        let (before, after) = (files_of_classes(old), files_of_classes(new));
+        let is_secret = |path: &BString| old.is_private(path) || path.ends_with(SUFFIX.as_bytes()) || known.has(path);
+        let secrets = before.iter().filter(|(path, _)| is_secret(path) && is_restricted(path));
         let secrets: HashMap<&str, &BString> = secrets.map(|(path, digest)| (*digest, path)).collect();
         for (path, digest) in &after {
             if let Some(from) = secrets.get(digest)
@@ -203,6 +211,7 @@ impl Staging<'_> {
             let change = Review::of_change(&old, frozen, targets, &known);
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
             review.private_by_rule.extend(change.private_by_rule);
+            review.only_ruled.extend(change.only_ruled);
             let warnings = change.warnings.into_iter();
             review
                 .warnings

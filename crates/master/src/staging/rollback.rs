@@ -147,7 +147,9 @@ impl Staging<'_> {
         let is_wanted =
             |old: &Entry| old.push == to || old.origin == revision || self.targets.ids.get(&old.revision) == Some(&id);
         for target in plan.wanted.targets_mut(hosts) {
-            let found = target.stack.iter().rposition(is_wanted);
+            // A later push of the same tree does not remove what was added in between.
+            let earlier = target.stack.iter().rposition(|old| old.push <= to && is_wanted(old));
+            let found = earlier.or_else(|| target.stack.iter().rposition(is_wanted));
             let older = target.stack.iter().take_while(|old| old.push < to).count();
             withdrawn.extend(target.truncate(found.map_or(older, |at| at + 1)));
             if found.is_none() {

@@ -13,6 +13,7 @@ use super::hosts::access::{Access, Site};
 use super::{Assignment, GOLDEN, VALUES};
 use crate::pushes::Contents;
 use dsau_policy::canonify;
+use dsau_policy::data::ValueFile;
 use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
 
 /// Links that are followed for one path, as in Linux.
@@ -97,7 +98,13 @@ impl RevisionView {
     /// Whether a path is, or lies in, the directory of a host or group to which the client does not belong.
     fn is_hidden(&self, path: &BStr) -> bool {
         let Some(class) = class_of(path) else { return false };
-        !self.is_served(class) || self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class)
+        // Such as the backup of an editor, whose name says nothing about its class.
+        let is_stray = |name: &BStr| {
+            ValueFile::of(name).is_none() && self.tree.get(path).is_some_and(|entry| entry.kind != Kind::Dir)
+        };
+        below(VALUES.into(), path).is_some_and(is_stray)
+            || !self.is_served(class)
+            || self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class)
     }
 
     fn is_entrusted(&self, class: &BStr) -> bool {

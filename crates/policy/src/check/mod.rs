@@ -54,6 +54,14 @@ pub(super) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
             }
         }
         Section::ShellCommands => {
+            let is_in_background = rule.attrs.get("background").is_some_and(|attr| is_true(&attr.value));
+            if is_in_background && rule.attrs.get("unless").is_some() {
+                report(
+                    rule.pos.clone(),
+                    "unless= and background= are mutually exclusive".into(),
+                    None,
+                );
+            }
             let relative = known(context, rule.promiser.as_ref()).is_some_and(|text| !text.starts_with(b"/"));
             let allowed = rule.attrs.get("noabspath").is_some_and(|attr| is_true(&attr.value));
             // As cfengine 2: a relative command is an error only if its class can become true here.

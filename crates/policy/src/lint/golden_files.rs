@@ -21,6 +21,8 @@ pub struct GoldenFile {
     /// Below the top: `web/etc/motd`.
     pub path: BString,
     pub is_dir: bool,
+    /// Only links at the top are listed.
+    pub is_link: bool,
     pub mode: u32,
     /// The beginning of a text; empty for other content.
     pub text: BString,
@@ -149,7 +151,19 @@ impl Check<'_> {
                 Shape::Domain => hosts.is_empty(),
                 Shape::Possible | Shape::Never(_) => true,
             };
-            if !file.is_dir {
+            if file.is_link {
+                let message = format!(
+                    "{} is a link, and no class directory: no host gets its files",
+                    file.path
+                );
+                let hint = "define a group that has both classes".to_string();
+                self.warn(
+                    "golden-directory",
+                    self.pos(file.path.as_bstr(), 1),
+                    message,
+                    Some(hint),
+                );
+            } else if !file.is_dir {
                 let message = format!("{} is outside the class directories: no host gets it", file.path);
                 let hint = format!("files for every host belong in {ALL}, under their full path: {ALL}/etc/motd");
                 self.warn(

@@ -82,12 +82,19 @@ impl Entry {
         self.inode.0 == SECRET_DEVICE
     }
 
-    /// Also makes it private, unless its mode already says who may read it.
+    /// Also makes it private, unless its mode already says who may read it. The owner of a file that all could read is only the user who
+    /// checked it out.
     pub fn mark_secret(&mut self) {
         (self.inode.0, self.nlink) = (SECRET_DEVICE, 1);
         if self.mode & 0o004 != 0 {
-            self.mode &= 0o700;
+            self.keep_to_self();
         }
+    }
+
+    /// Gives it to the effective user alone.
+    pub fn keep_to_self(&mut self) {
+        self.mode &= 0o700;
+        (self.uid, self.gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
     }
 
     /// That of an object, without the target of a link and without a digest.

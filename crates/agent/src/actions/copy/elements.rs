@@ -40,7 +40,26 @@ pub(super) fn note(run: &Run<'_>, job: &Job, path: &Path, digest: Option<[u8; 32
         return Ok(());
     };
     let is_new = path.symlink_metadata().is_err();
-    update(&store, &name, path, |entry| entry.note(is_new, digest))
+    update(&store, &name, path, |entry| {
+        let is_inherited = entry.is_blank() && !is_new && was_created(&store, path);
+        entry.note(is_new || is_inherited, digest)
+    })
+}
+
+/// Whether any set has created a file. A set gets a new record when its rule is reworded.
+fn was_created(store: &Store, path: &Path) -> bool {
+    let key = key_of(path.as_os_str().as_encoded_bytes());
+    let files = store
+        .dir()
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|file| file.path());
+    files
+        .filter(|file| file.extension().is_some_and(|extension| extension == "elements"))
+        .filter_map(|file| Store::peek::<Entries>(&file).ok().flatten())
+        .any(|entries| entries.get(&key).is_some_and(|entry| entry.created))
 }
 
 /// The copy of a tree provides these paths, so no set removes them any more. Returns the keys of those that a set has created.

@@ -35,6 +35,10 @@ pub(super) struct Copied {
 }
 
 impl Copied {
+    pub fn is_blank(&self) -> bool {
+        self.digests.is_empty()
+    }
+
     pub fn note(&mut self, is_new: bool, digest: Option<[u8; 32]>) {
         self.created |= is_new;
         if let Some(digest) = digest.as_ref().map(short) {

@@ -1,5 +1,5 @@
 //! Owners by name: a file of the user `app` belongs to `app` here, whatever the numbers are. Where this machine has no such
-//! user, or the source has no name, the number counts.
+//! user, or the source has no name, the number counts; but a secret then belongs to root.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -23,8 +23,13 @@ pub(super) fn translate(source: &mut dyn Source, items: &mut [Item]) -> Result<(
     let (users, groups) = (local_ids(names.users, owner::uid), local_ids(names.groups, owner::gid));
     for item in items {
         let entry = &mut item.entry;
-        entry.uid = users.get(&entry.uid).copied().unwrap_or(entry.uid);
-        entry.gid = groups.get(&entry.gid).copied().unwrap_or(entry.gid);
+        let (uid, gid) = if entry.is_secret() {
+            (0, 0)
+        } else {
+            (entry.uid, entry.gid)
+        };
+        entry.uid = users.get(&entry.uid).copied().unwrap_or(uid);
+        entry.gid = groups.get(&entry.gid).copied().unwrap_or(gid);
     }
     Ok(())
 }

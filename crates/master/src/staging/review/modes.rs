@@ -56,7 +56,8 @@ impl PrivateFiles {
         let ruled = ruled.unwrap_or_default();
         for (path, digest) in sources(tree) {
             let (key, is_readable_on_master) = (key_of(&path), !is_closed(tree, &path));
-            let is_only_ruled = is_readable_on_master && !review.private_by_rule.contains(&path);
+            let is_only_ruled =
+                is_readable_on_master && (!review.private_by_rule.contains(&path) || review.only_ruled.contains(&path));
             if !is_only_ruled || ruled.contains_key(&path) {
                 let file = PrivateFile {
                     digest: digest.into(),
@@ -81,6 +82,10 @@ impl PrivateFiles {
             .iter()
             .filter(|(_, file)| file.needs_values)
             .map(|(key, _)| path_of(key))
+    }
+
+    pub(super) fn has(&self, path: &[u8]) -> bool {
+        self.get(path).is_some()
     }
 
     fn get(&self, path: &[u8]) -> Option<&PrivateFile> {
@@ -142,13 +147,15 @@ impl Review {
         let gone = private().filter(|(path, _)| !after.contains_key(*path));
         let (directories, names): (HashSet<_>, HashSet<_>) =
             gone.map(|(path, _)| (directory_of(path), name_of(path))).unzip();
+        let public = before.iter().filter(|(path, _)| !is_private(path));
+        let public: HashSet<_> = public.map(|(path, digest)| (name_of(path), *digest)).collect();
         let was_private = |path: &BString, digest: &str| match before.get(path) {
             Some(_) => is_closed(old, path) || known.get(path).is_some_and(|file| !file.is_only_ruled),
             None => {
                 places.contains(place_of(path))
                     || digests.contains(digest)
-                    || directories.contains(directory_of(path))
-                    || names.contains(name_of(path))
+                    || !public.contains(&(name_of(path), digest))
+                        && (directories.contains(directory_of(path)) || names.contains(name_of(path)))
             }
         };
         let opened = after.iter().filter(|(path, digest)| {
@@ -157,8 +164,16 @@ impl Review {
         });
         let opened = Vec::from_iter(opened.map(|(path, _)| path.clone()));
         let is_told = |path: &&BString| known.get(path).is_some_and(|file| file.is_readable_on_master);
+        let ruled = known.0.values().filter(|file| file.is_only_ruled);
+        let ruled: HashSet<&str> = ruled.map(|file| file.digest.as_str()).collect();
+        let is_only_ruled = |path: &&BString| !before.contains_key(*path) && ruled.contains(after[*path]);
         Review {
-            private_by_rule: opened.iter().filter(is_told).cloned().collect(),
+            private_by_rule: opened
+                .iter()
+                .filter(|path| is_told(path) || is_only_ruled(path))
+                .cloned()
+                .collect(),
+            only_ruled: opened.iter().filter(is_only_ruled).cloned().collect(),
             warnings: opened.into_iter().map(Warning::Readable).collect(),
             ..Review::default()
         }
