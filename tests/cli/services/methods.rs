@@ -203,3 +203,42 @@ fn checks_of_a_method_count_until_its_call_is_removed() {
         (0, "old\ntypo\n")
     );
 }
+
+#[test]
+fn caller_without_a_rule_that_applies_settles_for_its_method() {
+    let rule = UNCHECKED.replace("any::", "late::");
+    let client = with_method(
+        "a",
+        &format!("control: AddInstallable = ( late )\n{rule}"),
+        ("name", &format!("{COPY}\n{SERVICE}")),
+    );
+    for (content, status, loaded) in [
+        ("new\n", 0, "new\n"),
+        ("typo\n", 1, "new\n"),
+        ("typo\n", 1, "new\n"),
+        ("next\n", 0, "next\n"),
+    ] {
+        client.file("golden/a.conf", content, 0o644);
+        assert_eq!(run(&client).status, status);
+        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], [loaded; 2]);
+    }
+}
+
+#[test]
+fn caller_watches_the_paths_of_its_method() {
+    let client = with_method("a", "", ("name", SERVICE));
+    call_within(
+        &client,
+        "copy methods",
+        &format!("{COPY}\nservices: any:: app settle=0"),
+    );
+    for (content, status) in [("old\n", 0), ("new\n", 0), ("typo\n", 1)] {
+        client.file("golden/a.conf", content, 0o644);
+        assert_eq!(run(&client).status, status);
+        let expected = content.replace("typo", "new");
+        assert_eq!(
+            [client.read("etc/a.conf"), client.read("loaded")],
+            [expected.as_str(); 2]
+        );
+    }
+}

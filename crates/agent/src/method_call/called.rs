@@ -25,6 +25,8 @@ const LARGEST: u64 = 32 << 20;
 /// The call that this run carries out.
 pub struct Called {
     pub id: AgentId,
+    /// See [`crate::Run::id`].
+    pub run: String,
     pub is_pushed: bool,
     call: Call,
     /// The path and content of the policy file.
@@ -36,6 +38,7 @@ pub struct Called {
 impl Called {
     /// In the environment: whether the caller belongs to a push. Every caller sets it, so it is never inherited.
     pub const PUSHED: &str = "DSAU_CALLER_PUSHED";
+    pub const RUN: &str = "DSAU_CALLER_RUN";
 
     pub(crate) fn open(paths: &Paths, digest: &[u8], now: i64) -> Result<Called, String> {
         let digest = std::str::from_utf8(digest)
@@ -70,6 +73,7 @@ impl Called {
             id: id
                 .and_then(|id| AgentId::parse(&id))
                 .unwrap_or_else(|| AgentId::of_policy(&call.file)),
+            run: std::env::var(Called::RUN).unwrap_or_else(|_| digest.into()),
             is_pushed: std::env::var_os(Called::PUSHED).is_some_and(|value| value == "true"),
             call,
             policy,

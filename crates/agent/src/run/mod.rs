@@ -68,6 +68,14 @@ impl<'a> Run<'a> {
         self.effects.called.is_some() || !self.query.rules(dsau_policy::Section::Methods).is_empty()
     }
 
+    /// The same for a run and all its methods.
+    pub fn id(&self) -> String {
+        match &self.effects.called {
+            Some(called) => called.run.clone(),
+            None => format!("{} {}", std::process::id(), self.query.now.timestamp()),
+        }
+    }
+
     pub fn agent_id(&self) -> AgentId {
         let options = self.query.options;
         match (&self.effects.called, &options.file) {

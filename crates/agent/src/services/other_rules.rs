@@ -63,6 +63,11 @@ impl OtherRules {
         self.select(|id| self.own.call_towards(id).is_some_and(|call| calls.contains(&call)))
     }
 
+    /// Those of the agent's methods, also if it has not come to their calls yet.
+    pub fn of_all_methods(&self) -> Vec<Spec> {
+        self.select(|id| self.own.leads_to(id))
+    }
+
     /// The rules of other calls that watch one of the paths which an interrupted run has `left`.
     pub fn of_interrupted(&self, left: &BTreeSet<PathBuf>, paths: &Paths) -> Vec<Spec> {
         let mut specs = self.select(|id| id.is_beside(&self.own));
@@ -80,7 +85,7 @@ impl OtherRules {
 
     /// Changes with the rules of the agent's methods; empty without any.
     pub fn digest_of_methods(&self) -> String {
-        let specs = self.select(|id| self.own.leads_to(id));
+        let specs = self.of_all_methods();
         let digest = |spec: &Spec| blake3::hash(&serde_json::to_vec(spec).unwrap_or_default()).to_string();
         specs.iter().map(digest).collect()
     }

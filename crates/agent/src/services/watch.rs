@@ -60,6 +60,8 @@ pub struct Watch {
     rejection_dir: Option<PathBuf>,
     /// A caller of this method accepts or reverts the changes.
     pub belongs_to_caller: bool,
+    /// The rules of methods were carried out, because no rule of this agent applied.
+    pub is_settled_for_methods: bool,
     /// An earlier run has left changes to load.
     pub is_unfinished: bool,
     /// A digest of the rules of methods, as last seen.
@@ -133,6 +135,7 @@ impl Watch {
                 dir.into()
             }),
             belongs_to_caller: false,
+            is_settled_for_methods: false,
             is_unfinished: false,
             methods: None,
             began_empty: journal.is_empty(),
@@ -166,6 +169,20 @@ impl Watch {
 
     pub fn leave_to_caller(&mut self) {
         (self.belongs_to_caller, self.record.rejection) = (true, None);
+    }
+
+    /// In a method: whether the caller has rejected all of these changes before.
+    pub fn is_rejected_by_caller(&self, changed: &BTreeSet<PathBuf>) -> bool {
+        let is_rejected = |record: Record| {
+            record
+                .rejection
+                .is_some_and(|old| changed.iter().all(|path| old.has_state(path)))
+        };
+        self.journal.is_contested()
+            && Store::peek(&self.journal.dir().join(RECORD))
+                .ok()
+                .flatten()
+                .is_some_and(is_rejected)
     }
 
     /// Once the rules of methods have changed, a rejection no longer holds in this run.

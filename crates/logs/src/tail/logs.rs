@@ -228,6 +228,16 @@ pub(super) fn unreadable(path: &Path, error: &io::Error) -> String {
     format!("cannot read {}: {}", path.display(), error_text(error))
 }
 
+/// A name without the number or time at its end. In a time of ISO 8601, `T`, `Z`, `:` and `+` follow a digit.
+fn without_number(name: &str) -> &str {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let rest = name.trim_end_matches(|c: char| is_digit(c) || ".-_".contains(c));
+    match rest.strip_suffix(['T', 'Z', ':', '+']) {
+        Some(before) if before.ends_with(is_digit) => without_number(before),
+        _ => rest,
+    }
+}
+
 /// The logs of which `path` may be a rotation: `app.log` for `app.log.1`, `app.log-20261225.gz` and `app.log.gz`, and with `infix`
 /// also for `app-1.log`.
 pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
@@ -237,10 +247,23 @@ pub(super) fn former_names(path: &Path, infix: bool) -> Vec<PathBuf> {
     let mut names = Vec::from_iter(is_packed.then(|| path.with_file_name(name)));
     let extension = name.rfind('.').filter(|_| infix).map(|dot| name.split_at(dot));
     for (stem, extension) in [(name, "")].into_iter().chain(extension) {
-        let number = stem.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_".contains(c));
+        let number = without_number(stem);
         let starts = (number.len().max(1)..stem.len().saturating_sub(1)).rev();
         let starts = starts.filter(|at| b".-_".contains(&stem.as_bytes()[*at]));
         names.extend(starts.map(|at| path.with_file_name(format!("{}{extension}", &stem[..at]))));
     }
     names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rotation_may_have_a_time_of_iso_8601() {
+        let is_rotation = |name: &str| former_names(Path::new(name), true).contains(&PathBuf::from("app.log"));
+        assert!(is_rotation("app.log.2026-12-28T10:00:00+01:00"));
+        assert!(is_rotation("app-2026-12-28T10-00-00.000Z.log.gz"));
+        assert!(!is_rotation("app.log.TEST"));
+    }
 }

@@ -279,6 +279,7 @@ mod tests {
                 }
             }
             all.push(GoldenFile {
+                is_link: false,
                 path: (*path).into(),
                 is_dir: false,
                 mode: *mode,

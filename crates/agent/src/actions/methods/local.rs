@@ -155,6 +155,7 @@ fn start(run: &mut Run<'_>, call: &Call, digest: &str) -> Result<(), String> {
     let id = run.agent_id().call(&call.name, &call.args);
     command.env = vec![
         (Called::PUSHED.into(), run.is_pushed().to_string().into()),
+        (Called::RUN.into(), run.id().into()),
         (AgentId::VARIABLE.into(), id.to_string().into()),
     ];
     command.timeout = Some(Duration::from_secs(seconds));

@@ -42,7 +42,8 @@ pub(super) fn explain_hold(run: &mut Run<'_>, name: &str) {
 /// Fails for each held change whose service has had no promise: its class may depend on that very change.
 pub(super) fn report_silent_holds(run: &mut Run<'_>) {
     let watches = run.effects.state.services.by_key.iter();
-    let silent = watches.filter(|(_, watch)| watch.has_held() && watch.promises.is_empty());
+    let silent =
+        watches.filter(|(_, watch)| watch.has_held() && watch.promises.is_empty() && !watch.is_settled_for_methods);
     let failures =
         silent.filter_map(|(key, watch)| Some((key.clone(), watch.record.rejection.as_ref()?.failure.clone())));
     for (name, failure) in Vec::from_iter(failures) {

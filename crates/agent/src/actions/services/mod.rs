@@ -46,6 +46,11 @@ pub fn watch(run: &mut Run<'_>) {
             }
             watch
         });
+        if run.has_other_agents() {
+            for other in other_rules(run, &watch).of_all_methods() {
+                watch.journal.widen_scope(other.scope(paths));
+            }
+        }
         if watch.is_unfinished {
             for (rule, classes) in rules::triggers(&run.query, &spec) {
                 run.effects.state.services.resumed.insert(rule, classes);
@@ -76,7 +81,7 @@ fn open(run: &Run<'_>, spec: &Spec) -> Watch {
         Some(called) => {
             let lent = run.effects.state.undo().service_journals();
             let mut watch = Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent));
-            if watch.journal.is_borrowed() && !other_rules(run, &watch).of_callers().is_empty() {
+            if watch.journal.is_borrowed() {
                 watch.leave_to_caller();
             }
             watch
@@ -100,6 +105,7 @@ fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
 
 /// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
+    sharing::settle_for_methods(run);
     finish::accept_all(run);
     finish::report_silent_holds(run);
     publish_rules(run);

@@ -1,14 +1,16 @@
-//! A service for which a policy and its methods have rules. The outermost agent whose rule applies owns its changes: only that
+//! A service for which a policy and its methods have rules. The outermost agent with a rule for it owns its changes: only that
 //! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier (`settle/early.rs`).
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::{rules, watch};
+use super::settle::{self, Settled, Turn};
+use super::{other_rules, rules, watch};
 use crate::method_call::AgentId;
 use crate::services::{Change, OtherRules, Spec, Watch, state_dirs};
 use crate::undo::{Scope, expand};
@@ -75,6 +77,32 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
     all
 }
 
+/// Carries out the rules that methods have left to this agent, if none of its own has applied.
+pub(super) fn settle_for_methods(run: &mut Run<'_>) {
+    if !run.has_other_agents() || run.effects.stop.is_some() {
+        return;
+    }
+    run.effects.state.services.is_exhausted = false;
+    for (key, watched) in rules::candidates(&run.query) {
+        let Some(mut watch) = run.effects.state.services.by_key.remove(&key) else {
+            continue;
+        };
+        let is_left = watch.promises.is_empty() && !watch.belongs_to_caller && watch.is_pending();
+        let specs = other_rules(run, &watch).of_methods(&run.effects.state.services.calls);
+        let merge = |mut all: Spec, later| {
+            all.merge(later);
+            all
+        };
+        if let Some(spec) = specs.into_iter().reduce(merge).filter(|_| is_left)
+            && let Settled::Done(Some(outcome)) = settle::settle(run, &spec, &watched, &mut watch, Turn::Alone)
+        {
+            run.effects.count(outcome);
+            watch.is_settled_for_methods = true;
+        }
+        run.effects.state.services.by_key.insert(key, watch);
+    }
+}
+
 /// Has the services of methods load files again that they may have loaded before these were reverted.
 pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<PathBuf>) -> io::Result<()> {
     if !run.has_other_agents() || restored.is_empty() {
@@ -106,24 +134,38 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
     Ok(())
 }
 
-/// After a method that began at `start`. If it has installed a unit, the journal did not have the unit's environment files, so
-/// the unit may have started before their last change.
+/// After a method that began at `start`. The journal did not have the environment files of a unit that the method has installed,
+/// nor the paths that its rule has begun to watch, so the service may lack their last change.
 pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
-    let paths = run.query.paths;
+    let (paths, own, run_start) = (
+        run.query.paths,
+        run.agent_id(),
+        SystemTime::from(run.query.now.timestamp()),
+    );
     for (key, spec) in rules::candidates(&run.query) {
         let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
             continue;
         };
-        let (scope, files) = (watch.journal.scope(), spec.environment_files(paths));
-        let is_new = |file: PathBuf| {
-            let mut metas = [file.metadata(), file.symlink_metadata()].into_iter().flatten();
-            !scope.contains(&file) && metas.any(|meta| changed_at(&meta) >= start)
+        let scope = watch.journal.scope();
+        let unwatched = |patterns: Vec<PathBuf>| {
+            let files = patterns.into_iter().flat_map(|pattern| expand(&pattern));
+            Vec::from_iter(files.filter(|file| !scope.contains(file)))
         };
-        let owed = files
+        let environment = unwatched(spec.environment_files(paths));
+        let methods = OtherRules::new(watch.journal.dir(), &own).of_all_methods();
+        let watched = unwatched(methods.into_iter().flat_map(|spec| spec.watch).collect());
+        let owed = if environment
             .iter()
-            .flat_map(|pattern| expand(pattern))
-            .any(is_new)
-            .then_some(Change::Unit);
+            .any(|file| has_changed(file, &(start..SystemTime::now())))
+        {
+            Some(Change::Unit)
+        } else {
+            let is_missed = watched.iter().any(|top| has_changed(top, &(run_start..start)));
+            is_missed.then_some(Change::Files)
+        };
+        if owed > watch.record.owed {
+            watch.journal.set_early_load(None);
+        }
         // This also reads what the method has recorded.
         if let Err(error) = watch
             .lock()
@@ -135,6 +177,18 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
         }
     }
     watch(run);
+}
+
+/// Whether the last change of an object, or of one below it, lies in a period.
+fn has_changed(path: &Path, period: &Range<SystemTime>) -> bool {
+    let mut metas = [path.metadata(), path.symlink_metadata()].into_iter().flatten();
+    let below = (!path.is_symlink()).then(|| path.read_dir().ok()).flatten();
+    metas.any(|meta| period.contains(&changed_at(&meta)))
+        || below
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|entry| has_changed(&entry.path(), period))
 }
 
 fn changed_at(meta: &Metadata) -> SystemTime {

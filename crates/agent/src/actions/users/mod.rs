@@ -3,7 +3,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `rule`, `authorized_keys`, `key`, `keygen` | what a rule asks for |
-//! | `conflict` | other rules for the same account |
+//! | `conflict`, `claims` | other rules for the same account, in this policy and in methods or callers |
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
 //! | `account`, `home`, `home_removal` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
@@ -14,6 +14,7 @@
 
 mod account;
 mod authorized_keys;
+mod claims;
 mod conflict;
 mod database;
 mod directory;
@@ -92,6 +93,7 @@ const REMOVE: Verb = ("Removed", "remove", ChangeKind::Removed);
 struct Shared {
     /// The rules of each account, whether their classes hold or not.
     rules: HashMap<BString, Vec<Rc<Rule>>>,
+    claims: Option<claims::Claims>,
     directory: Directory,
     /// Asked when the first rule needs it.
     sshd: Option<sshd::Sshd>,
@@ -135,6 +137,9 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
                 return;
             }
         }
+    }
+    if let Some(claims) = shared.as_mut().and_then(|shared| shared.claims.take()) {
+        claims.save(run);
     }
     if let Some(sshd) = shared.and_then(|shared| shared.sshd) {
         run.effects.accounts.sshd_settings.insert(sshd.digest());
@@ -204,6 +209,7 @@ impl Shared {
         }
         Shared {
             rules,
+            claims: claims::Claims::read(run),
             directory: Directory::new(run),
             sshd: None,
             new_groups: HashSet::new(),
@@ -291,7 +297,7 @@ impl User<'_, '_> {
         let state = self.attempt(State::of(&self.run.query, self.job));
         self.attempt(rule::check_switches(&self.run.query, self.job));
         let others = self.other_rules();
-        let is_agreed = self.check_conflicts(&others) && state.is_some();
+        let is_agreed = self.check_conflicts(&others) && state.is_some_and(|state| self.claim(state));
         let state = state.flatten();
         let closes = matches!(state, Some(State::Locked | State::Absent));
         if closes && account.as_ref().is_some_and(|account| account.uid == 0) {

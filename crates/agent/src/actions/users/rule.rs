@@ -10,7 +10,7 @@ use crate::{BytesPath, Job, Query, Run};
 use dsau_base::sys::at;
 
 /// `state=`
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum State {
     Present,
     Locked,

@@ -22,7 +22,7 @@ impl Promise<'_, '_> {
             status.is_ok_and(|status| !services::plan(&spec, status, None).is_empty())
         };
         // Each attempt with a rejected change would interrupt the service.
-        let is_due = !self.watch.journal.is_contested() && (self.watch.journal.is_touched() || needs_step());
+        let is_due = !self.watch.is_rejected_by_caller(&changed) && (self.watch.journal.is_touched() || needs_step());
         self.watch.journal.set_touched_aside();
         let name = &self.spec.name;
         if !is_due {
