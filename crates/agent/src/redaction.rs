@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bstr::{BString, ByteSlice, ByteVec};
 
@@ -27,6 +27,9 @@ const MASK: &str = "(secret)";
 
 /// The secret values of this process. A word of a file may be a part of one, so both are searched for together.
 static VALUES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// What the secret files had when this process began. Other hosts may still use a secret that this run replaces.
+static FIRST_TEXTS: OnceLock<Vec<String>> = OnceLock::new();
 
 #[derive(Default)]
 pub struct Redaction {
@@ -60,6 +63,14 @@ fn recorded_files(paths: &Paths) -> BTreeSet<String> {
         .unwrap_or_default()
 }
 
+fn texts_of(files: &BTreeSet<String>) -> Vec<String> {
+    let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
+    files
+        .iter()
+        .filter_map(|key| Some(read(key).ok()?.into_string_lossy()))
+        .collect()
+}
+
 /// For the output of a failed check, whose lines were cut at `max_length` bytes.
 pub fn remove_secret_files(output: &mut [String], max_length: usize) {
     let redaction = Redaction::of_files(&Paths::from_env());
@@ -76,10 +87,9 @@ impl Redaction {
     /// For a program that may quote any file: the lines of those with a secret, what follows the name of a setting in them, and their
     /// words that are not plain ones. Also the secret values.
     fn of_files(paths: &Paths) -> Redaction {
-        let read = |key: &String| read_to_limit(at::open_plain(&Vec::unescape_bytes(key).to_path_lossy())?, MAX_FILE);
-        let files = recorded_files(paths);
-        let texts = Vec::from_iter(files.iter().filter_map(|key| Some(read(key).ok()?.into_string_lossy())));
-        let lines = texts.iter().flat_map(|text| text.lines()).map(str::trim);
+        let texts = texts_of(&recorded_files(paths));
+        let texts = texts.iter().chain(FIRST_TEXTS.get().into_iter().flatten());
+        let lines = texts.flat_map(|text| text.lines()).map(str::trim);
         let separators = ['=', ' ', '\t', '"', '\'', ';', ',', ':', '@'];
         let is_plain = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase() || "_-/.".contains(c));
         let parts = lines.flat_map(|line| {
@@ -138,6 +148,7 @@ impl Redaction {
 
     pub fn load_files(&mut self, paths: &Paths) {
         self.files.append(&mut recorded_files(paths));
+        FIRST_TEXTS.get_or_init(|| texts_of(&self.files));
     }
 
     /// Before a file gets a secret. Without a store, only this run knows of it.

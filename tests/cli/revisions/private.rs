@@ -175,7 +175,7 @@ fn push_warns_when_a_private_file_is_exposed() {
         warnings(),
         [
             "etc/key was private and",
-            "all/key has the same",
+            "all/key has the content",
             lasting[0],
             lasting[1]
         ]

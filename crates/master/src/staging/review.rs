@@ -72,7 +72,7 @@ impl fmt::Display for Warning {
                 "{file} is private, but is served to every host: its directory belongs to no host or group"
             ),
             Warning::Published { from, to } => {
-                write!(f, "{to} has the same content as {from}, and is served to every host")
+                write!(f, "{to} has the content or name of {from}, and is served to every host")
             }
             Warning::ClientClass { class, file } => write!(
                 f,
@@ -112,6 +112,11 @@ fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
     files
 }
 
+/// What follows the directory of the class; the whole path if it has none.
+fn below_class(path: &BString) -> &[u8] {
+    path.splitn_str(3, "/").nth(2).unwrap_or(path)
+}
+
 /// The name below `master_files` in a path.
 fn directory(path: &BString) -> Option<&BStr> {
     below(GOLDEN.into(), path.as_bstr())?
@@ -138,9 +143,13 @@ impl Review {
         let (before, after) = (files_of_classes(old), files_of_classes(new));
         let is_secret = |path: &BString| old.is_private(path) || path.ends_with(SUFFIX.as_bytes()) || known.has(path);
         let secrets = before.iter().filter(|(path, _)| is_secret(path) && is_restricted(path));
-        let secrets: HashMap<&str, &BString> = secrets.map(|(path, digest)| (*digest, path)).collect();
+        let gone = secrets.clone().filter(|(path, _)| !after.contains_key(*path));
+        // Age never gives the same file twice.
+        let by_place: HashMap<&[u8], &BString> = gone.map(|(path, _)| (below_class(path), path)).collect();
+        let by_digest: HashMap<&str, &BString> = secrets.map(|(path, digest)| (*digest, path)).collect();
         for (path, digest) in &after {
-            if let Some(from) = secrets.get(digest)
+            let moved = || by_place.get(below_class(path)).filter(|_| !before.contains_key(path));
+            if let Some(from) = by_digest.get(digest).or_else(moved)
                 && !is_restricted(path)
                 && before.get(path) != Some(digest)
             {

@@ -12,6 +12,7 @@ use super::frozen::{FrozenTree, below, class_of};
 use super::hosts::access::{Access, Site};
 use super::{Assignment, GOLDEN, VALUES};
 use crate::pushes::Contents;
+use crate::secrets::SUFFIX;
 use dsau_policy::canonify;
 use dsau_policy::data::ValueFile;
 use dsau_transfer::fsx::{Entry, Kind, Revision, Select, any_matches};
@@ -214,7 +215,7 @@ impl RevisionView {
             };
             let is_hidden = self.is_hidden(found.path.as_bstr());
             let is_value = below(VALUES.into(), found.path.as_bstr()).is_some();
-            let mut is_listed = (path.is_empty() || is_selected(select, path, found.kind)) && !(is_value && is_hidden);
+            let mut is_listed = (path.is_empty() || is_selected(select, path, found)) && !(is_value && is_hidden);
             if is_listed && found.is_secret() {
                 let why = is_hidden.then(|| LookupError::Private.to_string());
                 let why = why.or_else(|| self.tree.secrets.failure(found.path.as_bstr()));
@@ -267,9 +268,17 @@ impl RevisionView {
     }
 }
 
-fn is_selected(select: &Select, path: &BStr, kind: Kind) -> bool {
-    let is_included = kind != Kind::File || select.include.is_empty() || any_matches(&select.include, path);
-    !any_matches(&select.ignore, path) && (kind == Kind::Dir || is_included && !any_matches(&select.exclude, path))
+/// A secret matches by its own name, and by that of its encrypted file.
+fn is_selected(select: &Select, path: &BStr, entry: &Entry) -> bool {
+    let encrypted = entry.is_secret().then(|| [path.as_bytes(), SUFFIX.as_bytes()].concat());
+    let matches = |patterns: &[BString]| {
+        any_matches(patterns, path)
+            || encrypted
+                .as_ref()
+                .is_some_and(|path| any_matches(patterns, path.as_bstr()))
+    };
+    let is_included = entry.kind != Kind::File || select.include.is_empty() || matches(&select.include);
+    !matches(&select.ignore) && (entry.kind == Kind::Dir || is_included && !matches(&select.exclude))
 }
 
 fn join(dir: &BStr, name: &BStr) -> BString {

@@ -2,7 +2,7 @@
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::site_check::tree::Tree;
+use crate::site_check::tree::{ENCRYPTED, Tree};
 use dsau_policy::data::{Origin, Rank, TEMPLATE_SUFFIX};
 use dsau_policy::{Context, Membership, Rule, Section, canonify};
 use dsau_transfer::fsx::any_matches;
@@ -95,9 +95,13 @@ pub fn selection(rule: &Rule, context: &Context) -> impl Fn(&BStr) -> bool + use
     let patterns = |name| Vec::from_iter(rule.attrs.all(name).map(|attr| context.expand(attr.value.as_bstr())));
     let [include, exclude, ignore] = ["include", "exclude", "ignore"].map(patterns);
     move |path| {
-        let mut above = path.find_iter("/").map(|end| &path[..end]).chain([path]);
-        (include.is_empty() || any_matches(&include, path))
-            && !any_matches(&exclude, path)
+        let plain = path.strip_suffix(ENCRYPTED).map(BStr::new);
+        let matches =
+            |patterns: &[BString]| any_matches(patterns, path) || plain.is_some_and(|path| any_matches(patterns, path));
+        let mut above = path.find_iter("/").map(|end| &path[..end]);
+        (include.is_empty() || matches(&include))
+            && !matches(&exclude)
+            && !matches(&ignore)
             && !above.any(|path| any_matches(&ignore, path))
     }
 }
