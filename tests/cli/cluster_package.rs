@@ -459,6 +459,23 @@ fn stubborn_service_is_killed_after_its_halt_timeout() {
 }
 
 #[test]
+fn process_that_leaves_its_service_ends_with_it() {
+    for timeout in ["mon=0", "mon=60"] {
+        let node = Node::new().with("services", timeout);
+        let stray = "(/usr/bin/setsid /bin/sh -c \"echo $$ \\$\\$ >>@/pids; exec /bin/sleep 1000\" &)";
+        node.script("service", &format!("#!/bin/sh\n{stray}\nexec /bin/sleep 1000\n"));
+        fs::write(node.path("restarts"), "-r 1").unwrap();
+        assert_eq!(node.status("start"), 0);
+        let (service, first) = node.started(1);
+        end(service);
+        let (_, second) = node.started(2);
+        assert!(!alive(first));
+        assert_eq!(node.status("stop"), 0);
+        assert!(!alive(second) && !node.log().contains("did not stop"));
+    }
+}
+
+#[test]
 fn node_without_script_or_subnet_is_skipped() {
     let node = Node::new().with("subnets", "203.0.113.0");
     assert_eq!(

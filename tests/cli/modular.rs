@@ -80,6 +80,18 @@ fn halt_goes_by_the_start_and_not_by_the_file() {
 }
 
 #[test]
+fn script_is_stopped_with_the_values_of_its_start() {
+    let node = node("external_script @/external\npev_color red\n");
+    assert_eq!(node.status("start"), 0);
+    assert_eq!(change(&node, "external_script @/external\npev_color blue\n"), None);
+    assert_eq!(node.status("stop"), 0);
+    assert_eq!(
+        node.read("steps"),
+        "external start red\nexternal stop red automatic_halt\n"
+    );
+}
+
+#[test]
 fn external_script_decides_about_other_nodes() {
     for (code, ocf) in [("1", 6), ("2", 1)] {
         let node = node("external_script @/external\nexternal_pre_script @/pre\n");

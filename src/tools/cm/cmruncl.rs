@@ -11,7 +11,9 @@ use super::probes::NetworkProbe;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_cluster::control::change::may_miss_a_change;
-use dsau_cluster::control::{Absent, ClusterNodes, Presence, can_be_fenced, presence, refuse_detached, run_cluster};
+use dsau_cluster::control::{
+    Absent, ClusterNodes, Presence, can_be_fenced, find_detached, presence, refuse_detached, run_cluster,
+};
 
 pub static TOOL: Tool = Tool {
     name: "cmruncl",
@@ -49,9 +51,12 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let named = options.nodes;
     if options.preview.test {
         let chosen = site.nodes_or_all(&named)?;
-        refuse_running(&site.connect(&site.node_names()).0)?;
+        let nodes = site.connect(&site.node_names()).0;
+        refuse_running(&nodes)?;
         let chosen = Vec::from_iter(site.node_names().into_iter().filter(|node| chosen.contains(node)));
-        return super::preview::cold_start(&site, &chosen)?.print(&TOOL);
+        return super::preview::cold_start(&site, &chosen)?
+            .without(&find_detached(&nodes))
+            .print(&TOOL);
     }
     let purpose = if named.is_empty() {
         Purpose::StartAll

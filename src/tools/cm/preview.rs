@@ -7,7 +7,7 @@ use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_cluster::control::{Caller, ControlError, Packages, Proposal, preview_start};
-use dsau_cluster::engine::{Engine, Simulation, Step, StepKind};
+use dsau_cluster::engine::{Detached, Engine, Simulation, Step, StepKind};
 use dsau_cluster::node::{Member, this_node};
 use dsau_cluster::package;
 
@@ -46,6 +46,12 @@ impl Prediction {
         command: impl FnOnce(&Simulation, &Packages<'_>) -> Vec<ControlError>,
     ) -> Result<Prediction, ControlError> {
         Prediction::of_cib(site, &Engine::new(member).cib()?, command)
+    }
+
+    /// Leaves out the starts of packages that are detached: they stay where they are.
+    pub fn without(mut self, detached: &Detached) -> Prediction {
+        self.steps.retain(|step| !detached.contains_key(&step.package));
+        self
     }
 
     /// The actions on packages, in order.

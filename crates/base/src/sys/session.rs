@@ -1,6 +1,6 @@
 //! Sessions of processes: programs that start one of their own, and the end of everything that belongs to one.
 
-#![allow(unsafe_code)] // two `pre_exec`
+#![allow(unsafe_code)] // `pre_exec`
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpid, getppid, setsid};
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::unistd::{Pid, getpgrp, getpid, getppid, setsid};
 use serde::{Deserialize, Serialize};
 
 use super::procfs::{Stat, processes};
@@ -53,6 +53,14 @@ pub fn signal_on_parent_exit(command: &mut Command, signal: Signal) {
     }
 }
 
+/// Starts a program without the blocked signals of this thread.
+pub fn unblock_signals(command: &mut Command) {
+    // SAFETY: between fork and exec only one system call is made; nothing allocates or locks.
+    unsafe {
+        command.pre_exec(|| Ok(SigSet::empty().thread_set_mask()?));
+    }
+}
+
 /// The identity of a process that runs now.
 pub fn identify(pid: u32) -> Option<ProcessId> {
     Stat::of(pid.try_into().ok()?).map(|Stat { pid, start, .. }| ProcessId { pid, start })
@@ -83,6 +91,25 @@ pub fn kill_group(leader: ProcessId) -> bool {
             with_descendants(table, |process| process.group == leader.pid, here)
         }
     })
+}
+
+/// Kills all descendants of this process. False: some did not go in time.
+pub fn kill_descendants() -> bool {
+    let here = getpid().as_raw();
+    kill_all(|table| with_descendants(table, |process| process.parent == here, here))
+}
+
+/// Sends SIGTERM to the descendants of this process that are outside of its process group.
+pub fn terminate_strays() {
+    let (here, group, table) = (getpid().as_raw(), getpgrp().as_raw(), Vec::from_iter(processes()));
+    let descendants = with_descendants(&table, |process| process.parent == here, here);
+    for process in table
+        .iter()
+        .filter(|process| process.group != group && descendants.contains(&process.pid))
+    {
+        // It may have exited meanwhile.
+        let _ = kill(Pid::from_raw(process.pid), Signal::SIGTERM);
+    }
 }
 
 /// Whether a process group has a member that has not ended.

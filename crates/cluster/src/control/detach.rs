@@ -177,7 +177,7 @@ pub(super) fn finish_join(engine: &Engine<'_>, state: &EngineState, node: &str) 
 
 /// The nodes on which each package runs, as they say now. While there is no quorate cluster, all of these are detached, also on a node
 /// that has started and waits for the others.
-pub(super) fn find_detached(nodes: &ClusterNodes) -> Detached {
+pub fn find_detached(nodes: &ClusterNodes) -> Detached {
     let mut found = Detached::new();
     for (member, info) in nodes.members.iter().zip(distribute::probe(nodes)) {
         for package in info.iter().flat_map(|info| &info.packages) {

@@ -75,6 +75,12 @@ pub fn halt_packages(
     let mut unmanaged = Vec::new();
     for (package, mode) in &modes {
         match mode {
+            // Another instance of a multi-node package is detached.
+            Mode::Detached(nodes)
+                if packages.contains(package) && node.is_some_and(|node| nodes.iter().all(|other| other != node)) =>
+            {
+                unmanaged.push(package.as_str());
+            }
             Mode::Detached(nodes) if node.is_none() || packages.contains(package) => {
                 let (packages, node) = (package.clone(), nodes.join(" "));
                 return Err(ControlError::Detached { packages, node });

@@ -26,7 +26,7 @@ pub use absent::{Absent, Presence, can_be_fenced, presence};
 pub use caller::{Caller, CallerDependency};
 pub use check::{check_interfaces, check_reach};
 pub(crate) use current::ensure_current;
-pub use detach::{detach_cluster, detach_node, detached_packages, refuse_detached};
+pub use detach::{detach_cluster, detach_node, detached_packages, find_detached, refuse_detached};
 pub(crate) use disks::taken_elsewhere;
 pub use disks::{DiskConflict, StartCheck, check_new_storage, check_start};
 pub(crate) use formation::ensure_accounted;

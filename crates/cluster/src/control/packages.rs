@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::ControlError;
 use super::halt::{await_halt, not_halted};
 use super::obstacle::ClusterView;
-use crate::engine::{Engine, EngineState, Simulation};
+use crate::engine::{Engine, EngineState, Simulation, attributes};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
 use dsau_base::sys::Paths;
 
@@ -132,6 +132,16 @@ impl Packages<'_> {
         let disabled = engine.switching_disabled()?.contains(name);
         // Only this node has a permit, so that no other one is chosen.
         engine.set_switching(name, false)?;
+        // A command that was interrupted has left its permit.
+        for other in state
+            .nodes
+            .iter()
+            .filter(|other| other.online && other.name != node && !several)
+        {
+            if state.attribute(&other.name, &attributes::permit(name)).is_some() {
+                engine.permit_start(name, &other.name, false)?;
+            }
+        }
         let started = self.start(package, node);
         let withdrawn = engine.permit_start(name, node, false);
         if !disabled {

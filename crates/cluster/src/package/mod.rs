@@ -9,6 +9,7 @@ pub mod deploy;
 pub mod disks;
 mod evidence;
 mod holdings;
+pub mod keeper;
 mod layout;
 mod limits;
 mod log;

@@ -1,4 +1,4 @@
-//! The services of a package: each is a shell command in a process group of its own, started again when it ends.
+//! The services of a package: each is a shell command below a [`keeper`], in a process group of its own, started again when it ends.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
+use super::keeper;
 use super::limits::Limits;
 use super::log::PackageLog;
 use super::protocol::{ServiceState, ServiceStatus};
@@ -156,9 +157,10 @@ impl Services {
 
     /// Scripts set what their services need: no environment is passed on, not even PATH.
     fn spawn(&self, command: &ServiceCommand) -> io::Result<Child> {
-        let mut shell = command.limits.shell(&command.line);
-        shell.env_clear().current_dir("/").process_group(0);
+        let mut shell = keeper::program(keeper::KEEPER);
+        keeper::hand_over(&command.limits.shell(&command.line), &mut shell)?;
         shell
+            .process_group(0)
             .stdin(Stdio::null())
             .stdout(self.log.output()?)
             .stderr(self.log.output()?);

@@ -9,8 +9,6 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::time::Duration;
@@ -19,6 +17,7 @@ use nix::sys::signal::Signal;
 use signal_hook::consts::SIGTERM;
 use signal_hook::iterator::Signals;
 
+use super::keeper::program;
 use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::protocol::{Reply, Request, read_line, write_line};
@@ -36,12 +35,6 @@ pub const SUPERVISOR: &str = "supervise";
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-fn program(role: &str) -> Command {
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0(super::PROGRAM).arg(role).current_dir("/");
-    command
-}
 
 /// Starts both. The socket is there when this returns: requests wait in its queue until the supervisor takes them.
 pub(super) fn start(state: &StateDir, log: &PackageLog) -> io::Result<ProcessId> {

@@ -10,7 +10,9 @@ use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::control;
-use dsau_cluster::package::{Agent, Parameters, Refusal, Status, WatchError, WatchedService, metadata, supervisor};
+use dsau_cluster::package::{
+    Agent, Parameters, Refusal, Status, WatchError, WatchedService, keeper, metadata, supervisor,
+};
 
 pub static TOOL: Tool = Tool {
     name: "cmserviced",
@@ -27,7 +29,7 @@ const VOTES: &str = "votes";
 /// What is done before dsau is removed.
 const UNGUARD: &str = "unguard";
 const SHARES_MOUNT: &str = "shares-mount";
-const ACTIONS: [&str; 15] = [
+const ACTIONS: [&str; 16] = [
     "start",
     "stop",
     "monitor",
@@ -37,6 +39,7 @@ const ACTIONS: [&str; 15] = [
     "meta-data",
     supervisor::GUARD,
     supervisor::SUPERVISOR,
+    keeper::KEEPER,
     VOTES,
     UNGUARD,
     "start-service",
@@ -57,6 +60,8 @@ struct Options {
 
 /// OCF_ERR_UNIMPLEMENTED
 const UNIMPLEMENTED: u8 = 3;
+/// As a shell has it.
+const CANNOT_RUN: u8 = 126;
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     let Options { action, service } = match crate::tools::options(&TOOL, args) {
@@ -72,6 +77,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         let written = Out::stdout().write_all(metadata().as_bytes());
         written.map_err(|error| Fail::new(Exit::Failed, "cannot write the output").because(error))?;
         return Ok(Exit::Done);
+    }
+    if action == keeper::KEEPER {
+        let status = keeper::keep()
+            .map_err(|error| Fail::new(Exit::Code(CANNOT_RUN), "cannot run the service").because(error))?;
+        return Ok(if status == 0 { Exit::Done } else { Exit::Code(status) });
     }
     let paths = Paths::from_env();
     if let Some(directory) = service.as_ref().filter(|_| action == SHARES_MOUNT) {

@@ -63,7 +63,9 @@ pub(crate) fn execute(run: &mut Run<'_>, call: &Call) -> Result<Reply, String> {
     if !run.effects.dry {
         users::announce_sources(run);
     }
-    services::note_call(run, run.agent_id().call(&call.name, &call.args));
+    let id = run.agent_id().call(&call.name, &call.args);
+    users::note_call(run, &id, true);
+    services::note_call(run, id);
     services::publish_rules(run);
     let undo = run.effects.state.undo();
     let watched = Watched::lend(&spool_dir, &digest, &undo, run.effects.dry)?;

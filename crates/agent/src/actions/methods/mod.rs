@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 use bstr::{BString, ByteSlice};
 
-use crate::actions::services;
+use crate::actions::{services, users};
 use crate::method_call::bundle::Reply;
 use crate::method_call::{AgentId, bundle, spool};
 use crate::{Action, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
@@ -152,7 +152,9 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
         };
     }
     if !promises.begin(run, job) {
-        services::note_call(run, run.agent_id().call(&asked.name, &asked.args));
+        let id = run.agent_id().call(&asked.name, &asked.args);
+        users::note_call(run, &id, false);
+        services::note_call(run, id);
         if results::has_failed(run, &asked) {
             let text = format_args!(
                 "{}: method {}: its last call failed, and the next is not due yet",

@@ -130,7 +130,14 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
             .filter(|job| job.object.to_str().ok().and_then(key_of_name) == Some(key))
             .collect()
     };
-    forget_calls(run, &|call| !run.effects.state.services.calls.contains(call))?;
+    // A call that depends on a change is made only after it, when its paths must be watched already.
+    let (own, methods) = (run.agent_id(), run.query.rules(Section::Methods));
+    let named = Vec::from_iter(
+        methods
+            .iter()
+            .map(|rule| own.call(&run.query.expand(rule.promiser.as_bstr()), &[])),
+    );
+    forget_calls(run, &|call| !named.iter().any(|named| named.is_same_method(call)))?;
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
         let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();

@@ -102,6 +102,18 @@ impl Keys {
         why
     }
 
+    /// Leaves these lines alone if they have a key of this rule: neither of two rules may change its options. False without any.
+    pub fn spare_options<'l>(&mut self, lines: impl Iterator<Item = &'l String>) -> bool {
+        let others = lines.filter_map(|line| Key::parse(line.as_bytes()).ok());
+        let differs = |key: &Key| {
+            self.named.iter().any(|own| own.is_same(key)) && self.named.iter().all(|own| own.line != key.line)
+        };
+        let disputed = Vec::from_iter(others.filter(differs));
+        let is_disputed = !disputed.is_empty();
+        self.spared.extend(disputed);
+        is_disputed
+    }
+
     /// A key of the rule replaces the same key with other options; comments and the order of the lines stay.
     pub fn merge(&self, old: &[u8], adds: bool) -> Merged {
         let mut merged = Merged::default();
@@ -122,7 +134,8 @@ impl Keys {
             }
         }
         for key in &self.named {
-            if adds && !lines.iter().any(|line| key.line == line.trim()) {
+            let is_disputed = self.spared.iter().any(|other| other.is_same(key));
+            if adds && !is_disputed && !lines.iter().any(|line| key.line == line.trim()) {
                 lines.push(&key.line);
                 merged.added += 1;
             }

@@ -8,6 +8,8 @@ use super::authorized_keys::Keys;
 use super::rule::State;
 use super::{User, UserError};
 use crate::Run;
+use crate::method_call::AgentId;
+use dsau_policy::AccountRule;
 use dsau_transfer::state::Store;
 
 /// In the state directory.
@@ -15,12 +17,15 @@ const FILE: &str = "account-claims";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Claim {
+    /// Those of earlier runs count only if [`note_call`] renews them.
+    run: String,
     agent: String,
     place: String,
     state: Option<State>,
     purges: bool,
-    /// Digests of the lines.
     keys: BTreeSet<String>,
+    purges_groups: bool,
+    groups: BTreeSet<String>,
 }
 
 impl Claim {
@@ -29,17 +34,19 @@ impl Claim {
         let purges = |one: &Claim, other: &Claim| one.purges && !other.keys.is_subset(&one.keys);
         if is_absent(self) != is_absent(other) || self.state.zip(other.state).is_some_and(|(a, b)| a != b) {
             Some("state= differs")
+        } else if is_absent(self) {
+            None
+        } else if purges(self, other) || purges(other, self) {
+            Some("purgekeys= of one removes keys of the other")
         } else {
-            let is_purged = !is_absent(self) && (purges(self, other) || purges(other, self));
-            is_purged.then_some("purgekeys= of one removes keys of the other")
+            let purges = |one: &Claim, other: &Claim| one.purges_groups && !other.groups.is_subset(&one.groups);
+            (purges(self, other) || purges(other, self)).then_some("purgegroups= of one removes a group of the other")
         }
     }
 }
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Claims {
-    /// Those of earlier runs do not count.
-    run: String,
     by_account: BTreeMap<String, Vec<Claim>>,
 }
 
@@ -48,11 +55,7 @@ impl Claims {
     pub fn read(run: &Run<'_>) -> Option<Claims> {
         let store = run.effects.state.store();
         let store = store.filter(|_| run.has_other_agents() && !run.effects.dry)?;
-        let known = Store::peek::<Claims>(&store.dir().join(FILE)).ok().flatten();
-        Some(known.filter(|known| known.run == run.id()).unwrap_or(Claims {
-            run: run.id(),
-            by_account: BTreeMap::new(),
-        }))
+        Some(Store::peek(&store.dir().join(FILE)).ok().flatten().unwrap_or_default())
     }
 
     pub fn save(self, run: &mut Run<'_>) {
@@ -68,7 +71,45 @@ impl Claims {
     }
 }
 
+/// The claims of a method hold while it is not due, and end with its next call.
+pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
+    let Some(mut claims) = Claims::read(run) else { return };
+    let (before, id) = (claims.by_account.clone(), run.id());
+    for all in claims.by_account.values_mut() {
+        all.retain(|claim| !is_due || claim.agent != call.to_string());
+        let is_reached = |claim: &&mut Claim| {
+            AgentId::parse(&claim.agent).is_some_and(|agent| agent == *call || call.leads_to(&agent))
+        };
+        for claim in all.iter_mut().filter(is_reached).filter(|_| !is_due) {
+            claim.run.clone_from(&id);
+        }
+    }
+    if claims.by_account != before {
+        claims.save(run);
+    }
+}
+
 impl User<'_, '_> {
+    /// Fails the rule if another agent names one of its keys with other options.
+    pub(super) fn spare_claimed(&mut self, keys: &mut Keys) {
+        let (run, agent) = (self.run.id(), self.run.agent_id().to_string());
+        let claims = self.shared.claims.as_ref().filter(|_| !self.warns);
+        let all = claims.and_then(|claims| claims.by_account.get(&self.job.object.to_string()));
+        for other in all
+            .into_iter()
+            .flatten()
+            .filter(|other| other.run == run && other.agent != agent)
+        {
+            if keys.spare_options(other.keys.iter()) {
+                let why = "it names the same key with other options or another comment".into();
+                self.errors.push(UserError::Conflict {
+                    place: other.place.clone(),
+                    why,
+                });
+            }
+        }
+    }
+
     /// Records what this rule asks for. False if a rule of another agent contradicts it.
     pub(super) fn claim(&mut self, state: Option<State>) -> bool {
         let Some(claims) = self.shared.claims.as_mut().filter(|_| !self.warns) else {
@@ -76,21 +117,28 @@ impl User<'_, '_> {
         };
         // The rule reports itself why its keys are unknown.
         let keys = Keys::of(self.run, self.job).unwrap_or_default();
+        let (rule, context) = (&self.job.rule, &self.run.query.context());
         let own = Claim {
+            run: self.run.id(),
+            purges_groups: self.run.query.flag(self.job, "purgegroups", false),
+            groups: AccountRule { rule, context }
+                .groups()
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             agent: self.run.agent_id().to_string(),
             place: self.job.rule.pos.to_string(),
             state,
             purges: keys.purge,
-            keys: keys
-                .named
-                .iter()
-                .map(|key| blake3::hash(&key.line).to_string())
-                .collect(),
+            keys: keys.named.iter().map(|key| key.line.to_string()).collect(),
         };
         let all = claims.by_account.entry(self.job.object.to_string()).or_default();
-        all.retain(|other| (&other.agent, &other.place) != (&own.agent, &own.place));
+        all.retain(|other| other.agent != own.agent || other.run == own.run && other.place != own.place);
         let before = self.errors.len();
-        for other in all.iter().filter(|other| other.agent != own.agent) {
+        for other in all
+            .iter()
+            .filter(|other| other.run == own.run && other.agent != own.agent)
+        {
             if let Some(why) = own.conflict(other) {
                 let (place, why) = (other.place.clone(), why.into());
                 self.errors.push(UserError::Conflict { place, why });

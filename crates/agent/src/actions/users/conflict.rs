@@ -62,6 +62,7 @@ impl User<'_, '_> {
                 self.fail(UserError::Conflict { place, why });
             }
         }
+        self.spare_claimed(&mut keys);
         Some(keys)
     }
 }

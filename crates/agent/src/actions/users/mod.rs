@@ -53,6 +53,7 @@ use error::UserError;
 use rule::{Attributes, State};
 use sshd_reload::Loaded;
 
+pub use claims::note_call;
 pub use managed_files::{announce_sources, managed_files, recorded_key_files};
 
 pub static ACTION: Action = Action {
