@@ -518,6 +518,27 @@ fn conflicting_rules_take_nothing_from_each_other() {
 }
 
 #[test]
+fn caller_does_not_bring_back_a_key_that_its_method_purges() {
+    let Some(lab) = host("") else { return };
+    prepare(&lab, "anna", "");
+    let method = format!(
+        "control: MethodName = ( M ) MethodParameters = ( null ) actionsequence = ( users )\nusers: anna {EXCHANGE}\n"
+    );
+    lab.ok("host", "mkdir -m 700 /root/modules");
+    lab.write("host", "/root/modules/m", method);
+    let policy = "control: moduledirectory = ( /root/modules ) actionsequence = ( methods users )
+        methods: M(void) action=m ifelapsed=60
+        users: anna sshkeyfile=/root/old.pub ifelapsed=0\n";
+    lab.write("host", "/root/p.cf", policy);
+    // The second run does not call the method.
+    for _ in 0..2 {
+        let ran = lab.sh("host", "cfagent -q --exit-status -f /root/p.cf");
+        assert!(ran.code == 1 && ran.all().contains("conflicts"), "{}", ran.all());
+        assert!(!logins(&lab, "anna").contains("old"));
+    }
+}
+
+#[test]
 fn password_hash_logs_in_and_is_not_shown() {
     let Some(lab) = host("") else { return };
     lab.write("host", "/root/anna.hash", format!("{HASH}\n"));
