@@ -106,6 +106,15 @@ fn file_goes_with_its_element() {
 }
 
 #[test]
+fn two_elements_cannot_share_a_file() {
+    let rule = "copy: any:: W/t.cftemplate dest=W/out/$(v.name).conf";
+    let client = client("[v.a]\nname = 'x'\n[v.b]\nname = 'x'", rule);
+    client.file("t.cftemplate", "{{v}}", 0o644);
+    assert!(run(&client, 1).contains("two elements"));
+    assert!(!client.w().join("out/x.conf").exists());
+}
+
+#[test]
 fn secret_is_used_and_not_shown() {
     let client = client(
         "",

@@ -115,6 +115,21 @@ fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError
             first.get_or_insert_with(|| error(&pos, message).with_hint(hint.map(String::from)));
         });
     }
+    let mut destinations = std::collections::HashSet::new();
+    for rule in rules
+        .iter()
+        .filter(|rule| rule.promiser.ends_with(super::TEMPLATE_SUFFIX))
+    {
+        let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
+        if let Some(attr) = rule
+            .attrs
+            .get("destination")
+            .filter(|attr| is_set && !destinations.insert(&attr.value))
+        {
+            let path = context.expand(attr.value.as_bstr());
+            first.get_or_insert_with(|| error(&rule.pos, format!("two elements have the destination {path}")));
+        }
+    }
     first.map_or(Ok(rules), Err)
 }
 

@@ -92,7 +92,15 @@ impl<'a> Privacy<'a> {
     pub fn findings_about_values(&self) -> Vec<Finding> {
         let finding = |class: BString| {
             let file = BString::from(format!("{VALUES}/{class}.toml"));
-            self.tree.get(&file).filter(|_| !class.starts_with(b"."))?;
+            if self.tree.get(&file).is_none() {
+                let secrets = BString::from(format!("{VALUES}/{class}"));
+                let is_miscased = self.owner(class.as_bstr()) == Owner::Host && self.is_miscased(&class);
+                let warning = is_miscased.then_some(Warning::MiscasedValues(secrets))?;
+                return Some(Finding::new(class, Owner::Host, 0, Ok(Some(warning))));
+            }
+            if class.starts_with(b".") {
+                return None;
+            }
             let private = Vec::from_iter(self.tree.is_private(&file).then(|| file.clone()));
             let owner = self.owner(class.as_bstr());
             let checked = match owner {
