@@ -458,12 +458,27 @@ fn stubborn_service_is_killed_after_its_halt_timeout() {
     assert!(node.log().contains("Service mon did not stop within 1 s; killing it"));
 }
 
+/// As `su -c` runs its command.
+const IN_NEW_SESSION: &str = r#"/usr/bin/setsid /bin/sh -c "echo $$ \$\$ >>@/pids; exec /bin/sleep 1000""#;
+
+#[test]
+fn daemon_that_a_service_has_started_outlives_it() {
+    let node = Node::new();
+    let script = format!("#!/bin/sh\n({IN_NEW_SESSION} &)\n/bin/sleep 2; echo done >@/done\nexec /bin/sleep 1000\n");
+    node.script("service", &script);
+    assert_eq!(node.status("start"), 0);
+    let (service, daemon) = node.started(1);
+    wait_for("the service", || node.read("done") == "done\n");
+    assert_eq!(node.status("stop"), 0);
+    assert!(!alive(service) && alive(daemon));
+    end(daemon);
+}
+
 #[test]
 fn process_that_leaves_its_service_ends_with_it() {
     for timeout in ["mon=0", "mon=60"] {
         let node = Node::new().with("services", timeout);
-        let stray = "(/usr/bin/setsid /bin/sh -c \"echo $$ \\$\\$ >>@/pids; exec /bin/sleep 1000\" &)";
-        node.script("service", &format!("#!/bin/sh\n{stray}\nexec /bin/sleep 1000\n"));
+        node.script("service", &format!("#!/bin/sh\n{IN_NEW_SESSION} &\nwait\n"));
         fs::write(node.path("restarts"), "-r 1").unwrap();
         assert_eq!(node.status("start"), 0);
         let (service, first) = node.started(1);

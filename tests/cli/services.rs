@@ -339,6 +339,28 @@ fn held_change_fails_although_its_rule_needs_a_class() {
 }
 
 #[test]
+fn undone_change_is_loaded() {
+    let client = usual();
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&run(&client), 0, "Reloaded");
+    assert_eq!(client.run(&["--undo", "last"]).status, 0);
+    client.file("golden/a.conf", "old\n", 0o644);
+    assert_eq!((run(&client).status, client.read("loaded").as_str()), (0, "old\n"));
+}
+
+#[test]
+fn change_waits_for_the_correction_of_its_rule() {
+    for (content, status, loaded) in [("new\n", 0, "new\n"), ("typo\n", 1, "old\n")] {
+        let client = client(&format!("{COPY}\n{SERVICE} health=$(misspelled)/true"));
+        client.file("golden/a.conf", content, 0o644);
+        assert_eq!(run(&client).status, 1);
+        policy(&client, &format!("{COPY}\n{SERVICE}"));
+        assert_eq!(run(&client).status, status);
+        assert_eq!([client.read("etc/a.conf"), client.read("loaded")], [loaded; 2]);
+    }
+}
+
+#[test]
 fn interrupted_change_is_loaded_although_its_rule_needs_a_class() {
     for (content, status, loaded) in [("new\n", 0, "new\n"), ("sick\n", 1, "old\n")] {
         let service = SERVICE.replace("any::", "changed::");

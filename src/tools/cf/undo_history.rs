@@ -172,7 +172,7 @@ impl UndoHistory {
     fn undo(mut self, which: &str, dry: bool, force: bool) -> Result<Exit, Fail> {
         let run = self.number(which)?;
         let (state, now) = (self.state.clone(), self.now.timestamp().as_second());
-        let mut printed = Ok(());
+        let (mut printed, mut restored) = (Ok(()), std::collections::BTreeSet::new());
         let undone = undo_run(&state, run, now, (dry, force), &mut |change, progress| {
             let path = shown(change);
             let (event, text) = match progress {
@@ -181,7 +181,10 @@ impl UndoHistory {
                     "would-put-back",
                     format!("Would put back {path}: {}", changed_properties(change).join(", ")),
                 ),
-                Progress::Restored => ("put-back", format!("Put back {path}")),
+                Progress::Restored => {
+                    restored.insert(dsau_agent::undo::path_of(&change.path));
+                    ("put-back", format!("Put back {path}"))
+                }
                 Progress::NotEmpty => ("stays", format!("Left {path} in place: it is not empty")),
             };
             if printed.is_ok() {
@@ -194,6 +197,12 @@ impl UndoHistory {
                 .hint("--force-undo restores what it can and overwrites later changes; an undo can be undone"),
             UndoError::Busy(_) | UndoError::NoRecord(_) => Fail::new(Exit::Code(1), error.to_string()),
         })?;
+        let owing = dsau_agent::owe_reloads(&Paths::from_env(), &restored).map_err(|error| self.trouble(&error))?;
+        for service in owing {
+            stderr_line(&format!(
+                "cfagent: service {service} loads the restored files in the next run"
+            ));
+        }
         printed?;
         if let Some(why) = undone.log_failure {
             stderr_line(&format!("cfagent: this undo cannot be undone later: {}", plain(&why)));

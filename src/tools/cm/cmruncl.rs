@@ -55,7 +55,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         refuse_running(&nodes)?;
         let chosen = Vec::from_iter(site.node_names().into_iter().filter(|node| chosen.contains(node)));
         return super::preview::cold_start(&site, &chosen)?
-            .without(&find_detached(&nodes))
+            .without(&site, &find_detached(&nodes))
             .print(&TOOL);
     }
     let purpose = if named.is_empty() {

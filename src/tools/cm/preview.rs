@@ -8,6 +8,7 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
 use dsau_cluster::control::{Caller, ControlError, Packages, Proposal, preview_start};
 use dsau_cluster::engine::{Detached, Engine, Simulation, Step, StepKind};
+use dsau_cluster::model::PackageType;
 use dsau_cluster::node::{Member, this_node};
 use dsau_cluster::package;
 
@@ -49,8 +50,17 @@ impl Prediction {
     }
 
     /// Leaves out the starts of packages that are detached: they stay where they are.
-    pub fn without(mut self, detached: &Detached) -> Prediction {
-        self.steps.retain(|step| !detached.contains_key(&step.package));
+    pub fn without(mut self, site: &Site, detached: &Detached) -> Prediction {
+        let stays = |step: &Step| {
+            let is_failover = site
+                .packages
+                .iter()
+                .any(|package| *package.name == step.package && package.kind == PackageType::Failover);
+            detached
+                .get(&step.package)
+                .is_some_and(|nodes| is_failover || nodes.contains(&step.node))
+        };
+        self.steps.retain(|step| !stays(step));
         self
     }
 

@@ -2,7 +2,7 @@
 //! revert these judge the old ones.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,9 @@ const FILE: &str = "checks";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct AcceptedChecks {
+    /// For `cfagent --undo`, which reads no policy.
+    #[serde(default)]
+    pub watch: Vec<PathBuf>,
     validate: Vec<String>,
     health: Vec<String>,
     timeout: Duration,
@@ -52,6 +55,7 @@ impl AcceptedChecks {
     pub fn record(dir: &Path, spec: &Spec, passed: Passed) -> io::Result<()> {
         let old = AcceptedChecks::read(dir);
         let mut new = AcceptedChecks {
+            watch: spec.watch.clone(),
             validate: spec.validate.clone(),
             health: spec.health.clone(),
             timeout: spec.timeout,

@@ -39,4 +39,4 @@ pub use other_rules::OtherRules;
 pub use rejection::{Intent, PromiseId};
 pub use spec::{PathRules, Spec, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections, state_dirs};
+pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections, owe_reloads, state_dirs};

@@ -22,7 +22,7 @@ const ALIASES: &[[&str; 2]] = &[
 /// The types of unit that a name may end in, besides `.service`.
 const UNIT_TYPES: &[&str] = &["socket", "timer", "path", "mount", "automount", "swap", "target"];
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     /// As the rule has it.
     pub name: String,

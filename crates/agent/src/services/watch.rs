@@ -10,7 +10,7 @@ use bstr::BString;
 use serde::{Deserialize, Serialize};
 
 use super::activate::{Change, Failure};
-use super::checks::Passed;
+use super::checks::{AcceptedChecks, Passed};
 use super::history::monotonic_now;
 use super::rejection::{Held, Intent, PromiseId, Rejection, Stated, baseline, is_stable, key_of_path};
 use super::spec::Spec;
@@ -498,6 +498,28 @@ pub fn state_dirs<'k>(
     let known = keys(state)?.into_iter().filter(|key| !key.contains(METHOD_MARK));
     let with_dir = |key: String| (key.clone(), state.join(DIR).join(key));
     Ok(known.chain(more.into_iter().cloned()).map(with_dir).collect())
+}
+
+/// Has the next run load paths that were changed outside of a run. Returns the services that watch them.
+pub fn owe_reloads(paths: &Paths, changed: &BTreeSet<PathBuf>) -> io::Result<Vec<String>> {
+    let mut owing = Vec::new();
+    for (name, dir) in state_dirs(&paths.state(), [])? {
+        let watch = AcceptedChecks::read(&dir).unwrap_or_default().watch;
+        let spec = Spec {
+            name,
+            watch,
+            ..Spec::default()
+        };
+        let scope = spec.scope(paths);
+        let own = changed.iter().filter(|path| scope.contains(path)).cloned().collect();
+        if let Some(change) = Change::of(&spec, paths, &own) {
+            let mut watch = Watch::open(&paths.state(), &spec.name, scope);
+            watch.lock()?;
+            watch.update(|record| record.owed = record.owed.max(Some(change)))?;
+            owing.push(spec.name);
+        }
+    }
+    Ok(owing)
 }
 
 /// Lets the next run try rejected changes again. Returns the services that had any.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::unistd::{Pid, getpgrp, getpid, getppid, setsid};
+use nix::unistd::{Pid, getpid, getppid, setsid};
 use serde::{Deserialize, Serialize};
 
 use super::procfs::{Stat, processes};
@@ -93,23 +93,33 @@ pub fn kill_group(leader: ProcessId) -> bool {
     })
 }
 
-/// Kills all descendants of this process. False: some did not go in time.
-pub fn kill_descendants() -> bool {
+/// The children of this process, which has one thread.
+pub fn children() -> Vec<Pid> {
     let here = getpid().as_raw();
-    kill_all(|table| with_descendants(table, |process| process.parent == here, here))
+    let pids = match std::fs::read_to_string(format!("/proc/self/task/{here}/children")) {
+        Ok(list) => list.split_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
+        // The kernel may lack that file.
+        Err(_) => Vec::from_iter(
+            processes()
+                .filter(|process| process.parent == here)
+                .map(|process| process.pid),
+        ),
+    };
+    pids.into_iter().map(Pid::from_raw).collect()
 }
 
-/// Sends SIGTERM to the descendants of this process that are outside of its process group.
-pub fn terminate_strays() {
-    let (here, group, table) = (getpid().as_raw(), getpgrp().as_raw(), Vec::from_iter(processes()));
-    let descendants = with_descendants(&table, |process| process.parent == here, here);
-    for process in table
-        .iter()
-        .filter(|process| process.group != group && descendants.contains(&process.pid))
-    {
-        // It may have exited meanwhile.
-        let _ = kill(Pid::from_raw(process.pid), Signal::SIGTERM);
-    }
+/// The living descendants of this process, without the `spared` children and their descendants.
+pub fn descendants(spared: &BTreeSet<Pid>) -> Vec<Pid> {
+    let (here, table) = (getpid().as_raw(), Vec::from_iter(processes()));
+    let is_root = |process: &Stat| process.parent == here && !spared.contains(&Pid::from_raw(process.pid));
+    with_descendants(&table, is_root, here)
+        .into_iter()
+        .map(Pid::from_raw)
+        .collect()
+}
+
+pub fn is_alive(id: ProcessId) -> bool {
+    Stat::of(id.pid).is_some_and(|process| process.start == id.start && !process.zombie)
 }
 
 /// Whether a process group has a member that has not ended.

@@ -1,20 +1,29 @@
-//! The parent of one service. It adopts the processes that leave the service's process group, as those of `su -c` and daemons do,
-//! and does not end before them.
+//! The parent of one service. It adopts the processes that leave the service's process group, as those of `su -c` do, and does not
+//! end before them. Daemons are spared: a monitor may restart one that the halt script stops properly, or that is no part of the package.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
-use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::prctl;
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::wait::{WaitStatus, wait};
-use nix::unistd::getppid;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::{Pid, getpgid, getpgrp, getppid};
 
 use dsau_base::sys::session;
 
+/// From the supervisor: kill the service.
+pub(super) const KILL: Signal = Signal::SIGUSR1;
+/// Milliseconds between two looks while the service runs, and while it ends.
+const PAUSES: [u16; 2] = [500, 20];
+/// A process that loses its parent so shortly before the service ends by itself is no daemon. su(1) takes two seconds to end.
+const ENDING: Duration = Duration::from_secs(5);
 /// The argument with which the agent's program becomes a keeper.
 pub const KEEPER: &str = "keep";
 /// Has the command. Among the arguments, it would make pkill(1) take the keeper for the service.
@@ -34,33 +43,97 @@ pub(super) fn hand_over(service: &Command, keeper: &mut Command) -> io::Result<(
     Ok(())
 }
 
-/// Runs the service, and returns its exit status when all its processes are gone. A signal that has ended it ends this process too.
+struct Keeper {
+    service: Pid,
+    signals: SignalFd,
+    /// The last signal of the supervisor.
+    order: Option<Signal>,
+    end: Option<WaitStatus>,
+    /// The orphans outside of the process group, and since when they are known.
+    adopted: BTreeMap<Pid, Instant>,
+}
+
+impl Keeper {
+    fn wait(&mut self, pause: u16) -> io::Result<()> {
+        poll(&mut [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)], pause).ok();
+        while let Ok(status) = waitpid(None, Some(WaitPidFlag::WNOHANG))
+            && let Some(pid) = status.pid()
+        {
+            self.adopted.remove(&pid);
+            self.end = self.end.or((pid == self.service).then_some(status));
+        }
+        // Only now: a signal that has ended the service must not be missed.
+        while let Some(info) = self.signals.read_signal()? {
+            let signal = Signal::try_from(info.ssi_signo as i32).ok();
+            if info.ssi_pid as i32 == getppid().as_raw() && self.order != Some(KILL) {
+                self.order = signal;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the daemons when the service ends or is told to.
+    fn watch(&mut self) -> io::Result<BTreeSet<Pid>> {
+        loop {
+            let children = session::children();
+            self.wait(0)?;
+            if self.order.is_some() || self.end.is_some() {
+                let is_daemon = |since: &Instant| self.order.is_some() || since.elapsed() >= ENDING;
+                return Ok(self
+                    .adopted
+                    .iter()
+                    .filter(|(_, since)| is_daemon(since))
+                    .map(|(pid, _)| *pid)
+                    .collect());
+            }
+            let has_left =
+                |pid: &Pid| *pid != self.service && getpgid(Some(*pid)).is_ok_and(|group| group != getpgrp());
+            for pid in Vec::from_iter(children.into_iter().filter(has_left)) {
+                self.adopted.entry(pid).or_insert_with(Instant::now);
+            }
+            self.wait(PAUSES[0])?;
+        }
+    }
+
+    fn finish(&mut self, daemons: &BTreeSet<Pid>) -> io::Result<WaitStatus> {
+        let mut terminated = BTreeSet::new();
+        loop {
+            let (end, left) = (self.end, session::descendants(daemons));
+            if let (Some(end), true) = (end, left.is_empty()) {
+                return Ok(end);
+            }
+            // Any of them may have exited meanwhile.
+            for pid in left {
+                if self.order != Some(Signal::SIGTERM) {
+                    let _ = kill(pid, Signal::SIGKILL);
+                } else if end.is_some() && getpgid(Some(pid)) != Ok(getpgrp()) && terminated.insert(pid) {
+                    let _ = kill(pid, Signal::SIGTERM);
+                }
+            }
+            self.wait(PAUSES[1])?;
+        }
+    }
+}
+
+/// Runs the service, and returns its exit status when its processes are gone. A signal that has ended it ends this process too.
 pub fn keep() -> io::Result<u8> {
     let argv: Vec<OsString> = serde_json::from_str(&std::env::var(COMMAND).map_err(io::Error::other)?)?;
     let (program, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     prctl::set_child_subreaper(true)?;
     // Signals to the process group are meant for the service.
     SigSet::all().thread_block()?;
-    let terminations = SignalFd::with_flags(&Signal::SIGTERM.into(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
+    let wanted = SigSet::from_iter([Signal::SIGCHLD, Signal::SIGTERM, KILL]);
     let mut command = Command::new(program);
     session::unblock_signals(command.args(arguments).env_clear());
-    let service = command.spawn()?.id();
-    let end = loop {
-        match wait() {
-            Ok(end) if end.pid().is_some_and(|pid| pid.as_raw().unsigned_abs() == service) => break end,
-            Ok(_) | Err(Errno::EINTR) => {}
-            Err(error) => return Err(error.into()),
-        }
+    let mut keeper = Keeper {
+        signals: SignalFd::with_flags(&wanted, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
+        service: Pid::from_raw(command.spawn()?.id() as i32),
+        order: None,
+        end: None,
+        adopted: BTreeMap::new(),
     };
-    let sender = terminations.read_signal()?.map(|signal| signal.ssi_pid);
-    if sender == Some(getppid().as_raw().unsigned_abs()) {
-        // The supervisor kills them when the halt timeout is over.
-        session::terminate_strays();
-    } else {
-        while !session::kill_descendants() {}
-    }
-    while wait() != Err(Errno::ECHILD) {}
-    match end {
+    let daemons = keeper.watch()?;
+    match keeper.finish(&daemons)? {
         WaitStatus::Signaled(_, signal, _) => {
             prctl::set_dumpable(false)?;
             signal_hook::low_level::emulate_default_handler(signal as i32)?;

@@ -7,7 +7,7 @@ use std::process::{Child, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
@@ -94,6 +94,20 @@ struct Service {
     group: Option<ProcessId>,
     /// It is being ended on purpose.
     halting: bool,
+}
+
+/// Has the keepers kill their services. Without its keeper, a process that forks meanwhile would get away.
+fn kill_all(keepers: &[ProcessId]) {
+    let deadline = Instant::now() + KILL_TIMEOUT;
+    for keeper in keepers.iter().filter(|keeper| session::is_alive(**keeper)) {
+        let _ = kill(Pid::from_raw(keeper.pid), keeper::KILL);
+    }
+    for keeper in keepers {
+        while session::is_alive(*keeper) && Instant::now() < deadline {
+            std::thread::sleep(POLL);
+        }
+        session::kill_group(*keeper);
+    }
 }
 
 impl Services {
@@ -307,9 +321,7 @@ impl Services {
             self.log
                 .line(&format!("Service {name} did not stop within {seconds} s; killing it"));
         }
-        if let Some(group) = group {
-            session::kill_group(group);
-        }
+        kill_all(&Vec::from_iter(group));
         match self.wait_until_halted(self.lock(), name, KILL_TIMEOUT) {
             (_, true) => Ok(()),
             (_, false) => Err(format!(
@@ -409,8 +421,6 @@ impl Services {
         let groups: Vec<ProcessId> = table.services.values().filter_map(|service| service.group).collect();
         self.changed.notify_all();
         drop(table);
-        for group in groups {
-            session::kill_group(group);
-        }
+        kill_all(&groups);
     }
 }

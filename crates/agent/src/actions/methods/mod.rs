@@ -151,8 +151,13 @@ fn call_method(run: &mut Run<'_>, promises: &mut dyn Promises, job: &Job) {
             remote::call_remote(run, promises, job, &asked, host.as_bstr())
         };
     }
-    if !promises.begin(run, job) {
-        let id = run.agent_id().call(&asked.name, &asked.args);
+    let id = run.agent_id().call(&asked.name, &asked.args);
+    let begin = if users::needs_call(run, &id) {
+        Promises::begin_unlocked
+    } else {
+        Promises::begin
+    };
+    if !begin(promises, run, job) {
         users::note_call(run, &id, false);
         services::note_call(run, id);
         if results::has_failed(run, &asked) {

@@ -14,7 +14,7 @@ use bstr::ByteSlice;
 
 use super::users;
 use crate::report::RuleSwitches;
-use crate::services::{Failure, OtherRules, Spec, Watch, Watches, key_of_name, manager_of, plan};
+use crate::services::{Change, Failure, OtherRules, Spec, Watch, Watches, key_of_name, manager_of, plan};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
@@ -64,7 +64,10 @@ pub fn watch(run: &mut Run<'_>) {
         watch.warn_methods();
         let state = &mut run.effects.state;
         state.services.by_key.insert(key, watch);
-        if let Err(error) = state.trial.watch_service(spec) {
+        // A spec without a time limit stands for a rule with an error.
+        if !spec.timeout.is_zero()
+            && let Err(error) = state.trial.watch_service(spec)
+        {
             run.effects.report.error(error);
         }
     }
@@ -260,6 +263,7 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
             },
             Err(bad) if promises.begin_unlocked(run, &job) => {
                 run.effects.bad_attr(&job, &bad);
+                owe_unwatched(run, &job);
                 run.record(&job, Outcome::Failed);
                 promises.end(run, &job);
             }
@@ -267,6 +271,19 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
         }
     }
     services
+}
+
+/// The rule has an error, perhaps in its paths: any change of this run may be one for its service.
+fn owe_unwatched(run: &mut Run<'_>, job: &Job) {
+    let has_changes = !run.effects.dry && run.effects.report.tally.repaired > 0;
+    let key = job.object.to_str().ok().and_then(key_of_name).filter(|_| has_changes);
+    if let Some(watch) = key.and_then(|key| run.effects.state.services.by_key.get_mut(key))
+        && !watch.has_changes()
+        && let Err(error) = watch.update(|record| record.owed = Some(Change::Files))
+    {
+        let text = format_args!("Service {}: cannot update its state: {error}", job.object);
+        run.effects.report.error(text);
+    }
 }
 
 /// False: the service is postponed.

@@ -86,6 +86,24 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     })
 }
 
+/// For a rule with an error: its changes wait in the journal until it is corrected.
+fn only_paths(query: &Query<'_>, job: &Job) -> Option<Spec> {
+    let name = job.object.to_str().ok().filter(|name| key_of_name(name).is_some())?;
+    let paths = job
+        .rule
+        .attrs
+        .all("watch")
+        .flat_map(|attr| query.iterate(attr.value.as_bstr()));
+    let paths = paths.filter(|path| path.starts_with(b"/") && path.is_utf8());
+    Some(Spec {
+        name: name.into(),
+        running: true,
+        enabled: true,
+        watch: paths.map(|path| path.as_path().to_path_buf()).collect(),
+        ..Spec::default()
+    })
+}
+
 /// The promises of all rules, whether their classes hold or not.
 pub fn all_jobs(query: &Query<'_>) -> Vec<Job> {
     let mut jobs = Vec::new();
@@ -110,14 +128,14 @@ pub fn candidates(query: &Query<'_>) -> BTreeMap<String, Spec> {
 
 /// The services whose rules apply now, by their keys.
 pub fn applying(run: &Run<'_>) -> BTreeMap<String, Spec> {
-    merged(&run.query, |job| run.applies(job.id.0))
+    merged(&run.query, |job| run.applies(job.id.0) && spec(&run.query, job).is_ok())
 }
 
 fn merged(query: &Query<'_>, is_wanted: impl Fn(&Job) -> bool) -> BTreeMap<String, Spec> {
     let mut specs = BTreeMap::<String, Spec>::new();
     let jobs = all_jobs(query).into_iter();
     let jobs = jobs.filter(|job| is_wanted(job) && !only_warns(query, job));
-    for spec in jobs.filter_map(|job| spec(query, &job).ok()) {
+    for spec in jobs.filter_map(|job| spec(query, &job).ok().or_else(|| only_paths(query, &job))) {
         match specs.get_mut(spec.key()) {
             Some(earlier) => earlier.merge(spec),
             None => drop(specs.insert(spec.key().to_string(), spec)),

@@ -9,7 +9,7 @@ use bstr::{BString, ByteSlice};
 
 use super::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use super::rule::{self, Attributes, State};
-use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
+use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb, end_dates};
 use crate::BytesPath;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -61,6 +61,11 @@ impl User<'_, '_> {
     pub(super) fn lock(&mut self, account: &Account) -> Result<(), UserError> {
         if account.login()?.is_locked() {
             return Ok(());
+        }
+        // On a full disk the account is still locked.
+        if self.changes() && !account.login()?.has_locked_expiry() {
+            let saved = end_dates::save(self.run, account, account.login()?.expiry);
+            self.attempt(saved.map_err(UserError::file(&self.run.query.paths.state())));
         }
         let edit = Edit {
             options: ["--lock", "--expiredate", LOCKED_EXPIRY].map(BString::from).to_vec(),
@@ -175,7 +180,12 @@ impl User<'_, '_> {
         };
         let mut edit = wanted.edit(&database, &self.job.object, Some(&account))?;
         if state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry() {
-            edit.options.extend(["--expiredate".into(), BString::default()]);
+            let saved = end_dates::saved(self.run, &account).map_err(UserError::file(&self.run.query.paths.state()))?;
+            let date = saved.filter(|_| account.login().is_ok_and(|login| login.is_locked()));
+            edit.options.extend([
+                "--expiredate".into(),
+                date.map(|days| days.to_string()).unwrap_or_default().into(),
+            ]);
             if account.login()?.has_password() {
                 edit.options.push("--unlock".into());
             } else {

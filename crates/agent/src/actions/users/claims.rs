@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bstr::ByteSlice;
 use serde::{Deserialize, Serialize};
 
 use super::authorized_keys::Keys;
@@ -9,7 +10,9 @@ use super::rule::State;
 use super::{User, UserError};
 use crate::Run;
 use crate::method_call::AgentId;
+use dsau_base::sys::at;
 use dsau_policy::AccountRule;
+use dsau_transfer::fsx;
 use dsau_transfer::state::Store;
 
 /// In the state directory.
@@ -24,6 +27,8 @@ struct Claim {
     state: Option<State>,
     purges: bool,
     keys: BTreeSet<String>,
+    /// The files of `sshkeyfile=`, with the digests of their contents.
+    sources: BTreeMap<String, String>,
     purges_groups: bool,
     groups: BTreeSet<String>,
 }
@@ -71,16 +76,38 @@ impl Claims {
     }
 }
 
+fn digest_of(path: &str) -> String {
+    let digest = at::open_plain(path.as_ref()).and_then(fsx::digest_of);
+    blake3::Hash::from_bytes(digest.unwrap_or_default()).to_string()
+}
+
+fn is_reached(claim: &Claim, call: &AgentId) -> bool {
+    AgentId::parse(&claim.agent).is_some_and(|agent| agent == *call || call.leads_to(&agent))
+}
+
+/// Whether a method must be called although it is not due: it shares an account with another agent, and its keys have changed or a
+/// rule of this run contradicts it.
+pub fn needs_call(run: &Run<'_>, call: &AgentId) -> bool {
+    let (claims, id) = (Claims::read(run).unwrap_or_default(), run.id());
+    claims.by_account.values().any(|all| {
+        let (own, others): (Vec<&Claim>, Vec<&Claim>) = all.iter().partition(|claim| is_reached(claim, call));
+        let is_outdated = |claim: &Claim| claim.sources.iter().any(|(path, digest)| digest_of(path) != *digest);
+        let contradicts = |claim: &Claim| {
+            others
+                .iter()
+                .any(|other| other.run == id && claim.conflict(other).is_some())
+        };
+        !others.is_empty() && own.iter().any(|claim| contradicts(claim) || is_outdated(claim))
+    })
+}
+
 /// The claims of a method hold while it is not due, and end with its next call.
 pub fn note_call(run: &mut Run<'_>, call: &AgentId, is_due: bool) {
     let Some(mut claims) = Claims::read(run) else { return };
     let (before, id) = (claims.by_account.clone(), run.id());
     for all in claims.by_account.values_mut() {
         all.retain(|claim| !is_due || claim.agent != call.to_string());
-        let is_reached = |claim: &&mut Claim| {
-            AgentId::parse(&claim.agent).is_some_and(|agent| agent == *call || call.leads_to(&agent))
-        };
-        for claim in all.iter_mut().filter(is_reached).filter(|_| !is_due) {
+        for claim in all.iter_mut().filter(|claim| !is_due && is_reached(claim, call)) {
             claim.run.clone_from(&id);
         }
     }
@@ -128,6 +155,14 @@ impl User<'_, '_> {
                 .collect(),
             agent: self.run.agent_id().to_string(),
             place: self.job.rule.pos.to_string(),
+            sources: self
+                .run
+                .query
+                .values(self.job, "sshkeyfile")
+                .iter()
+                .map(|path| path.replace("%u", &self.job.object).to_str_lossy().into_owned())
+                .map(|path| (path.clone(), digest_of(&path)))
+                .collect(),
             state,
             purges: keys.purge,
             keys: keys.named.iter().map(|key| key.line.to_string()).collect(),

@@ -142,21 +142,39 @@ fn are_options(text: &[u8]) -> bool {
     const FLAGS: &str = "agent-forwarding port-forwarding pty user-rc x11-forwarding touch-required verify-required";
     const VALUES: &str = "command environment expiry-time from permitlisten permitopen principals tunnel";
     let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
-    split_options(text)
-        .iter()
-        .all(|option| match option.split_once_str("=") {
-            Some((name, value)) => {
-                let inner = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
-                is_in(VALUES, name)
-                    && inner.is_some_and(|inner| {
-                        !inner.replace("\\\"", "").contains(&b'"')
-                            && (name != b"expiry-time" || expiry(inner, TimeZone::UTC).is_some())
-                    })
-            }
-            None => {
-                is_in("restrict cert-authority", option) || is_in(FLAGS, option.strip_prefix(b"no-").unwrap_or(option))
-            }
+    let options = split_options(text);
+    let count = |start: &str| options.iter().filter(|option| option.starts_with_str(start)).count();
+    let is_valid = |option: &Vec<u8>| match option.split_once_str("=") {
+        Some((name, value)) => {
+            let inner = value.strip_prefix(b"\"").and_then(|value| value.strip_suffix(b"\""));
+            is_in(VALUES, name)
+                && inner.is_some_and(|inner| !inner.replace("\\\"", "").contains(&b'"') && is_value(name, inner))
+        }
+        None => is_in("restrict cert-authority", option) || is_in(FLAGS, option.strip_prefix(b"no-").unwrap_or(option)),
+    };
+    options.iter().all(is_valid)
+        && ["command=", "from=", "principals="].iter().all(|name| count(name) <= 1)
+        && count("principals=") <= count("cert-authority")
+}
+
+fn is_value(option: &[u8], value: &[u8]) -> bool {
+    let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+    let is_endpoint = || {
+        value.rsplit_once_str(":").is_some_and(|(host, port)| {
+            let is_host = host.starts_with(b"[") && host.ends_with(b"]") || !host.contains(&b':');
+            is_host
+                && (port == b"*"
+                    || !port.is_empty() && port.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-'))
         })
+    };
+    match option {
+        b"expiry-time" => expiry(value, TimeZone::UTC).is_some(),
+        b"environment" => value.find_byte(b'=').is_some_and(|at| at > 0),
+        b"permitopen" => is_endpoint(),
+        b"permitlisten" => is_endpoint() || is_number(value) || value == b"*",
+        b"tunnel" => is_number(value) || value == b"any",
+        _ => true,
+    }
 }
 
 /// The options in lower case.
@@ -227,6 +245,7 @@ pub(super) mod tests {
         for options in [
             "",
             "restrict,pty ",
+            "permitopen=\"db:5432\",permitopen=\"[::1]:*\",permitlisten=\"8080\",environment=\"A=b\" ",
             "no-X11-forwarding,from=\"a,b\",command=\"a \\\" b\"\t",
         ] {
             assert!(
@@ -238,6 +257,11 @@ pub(super) mod tests {
             good.replace(' ', "\u{a0}"),
             format!("{good}\u{a0}me"),
             format!("no-ptty {good}"),
+            format!("permitopen=\"db\" {good}"),
+            format!("permitopen=\"db:1,db:2\" {good}"),
+            format!("environment=\"A\" {good}"),
+            format!("principals=\"a\" {good}"),
+            format!("from=\"a\",from=\"b\" {good}"),
             format!("from=192.0.2.1 {good}"),
             format!("expiry-time=\"2030-01-01\" {good}"),
             format!("alice: {good}"),

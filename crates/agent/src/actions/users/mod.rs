@@ -5,7 +5,7 @@
 //! | `rule`, `authorized_keys`, `key`, `keygen` | what a rule asks for |
 //! | `conflict`, `claims` | other rules for the same account, in this policy and in methods or callers |
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
-//! | `account`, `home`, `home_removal` | changing them |
+//! | `account`, `end_dates`, `home`, `home_removal` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
 //! | `sshd_daemon`, `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
@@ -18,6 +18,7 @@ mod claims;
 mod conflict;
 mod database;
 mod directory;
+mod end_dates;
 mod error;
 mod home;
 mod home_removal;
@@ -53,7 +54,7 @@ use error::UserError;
 use rule::{Attributes, State};
 use sshd_reload::Loaded;
 
-pub use claims::note_call;
+pub use claims::{needs_call, note_call};
 pub use managed_files::{announce_sources, managed_files, recorded_key_files};
 
 pub static ACTION: Action = Action {
