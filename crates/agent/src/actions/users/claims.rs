@@ -85,6 +85,19 @@ fn is_reached(claim: &Claim, call: &AgentId) -> bool {
     AgentId::parse(&claim.agent).is_some_and(|agent| agent == *call || call.leads_to(&agent))
 }
 
+/// The accounts for which other agents have had a rule in this run.
+pub(super) fn claimed_by_others(run: &Run<'_>) -> BTreeSet<String> {
+    let (mut claims, id, agent) = (
+        Claims::read(run).unwrap_or_default(),
+        run.id(),
+        run.agent_id().to_string(),
+    );
+    claims
+        .by_account
+        .retain(|_, all| all.iter().any(|claim| claim.run == id && claim.agent != agent));
+    claims.by_account.into_keys().collect()
+}
+
 /// Whether a method must be called although it is not due: it shares an account with another agent, and its keys have changed or a
 /// rule of this run contradicts it.
 pub fn needs_call(run: &Run<'_>, call: &AgentId) -> bool {

@@ -120,10 +120,12 @@ fn keep_all(run: &mut Run<'_>, promises: &mut dyn Promises) {
     // A rule of this pass may record a key file anew on which an earlier rule relies.
     managed_files::note_changes(run);
     let is_repeated = run.effects.accounts.is_repeated;
+    // Another agent may have undone what a rule has made.
+    let claimed = claims::claimed_by_others(run);
     let mut shared: Option<Shared> = None;
     for rule in promises.rules(run) {
         for job in promises.due_of(run, rule) {
-            let begin = if is_repeated {
+            let begin = if is_repeated || claimed.contains(&job.object.to_string()) {
                 Promises::begin_unlocked
             } else {
                 Promises::begin
