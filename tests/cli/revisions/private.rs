@@ -271,6 +271,17 @@ fn file_does_not_leave_its_rule_by_a_rename_unasked() {
 }
 
 #[test]
+fn values_of_a_former_group_are_reported() {
+    let site = Site::staged(1);
+    site.write("values/web.toml", "port = 80");
+    site.cfrun(&[]).success().stderr(contains("web.toml belongs").not());
+    site.write("inputs/cfagent.conf", "control: actionsequence = ( copy )");
+    site.cfrun(&[])
+        .success()
+        .stderr(contains("values/web.toml belongs to no current"));
+}
+
+#[test]
 fn copy_of_values_is_served_to_nobody() {
     let site = Site::staged(2);
     let paths = ["values/web.bak", "values/.web.toml.kate-swp"];

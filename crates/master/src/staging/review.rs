@@ -43,6 +43,8 @@ pub enum Warning {
     UnownedValues(BString),
     /// A file of values whose name differs from that of a host only in case.
     MiscasedValues(BString),
+    /// Values or secrets of a former host or group.
+    AbandonedValues(BString),
     /// It has moved from a private directory to one that all hosts get.
     Published { from: BString, to: BString },
     /// It lies below a class that only clients can evaluate.
@@ -62,6 +64,10 @@ impl fmt::Display for Warning {
             Warning::UnownedValues(file) => write!(
                 f,
                 "{file} is named after no known host or class; every host gets it, and probably none uses it"
+            ),
+            Warning::AbandonedValues(file) => write!(
+                f,
+                "{file} belongs to no current host or group, so no host gets it; rename or remove it"
             ),
             Warning::MiscasedValues(file) => write!(
                 f,

@@ -116,10 +116,7 @@ fn checked(rules: Vec<Rule>, context: &Context) -> Result<Vec<Rule>, PolicyError
         });
     }
     let mut destinations = std::collections::HashSet::new();
-    for rule in rules
-        .iter()
-        .filter(|rule| rule.promiser.ends_with(super::TEMPLATE_SUFFIX))
-    {
+    for rule in rules.iter().filter(|rule| rule.attrs.get("recurse").is_none()) {
         let is_set = rule.origin.as_ref().is_some_and(|origin| origin.set.is_some());
         if let Some(attr) = rule
             .attrs

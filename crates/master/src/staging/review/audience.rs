@@ -88,22 +88,25 @@ impl<'a> Privacy<'a> {
         top_names(self.tree).filter(is_directory).map(finding).collect()
     }
 
-    /// As [`Privacy::findings`], for the files `values/CLASS.toml`.
+    /// As [`Privacy::findings`], for `values/CLASS.toml`, or else `values/CLASS`.
     pub fn findings_about_values(&self) -> Vec<Finding> {
         let finding = |class: BString| {
             let file = BString::from(format!("{VALUES}/{class}.toml"));
-            if self.tree.get(&file).is_none() {
-                let secrets = BString::from(format!("{VALUES}/{class}"));
-                let is_miscased = self.owner(class.as_bstr()) == Owner::Host && self.is_miscased(&class);
-                let warning = is_miscased.then_some(Warning::MiscasedValues(secrets))?;
-                return Some(Finding::new(class, Owner::Host, 0, Ok(Some(warning))));
-            }
-            if class.starts_with(b".") {
-                return None;
-            }
-            let private = Vec::from_iter(self.tree.is_private(&file).then(|| file.clone()));
+            let secrets = BString::from(format!("{VALUES}/{class}"));
+            let is_directory = |path: &BString| self.tree.get(path).is_some_and(|found| found.kind == ObjectKind::Dir);
+            let has_plain = self.tree.get(&file).is_some();
+            let file = if has_plain {
+                file
+            } else {
+                Some(secrets).filter(is_directory)?
+            };
+            let private = Vec::from_iter((has_plain && self.tree.is_private(&file)).then(|| file.clone()));
             let owner = self.owner(class.as_bstr());
             let checked = match owner {
+                _ if class.starts_with(b".") => return None,
+                Owner::Removed => Ok(Some(Warning::AbandonedValues(file))),
+                // `doubt_about_secrets` covers these.
+                _ if !has_plain && owner != Owner::Host => return None,
                 Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
                 Owner::Unknown if self.site.outline.asks_for(canonify(&class).as_bstr()) => Ok(None),
                 Owner::Unknown => Ok(Some(Warning::UnownedValues(file))),
