@@ -140,13 +140,14 @@ fn lock_stops_keys_and_only_state_present_lifts_it() {
     assert_eq!(machine.login(), ("$6$hash".into(), String::new()));
 
     let mut entry = machine.entry("/etc/shadow", "anna");
-    entry[7] = "40000".into();
+    (entry[1], entry[7]) = ("!$6$hash".into(), "40000".into());
     machine
         .0
         .put_system("/etc/shadow", &format!("root:*:19000::::::\n{}\n", entry.join(":")));
     machine.apply("anna state=locked");
+    machine.apply("anna state=locked uid=4321");
     machine.apply("anna state=present");
-    assert_eq!(machine.login(), ("$6$hash".into(), "40000".into()));
+    assert_eq!(machine.login(), ("!$6$hash".into(), "40000".into()));
 }
 
 #[test]

@@ -22,6 +22,8 @@ use dsau_transfer::state::Store;
 
 const DIR: &str = "services";
 const RECORD: &str = "record";
+/// For the service manager, where no rule gives a limit.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// `services/NAME#ID` has the rejection of one call of a method. Unlike the rest of the state, it describes the rules of one policy.
 const METHOD_MARK: char = '#';
 
@@ -508,6 +510,7 @@ pub fn owe_reloads(paths: &Paths, changed: &BTreeSet<PathBuf>) -> io::Result<Vec
         let spec = Spec {
             name,
             watch,
+            timeout: QUERY_TIMEOUT,
             ..Spec::default()
         };
         let scope = spec.scope(paths);

@@ -17,6 +17,12 @@ use crate::settings::TextLogSetting;
 
 /// Files in /var/log that a syslog daemon writes from the journal. Their lines would be duplicates.
 const SYSLOG_FILES: &str = "syslog messages secure auth.log cron.log daemon.log kern.log mail.log user.log";
+const SYSLOG_DAEMONS: [&str; 4] = [
+    "/usr/sbin/rsyslogd",
+    "/usr/sbin/syslog-ng",
+    "/usr/sbin/syslogd",
+    "/sbin/syslogd",
+];
 /// Stands for the logs of packages among the settings.
 pub(super) const PACKAGES: &str = "packages";
 
@@ -96,7 +102,10 @@ impl Found {
                     format!("{name} matches only compressed or rotated files")
                 });
             }
-            for path in logs.into_iter().filter(|path| !is_syslog(path)) {
+            // Without a syslog daemon, a file that is named exactly belongs to another program.
+            let is_named =
+                |path: &Path| path == setting.path && !SYSLOG_DAEMONS.iter().any(|daemon| paths.at(daemon).exists());
+            for path in logs.into_iter().filter(|path| !is_syslog(path) || is_named(path)) {
                 if path.is_symlink() {
                     links.push(path.clone());
                 } else {

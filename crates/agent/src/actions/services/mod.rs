@@ -64,10 +64,7 @@ pub fn watch(run: &mut Run<'_>) {
         watch.warn_methods();
         let state = &mut run.effects.state;
         state.services.by_key.insert(key, watch);
-        // A spec without a time limit stands for a rule with an error.
-        if !spec.timeout.is_zero()
-            && let Err(error) = state.trial.watch_service(spec)
-        {
+        if let Err(error) = state.trial.watch_service(spec) {
             run.effects.report.error(error);
         }
     }

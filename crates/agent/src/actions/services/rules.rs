@@ -99,6 +99,7 @@ fn only_paths(query: &Query<'_>, job: &Job) -> Option<Spec> {
         name: name.into(),
         running: true,
         enabled: true,
+        timeout: TIMEOUT,
         watch: paths.map(|path| path.as_path().to_path_buf()).collect(),
         ..Spec::default()
     })

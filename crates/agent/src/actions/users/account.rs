@@ -7,9 +7,10 @@ use std::process::Stdio;
 
 use bstr::{BString, ByteSlice};
 
+use super::before_lock::BeforeLock;
 use super::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use super::rule::{self, Attributes, State};
-use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb, end_dates};
+use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -64,8 +65,12 @@ impl User<'_, '_> {
         }
         // On a full disk the account is still locked.
         if self.changes() && !account.login()?.has_locked_expiry() {
-            let saved = end_dates::save(self.run, account, account.login()?.expiry);
-            self.attempt(saved.map_err(UserError::file(&self.run.query.paths.state())));
+            let login = account.login()?;
+            let before = BeforeLock {
+                expiry: login.expiry,
+                is_password_locked: login.has_password() && login.password.starts_with(b"!"),
+            };
+            self.attempt(before.save(self.run, account));
         }
         let edit = Edit {
             options: ["--lock", "--expiredate", LOCKED_EXPIRY].map(BString::from).to_vec(),
@@ -179,17 +184,15 @@ impl User<'_, '_> {
             self.database()?
         };
         let mut edit = wanted.edit(&database, &self.job.object, Some(&account))?;
-        if state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry() {
-            let saved = end_dates::saved(self.run, &account).map_err(UserError::file(&self.run.query.paths.state()))?;
-            let date = saved.filter(|_| account.login().is_ok_and(|login| login.is_locked()));
-            edit.options.extend([
-                "--expiredate".into(),
-                date.map(|days| days.to_string()).unwrap_or_default().into(),
-            ]);
-            if account.login()?.has_password() {
-                edit.options.push("--unlock".into());
-            } else {
+        let unlocks = state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry();
+        if unlocks {
+            let before = BeforeLock::read(self.run, &account)?;
+            let date = before.expiry.map(|days| days.to_string()).unwrap_or_default();
+            edit.options.extend(["--expiredate".into(), date.into()]);
+            if !account.login()?.has_password() {
                 edit.options.extend(["--password".into(), NO_PASSWORD.into()]);
+            } else if !before.is_password_locked {
+                edit.options.push("--unlock".into());
             }
             edit.details.push("unlocked".into());
         }
@@ -201,6 +204,9 @@ impl User<'_, '_> {
         }
         if !self.apply("usermod", CHANGE, &edit)? {
             return Ok(account);
+        }
+        if unlocks {
+            self.attempt(BeforeLock::default().save(self.run, &account));
         }
         crate::owner::forget();
         self.verified(wanted)
@@ -276,7 +282,12 @@ impl User<'_, '_> {
     }
 
     /// Sets the hash of the rule. A lock on the password stays.
-    pub(super) fn set_password(&mut self, account: Option<&Account>, hash: &BString) -> Result<(), UserError> {
+    pub(super) fn set_password(
+        &mut self,
+        account: Option<&Account>,
+        hash: &BString,
+        locks: bool,
+    ) -> Result<(), UserError> {
         let old = account.map(Account::login).transpose()?;
         let has_hash = |field: &BString| field.trim_start_with(|c| c == '!') == hash.as_slice();
         if old.is_some_and(|old| has_hash(&old.password)) {
@@ -284,7 +295,7 @@ impl User<'_, '_> {
         }
         if self.changes() {
             let is_barred = |old: &Login| old.password == "!*" || old.has_password() && old.password.starts_with(b"!");
-            let is_locked = old.is_some_and(|old| old.is_locked() || is_barred(old));
+            let is_locked = locks || old.is_some_and(|old| old.is_locked() || is_barred(old));
             self.chpasswd(if is_locked { "!" } else { "" }, hash)?;
             if !has_hash(&self.reread()?.1.login()?.password) {
                 return Err(UserError::NotApplied);

@@ -161,20 +161,36 @@ fn is_value(option: &[u8], value: &[u8]) -> bool {
     let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     let is_endpoint = || {
         value.rsplit_once_str(":").is_some_and(|(host, port)| {
-            let is_host = host.starts_with(b"[") && host.ends_with(b"]") || !host.contains(&b':');
-            is_host
-                && (port == b"*"
-                    || !port.is_empty() && port.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-'))
+            (host.starts_with(b"[") && host.ends_with(b"]") || !host.contains(&b':')) && is_port(port)
         })
     };
+    let is_variable =
+        |name: &[u8]| !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     match option {
         b"expiry-time" => expiry(value, TimeZone::UTC).is_some(),
-        b"environment" => value.find_byte(b'=').is_some_and(|at| at > 0),
+        b"environment" => value.split_once_str("=").is_some_and(|(name, _)| is_variable(name)),
         b"permitopen" => is_endpoint(),
-        b"permitlisten" => is_endpoint() || is_number(value) || value == b"*",
+        b"permitlisten" => is_endpoint() || is_port(value),
         b"tunnel" => is_number(value) || value == b"any",
         _ => true,
     }
+}
+
+/// `*`, a number, or the name of a TCP service.
+fn is_port(text: &[u8]) -> bool {
+    let is_named = |line: &[u8]| {
+        let words = Vec::from_iter(
+            line.split_str("#")
+                .next()
+                .unwrap_or_default()
+                .fields_with(char::is_whitespace),
+        );
+        words.get(1).is_some_and(|port| port.ends_with(b"/tcp"))
+            && words.iter().any(|word| word.eq_ignore_ascii_case(text))
+    };
+    text == b"*"
+        || text.to_str_lossy().parse::<u16>().is_ok_and(|port| port > 0)
+        || std::fs::read("/etc/services").is_ok_and(|services| services.lines().any(is_named))
 }
 
 /// The options in lower case.
@@ -259,7 +275,10 @@ pub(super) mod tests {
             format!("no-ptty {good}"),
             format!("permitopen=\"db\" {good}"),
             format!("permitopen=\"db:1,db:2\" {good}"),
+            format!("permitopen=\"db:8000-8010\" {good}"),
+            format!("permitlisten=\"0\" {good}"),
             format!("environment=\"A\" {good}"),
+            format!("environment=\"A-B=1\" {good}"),
             format!("principals=\"a\" {good}"),
             format!("from=\"a\",from=\"b\" {good}"),
             format!("from=192.0.2.1 {good}"),

@@ -5,7 +5,7 @@
 //! | `rule`, `authorized_keys`, `key`, `keygen` | what a rule asks for |
 //! | `conflict`, `claims` | other rules for the same account, in this policy and in methods or callers |
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
-//! | `account`, `end_dates`, `home`, `home_removal` | changing them |
+//! | `account`, `before_lock`, `home`, `home_removal` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
 //! | `sshd_daemon`, `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
@@ -14,11 +14,11 @@
 
 mod account;
 mod authorized_keys;
+mod before_lock;
 mod claims;
 mod conflict;
 mod database;
 mod directory;
-mod end_dates;
 mod error;
 mod home;
 mod home_removal;
@@ -339,7 +339,7 @@ impl User<'_, '_> {
         };
         if let Some(hash) = &wanted.password {
             self.run.effects.accounts.hashes.insert(name.clone(), hash.clone());
-            let set = self.set_password(account.as_ref(), hash);
+            let set = self.set_password(account.as_ref(), hash, closes);
             self.attempt(set);
         }
         let Some(account) = account.filter(|_| self.changes() || !moves) else {

@@ -1,0 +1,46 @@
+//! What a lock overwrites in an account. It is kept here until the lock is lifted.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use super::UserError;
+use super::database::Account;
+use crate::Run;
+use dsau_transfer::state::Store;
+
+/// In the state directory.
+const FILE: &str = "locked-accounts";
+
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct BeforeLock {
+    /// Days since the epoch.
+    pub expiry: Option<i64>,
+    pub is_password_locked: bool,
+}
+
+type ByName = BTreeMap<String, BeforeLock>;
+
+impl BeforeLock {
+    pub fn read(run: &Run<'_>, account: &Account) -> Result<BeforeLock, UserError> {
+        let path = run.query.paths.state().join(FILE);
+        let all = Store::peek::<ByName>(&path).map_err(UserError::file(&path))?;
+        Ok(all
+            .and_then(|all| all.get(&account.name.to_string()).copied())
+            .unwrap_or_default())
+    }
+
+    /// The default needs no entry.
+    pub fn save(self, run: &Run<'_>, account: &Account) -> Result<(), UserError> {
+        let is_known = BeforeLock::read(run, account).is_ok_and(|known| known == self);
+        let Some(store) = run.effects.state.store().filter(|_| !is_known) else {
+            return Ok(());
+        };
+        let saved: io::Result<_> = store.update(FILE, |all: &mut ByName| {
+            all.insert(account.name.to_string(), self);
+            all.retain(|_, before| *before != BeforeLock::default());
+        });
+        saved.map(drop).map_err(UserError::file(&store.dir().join(FILE)))
+    }
+}
