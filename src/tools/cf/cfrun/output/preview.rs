@@ -125,8 +125,10 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
                 .for_each(|(_, seen)| insert(&mut changes, marked.clone(), &seen.numbers, seen.position));
         }
     }
-    for (title, mut all) in variants {
-        all.sort_by_key(|(_, seen)| seen.numbers[0]);
+    for (title, all) in variants
+        .into_iter()
+        .flat_map(|(title, all)| by_turn(all).into_iter().map(move |all| (title.clone(), all)))
+    {
         let mut sample = None;
         if all.len() > MAX_VARIANTS && !title.is_empty() {
             let (block, seen) = &all[0];
@@ -145,6 +147,20 @@ fn merged(changes: HashMap<Block, Seen>, hosts: &[&CfrunHost]) -> HashMap<Block,
         }
     }
     changes
+}
+
+/// Changes with one title, such as the commands of one program: the first of each host, the second of each host, and so on.
+fn by_turn(mut all: Vec<(Block, Seen)>) -> Vec<Vec<(Block, Seen)>> {
+    all.sort_by_key(|(_, seen)| (seen.numbers[0], seen.position));
+    let mut turns: Vec<Vec<(Block, Seen)>> = Vec::new();
+    for own in all.chunk_by(|(_, one), (_, other)| one.numbers == other.numbers) {
+        turns.resize_with(turns.len().max(own.len()), Vec::new);
+        turns
+            .iter_mut()
+            .zip(own)
+            .for_each(|(turn, change)| turn.push(change.clone()));
+    }
+    turns
 }
 
 /// The names of the master's golden files that not everybody may read.
@@ -186,6 +202,16 @@ mod tests {
             .rev()
             .for_each(|number| preview.add(number, &output(number + 1), false));
         String::from_utf8(preview.text(&list.hosts.iter().collect::<Vec<_>>())).unwrap()
+    }
+
+    #[test]
+    fn changes_of_one_host_are_no_variants() {
+        let text = preview(1, |_| {
+            (1..=6)
+                .flat_map(|number| change("/bin/x", &format!("+{number}")))
+                .collect()
+        });
+        assert!((1..=6).all(|number| text.contains(&format!("+{number}\n"))), "{text}");
     }
 
     #[test]
