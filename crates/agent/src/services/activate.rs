@@ -278,6 +278,11 @@ fn take_steps(
         result?;
     }
     dependents.map_err(Failure::Dependents)?;
+    // The new file may name another target.
+    if has_new_unit && spec.enabled && status.enabled == Some(true) {
+        let enabled = manager.perform(Step::Enable);
+        enabled.map_err(|failed| Failure::Step(Step::Enable, failed))?;
+    }
     let has_loaded = steps.iter().any(|step| step.loads());
     let is_left_running = !has_loaded && spec.running && status.is_up;
     if is_left_running {

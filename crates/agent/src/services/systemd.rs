@@ -171,6 +171,29 @@ impl Systemd {
         self.history.parts.iter().map(String::as_str).filter(is_lost)
     }
 
+    /// After a stop: a path unit whose condition holds starts the service again at once.
+    fn check_path_units(&self) -> Result<(), Failed> {
+        let main = &self.family.main;
+        let Some(path) = main
+            .names(&["TriggeredBy"])
+            .into_iter()
+            .find(|name| name.ends_with(".path"))
+        else {
+            return Ok(());
+        };
+        std::thread::sleep(Duration::from_millis(500));
+        if family::show(&[main.id().into()], self.timeout)?
+            .iter()
+            .all(Unit::is_stopped)
+        {
+            return Ok(());
+        }
+        Err(Failed {
+            exit: Exit::Status(1),
+            output: vec![format!("{path} has started it again; stop that unit first")],
+        })
+    }
+
     fn is_enabled(&self) -> Option<bool> {
         let unit = self.family.leader();
         match unit.text("UnitFileState") {
@@ -263,12 +286,14 @@ impl Manager for Systemd {
             (Step::Start | Step::Restart, None) => self.load(step),
             (Step::Reload, _) => self.reload(),
             (Step::Enable, _) => self.systemctl("enable", [family.leader()]),
-            (Step::Stop, _) => self.systemctl(
-                "stop",
-                family
-                    .stoppable()
-                    .filter(|unit| !unit.is_masked() || !unit.is_stopped()),
-            ),
+            (Step::Stop, _) => self
+                .systemctl(
+                    "stop",
+                    family
+                        .stoppable()
+                        .filter(|unit| !unit.is_masked() || !unit.is_stopped()),
+                )
+                .and_then(|()| self.check_path_units()),
             // The socket would start the service again.
             (Step::Disable, _) => self.systemctl("disable", family.socket.iter().chain([&family.main])),
         };

@@ -64,10 +64,11 @@ impl User<'_, '_> {
             return Ok(());
         }
         // On a full disk the account is still locked.
-        if self.changes() && !account.login()?.has_locked_expiry() {
+        if self.changes() && account.login()?.expiry != Some(1) {
             let login = account.login()?;
             let before = BeforeLock {
-                expiry: login.expiry,
+                uid: account.uid,
+                expiry: login.expiry.filter(|_| !login.has_locked_expiry()),
                 is_password_locked: login.has_password() && login.password.starts_with(b"!"),
             };
             self.attempt(before.save(self.run, account));
@@ -191,7 +192,7 @@ impl User<'_, '_> {
             edit.options.extend(["--expiredate".into(), date.into()]);
             if !account.login()?.has_password() {
                 edit.options.extend(["--password".into(), NO_PASSWORD.into()]);
-            } else if !before.is_password_locked {
+            } else if !before.is_password_locked && account.login()?.expiry == Some(1) {
                 edit.options.push("--unlock".into());
             }
             edit.details.push("unlocked".into());

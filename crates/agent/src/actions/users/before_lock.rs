@@ -15,6 +15,8 @@ const FILE: &str = "locked-accounts";
 
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct BeforeLock {
+    /// By which a renamed account is found.
+    pub uid: u32,
     /// Days since the epoch.
     pub expiry: Option<i64>,
     pub is_password_locked: bool,
@@ -26,8 +28,12 @@ impl BeforeLock {
     pub fn read(run: &Run<'_>, account: &Account) -> Result<BeforeLock, UserError> {
         let path = run.query.paths.state().join(FILE);
         let all = Store::peek::<ByName>(&path).map_err(UserError::file(&path))?;
+        let all = all.unwrap_or_default();
+        let by_uid = || all.values().find(|before| before.uid == account.uid);
         Ok(all
-            .and_then(|all| all.get(&account.name.to_string()).copied())
+            .get(&account.name.to_string())
+            .or_else(by_uid)
+            .copied()
             .unwrap_or_default())
     }
 
@@ -38,6 +44,7 @@ impl BeforeLock {
             return Ok(());
         };
         let saved: io::Result<_> = store.update(FILE, |all: &mut ByName| {
+            all.retain(|_, before| before.uid != account.uid);
             all.insert(account.name.to_string(), self);
             all.retain(|_, before| *before != BeforeLock::default());
         });

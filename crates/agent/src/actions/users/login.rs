@@ -84,10 +84,20 @@ pub(super) fn check_chroot(settings: &Settings, account: &Account) -> Checked {
 }
 
 /// `is_named`: the rule asks for this shell.
-pub(super) fn check_shell(shell: &BString, is_named: bool, settings: &Settings) -> Checked {
+pub(super) fn check_shell(account: &Account, is_named: bool, settings: &Settings) -> Checked {
+    let shell = &account.shell;
     let is_program = fs::metadata(shell.as_path()).is_ok_and(|meta| meta.is_file() && meta.mode() & 0o111 != 0);
     refuse_if(!shell.is_empty() && !is_program, || {
         format!("shell {shell} does not exist or is not executable; set shell=")
+    })?;
+    let is_closed =
+        |path: &&Path| fs::metadata(path).is_ok_and(|meta| meta.uid() != account.uid && meta.mode() & 0o011 == 0);
+    let closed = shell.as_path().ancestors().find(is_closed).filter(|_| account.uid != 0);
+    refuse_if(closed.is_some(), || {
+        format!(
+            "shell {shell} cannot be run: only its owner has access to {}",
+            closed.unwrap_or(shell.as_path()).display()
+        )
     })?;
     let refuses = shell.ends_with(b"/nologin") || shell.ends_with(b"/false");
     refuse_if(

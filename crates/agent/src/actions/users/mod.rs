@@ -443,7 +443,7 @@ impl User<'_, '_> {
                 checks.extend([
                     shadow.map(|shadow| login::check_password(shadow, settings, today)),
                     Some(login::check_chroot(settings, account)),
-                    Some(login::check_shell(&account.shell, wanted.shell.is_some(), settings)),
+                    Some(login::check_shell(account, wanted.shell.is_some(), settings)),
                     Some(login::check_settings(
                         settings,
                         &database.identity(account),
