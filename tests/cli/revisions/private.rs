@@ -175,7 +175,7 @@ fn push_warns_when_a_private_file_is_exposed() {
         warnings(),
         [
             "etc/key was private and",
-            "all/key has the content",
+            "all/key has the same",
             lasting[0],
             lasting[1]
         ]
@@ -268,6 +268,17 @@ fn file_does_not_leave_its_rule_by_a_rename_unasked() {
     site.cfrun(&[]).code(1).stderr(contains("etc/renamed"));
     site.write("inputs/cfagent.conf", &rule("/etc/renamed"));
     site.cfrun(&[]).success();
+}
+
+#[test]
+fn private_file_that_is_edited_and_moved_to_all_is_reported() {
+    let site = Site::staged(1);
+    site.write("master_files/web/key", SECRET);
+    site.chmod("master_files/web/key", 0o600);
+    site.cfrun(&[]).success();
+    fs::rename(site.path("master_files/web/key"), site.path("master_files/all/key")).unwrap();
+    fs::write(site.path("master_files/all/key"), "edited").unwrap();
+    site.cfrun(&[]).success().stderr(contains("all/key takes the place of"));
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub enum Warning {
     AbandonedValues(BString),
     /// It has moved from a private directory to one that all hosts get.
     Published { from: BString, to: BString },
+    /// The same with other content, as a secret that was encrypted anew.
+    Replaced { from: BString, to: BString },
     /// It lies below a class that only clients can evaluate.
     ClientClass { class: BString, file: BString },
     /// It lies directly in a directory whose name is that of no host and no class.
@@ -78,8 +80,9 @@ impl fmt::Display for Warning {
                 "{file} is private, but is served to every host: its directory belongs to no host or group"
             ),
             Warning::Published { from, to } => {
-                write!(f, "{to} has the content or name of {from}, and is served to every host")
+                write!(f, "{to} has the same content as {from}, and is served to every host")
             }
+            Warning::Replaced { from, to } => write!(f, "{to} takes the place of {from}, and is served to every host"),
             Warning::ClientClass { class, file } => write!(
                 f,
                 "{file} is private, but may be served to hosts outside the class {class}, which only clients can evaluate"
@@ -160,7 +163,11 @@ impl Review {
                 && before.get(path) != Some(digest)
             {
                 let (from, to) = ((*from).clone(), path.clone());
-                review.warnings.push(Warning::Published { from, to });
+                review.warnings.push(if by_digest.contains_key(digest) {
+                    Warning::Published { from, to }
+                } else {
+                    Warning::Replaced { from, to }
+                });
             }
         }
         review
