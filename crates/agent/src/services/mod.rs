@@ -12,10 +12,12 @@
 //! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
+//! | `all_states` | the states of all services: for `--dismiss`, `--undo`, methods, and their removal |
 //! | `other_rules` | the rules that a policy and its methods have for the same service: [`OtherRules`] |
 //! | `rejection` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
 mod activate;
+mod all_states;
 mod checks;
 mod family;
 mod history;
@@ -32,6 +34,7 @@ mod verify;
 mod watch;
 
 pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predict, status_of_running_parts};
+pub use all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs};
 pub use checks::{AcceptedChecks, Passed};
 pub use history::monotonic_now;
 pub use manager::{Status, Step};
@@ -39,4 +42,4 @@ pub use other_rules::OtherRules;
 pub use rejection::{Intent, PromiseId};
 pub use spec::{PathRules, Spec, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Attempt, Loaded, Watch, Watches, dismiss_rejections, owe_reloads, state_dirs};
+pub use watch::{Attempt, Loaded, Watch, Watches};

@@ -14,7 +14,7 @@ use bstr::ByteSlice;
 
 use super::users;
 use crate::report::RuleSwitches;
-use crate::services::{Change, Failure, OtherRules, Spec, Watch, Watches, key_of_name, manager_of, plan};
+use crate::services::{Change, Failure, OtherRules, Spec, Watch, forget_states, key_of_name, manager_of, plan};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
 use settle::{Settled, Turn};
@@ -149,7 +149,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     if run.query.phase != Phase::Main || run.query.options.is_named() || !run.query.rules(Section::Methods).is_empty() {
         return Ok(());
     }
-    Watches::forget_others(&run.query.paths.state(), |name| !jobs_of(name).is_empty())
+    forget_states(&run.query.paths.state(), |name| !jobs_of(name).is_empty())
 }
 
 /// The rules of one service. They are carried out together, in the place of the first.
