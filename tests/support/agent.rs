@@ -20,10 +20,7 @@ pub struct Ran {
 
 impl Client {
     pub fn new() -> Client {
-        let lab = Client {
-            // A random name could end in W, which `policy` replaces.
-            top: tempfile::TempDir::with_suffix(".d").unwrap(),
-        };
+        let lab = Client { top: crate::new_root() };
         fs::create_dir_all(lab.inputs()).unwrap();
         fs::create_dir(lab.w()).unwrap();
         fs::set_permissions(lab.w(), fs::Permissions::from_mode(0o755)).unwrap();

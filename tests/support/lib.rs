@@ -24,6 +24,11 @@ pub use testkit::project;
 /// How long a test waits for something that must happen: far longer than a slow and busy machine takes.
 pub const PATIENCE: Duration = Duration::from_secs(300);
 
+/// The root directory of a machine. A wholly random name could end in W, which [`agent::Client::policy`] replaces.
+pub fn new_root() -> tempfile::TempDir {
+    tempfile::TempDir::with_suffix(".d").unwrap()
+}
+
 /// The account that runs the tests.
 pub fn user() -> User {
     User::from_uid(geteuid()).unwrap().unwrap()
