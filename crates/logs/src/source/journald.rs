@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -17,6 +19,7 @@ use crate::record::PRIORITIES;
 const CONFIG_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
 const PERSISTENT: &str = "/var/log/journal";
 const VOLATILE: &str = "/run/log/journal";
+const SOCKET: &str = "/run/systemd/journal/socket";
 
 #[derive(Debug, Default)]
 pub struct Journals {
@@ -48,6 +51,7 @@ impl Journals {
     pub fn inspect(paths: &Paths) -> Self {
         let (mut journals, id) = (Journals::default(), machine_id(paths));
         journals.check_settings(paths, None);
+        journals.problems.extend(deafness(paths));
         for path in [PERSISTENT, VOLATILE].map(|dir| paths.at(dir).join(&id).join("system.journal")) {
             if let Err(error) = optional(File::open(&path)) {
                 let (path, cause) = (path.display(), error_text(&error));
@@ -133,6 +137,16 @@ impl Journals {
             ));
         }
     }
+}
+
+/// Why journald receives nothing. systemd keeps its socket open during a restart, and closes it if the service cannot start.
+fn deafness(paths: &Paths) -> Option<String> {
+    let error = UnixDatagram::unbound().ok()?.connect(paths.at(SOCKET)).err()?;
+    let is_deaf = match error.kind() {
+        ErrorKind::NotFound => paths.at("/run/systemd/system").exists(),
+        kind => kind == ErrorKind::ConnectionRefused,
+    };
+    is_deaf.then(|| format!("journald does not listen on {SOCKET}; see 'systemctl status systemd-journald'"))
 }
 
 fn priority(value: &str) -> Option<usize> {
