@@ -242,3 +242,16 @@ fn caller_watches_the_paths_of_its_method() {
         );
     }
 }
+
+#[test]
+fn lock_of_a_caller_does_not_hide_that_its_method_has_stopped_the_service() {
+    let method = "services: any:: app state=stopped ifelapsed=0";
+    let client = with_method("a", "", ("name", method));
+    let control = "control: moduledirectory = ( W/modules ) actionsequence = ( methods )";
+    let call = "methods: any:: Put(a) action=put ifelapsed=0";
+    client.policy("cfagent.conf", &format!("{control}\n{call}\n{UNCHECKED} ifelapsed=60"));
+    for _ in 0..2 {
+        assert_eq!(client.run(&["--exit-status"]).status, 0);
+        assert_eq!(calls(&client), "stop start");
+    }
+}

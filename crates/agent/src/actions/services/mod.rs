@@ -302,7 +302,7 @@ fn keep(
         .flatten();
     let mut watch = watch.unwrap_or_else(|| open(run, spec));
     let combined = sharing::combine(run, spec, &watch);
-    let is_pending = !warns && watch.is_pending();
+    let is_due = !warns && (watch.is_pending() || sharing::is_contradicted(run, spec, &watch));
     if !warns {
         run.effects.state.trial.note_service(spec);
     }
@@ -311,8 +311,8 @@ fn keep(
         let has_begun = if index == 0 && failed_at.is_some() {
             promises.resume(run, job);
             true
-        } else if is_pending {
-            // `IfElapsed` must not delay a reload, or hide a failure.
+        } else if is_due {
+            // `IfElapsed` must not delay a reload, or hide a failure or what another agent has done.
             promises.begin_unlocked(run, job)
         } else {
             promises.begin(run, job)

@@ -77,6 +77,12 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
     all
 }
 
+/// Whether another agent has a rule that puts the service into another state.
+pub(super) fn is_contradicted(run: &Run<'_>, own: &Spec, watch: &Watch) -> bool {
+    let differs = |other: &Spec| (other.running, other.enabled) != (own.running, own.enabled);
+    run.has_other_agents() && other_rules(run, watch).all().iter().any(differs)
+}
+
 /// Carries out the rules that methods have left to this agent, if none of its own has applied.
 pub(super) fn settle_for_methods(run: &mut Run<'_>) {
     if !run.has_other_agents() || run.effects.stop.is_some() {
