@@ -491,6 +491,42 @@ fn process_that_leaves_its_service_ends_with_it() {
 }
 
 #[test]
+fn killed_process_group_leaves_no_process_behind() {
+    let node = Node::new();
+    node.script("service", &format!("#!/bin/sh\n{IN_NEW_SESSION} &\nwait\n"));
+    fs::write(node.path("restarts"), "-r 1").unwrap();
+    assert_eq!(node.status("start"), 0);
+    let (service, first) = node.started(1);
+    let group = nix::unistd::getpgid(Some(Pid::from_raw(service))).unwrap();
+    nix::sys::signal::killpg(group, Signal::SIGKILL).unwrap();
+    node.started(2);
+    assert!(!alive(first));
+    assert_eq!(node.status("stop"), 0);
+}
+
+#[test]
+fn server_has_its_halt_timeout_however_it_is_started() {
+    let mut starters = vec!["exec /usr/bin/setsid @/server", "/usr/bin/setsid @/server; :"];
+    if support::user().uid.is_root() {
+        starters.extend([
+            "exec /bin/su -c 'exec @/server'",
+            "/usr/sbin/runuser -u root @/server; :",
+        ]);
+    }
+    for starter in starters {
+        let node = Node::new().with("services", "mon=60");
+        let save = "trap '/bin/sleep 3 && echo saved >@/saved; exit' TERM";
+        let server = format!("#!/bin/sh\n{save}\necho $$ $$ >>@/pids\nwhile :; do /bin/sleep 0.1; done\n");
+        node.script("server", &server);
+        node.script("service", &format!("#!/bin/sh\n{starter}\n"));
+        assert_eq!(node.status("start"), 0);
+        node.started(1);
+        assert_eq!(node.status("stop"), 0);
+        assert_eq!(node.read("saved"), "saved\n", "{starter}");
+    }
+}
+
+#[test]
 fn node_without_script_or_subnet_is_skipped() {
     let node = Node::new().with("subnets", "203.0.113.0");
     assert_eq!(

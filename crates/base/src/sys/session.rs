@@ -80,7 +80,7 @@ pub fn kill_session(leader: ProcessId) -> bool {
     })
 }
 
-/// Kills every process of a process group and what these started, as [`kill_session`] does it.
+/// Kills every process of a process group, its founder, and what these started, as [`kill_session`] does it.
 pub fn kill_group(leader: ProcessId) -> bool {
     let here = getpid().as_raw();
     kill_all(|table| {
@@ -88,7 +88,11 @@ pub fn kill_group(leader: ProcessId) -> bool {
         if table.iter().any(reused) {
             BTreeSet::new()
         } else {
-            with_descendants(table, |process| process.group == leader.pid, here)
+            with_descendants(
+                table,
+                |process| [process.group, process.pid].contains(&leader.pid),
+                here,
+            )
         }
     })
 }
@@ -109,13 +113,12 @@ pub fn children() -> Vec<Pid> {
 }
 
 /// The living descendants of this process, without the `spared` children and their descendants.
-pub fn descendants(spared: &BTreeSet<Pid>) -> Vec<Pid> {
-    let (here, table) = (getpid().as_raw(), Vec::from_iter(processes()));
+pub fn descendants(spared: &BTreeSet<Pid>) -> Vec<Stat> {
+    let (here, mut table) = (getpid().as_raw(), Vec::from_iter(processes()));
     let is_root = |process: &Stat| process.parent == here && !spared.contains(&Pid::from_raw(process.pid));
-    with_descendants(&table, is_root, here)
-        .into_iter()
-        .map(Pid::from_raw)
-        .collect()
+    let chosen = with_descendants(&table, is_root, here);
+    table.retain(|process| chosen.contains(&process.pid));
+    table
 }
 
 pub fn is_alive(id: ProcessId) -> bool {

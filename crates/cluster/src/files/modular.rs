@@ -245,8 +245,30 @@ fn criteria(entry: &Entry) -> Result<(Comparison, i64), Problem> {
     })
 }
 
+/// Whether a command line begins with a program that calls pam_systemd(8).
+fn opens_login_session(line: &str) -> bool {
+    let mut words = line.split_whitespace().skip_while(|word| *word == "exec");
+    match words.next().and_then(|program| program.rsplit('/').next()) {
+        Some("su") => true,
+        Some("runuser") => words.take(2).any(|word| matches!(word, "-" | "-l" | "--login")),
+        _ => false,
+    }
+}
+
 /// Checks a modular package whose lines are right.
 pub(super) fn check(config: &PackageConfig, modules: &Modules, notes: &mut Notes) {
+    for service in &config.services {
+        if matches!(&service.command, Some(ServiceCommand::Line(line)) if opens_login_session(line)) {
+            let warning = format!(
+                "the service '{}' runs in a login session, which systemd kills at shutdown before the package halts",
+                service.name
+            );
+            let hint = "change the user with 'runuser -u USER --'".to_string();
+            notes
+                .warnings
+                .push(problem(&service.name.pos, warning).with_hint(Some(hint)));
+        }
+    }
     let mut error = |at: &Pos, message: String| notes.errors.push(problem(at, message));
     for service in config.services.iter().filter(|service| service.command.is_none()) {
         error(

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::prctl;
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Pid, getpgid, getpgrp, getppid};
+use nix::unistd::{Pid, getpgid, getpgrp, getppid, setpgid};
 
+use dsau_base::sys::procfs::Stat;
 use dsau_base::sys::session;
 
 /// From the supervisor: kill the service.
@@ -45,6 +46,8 @@ pub(super) fn hand_over(service: &Command, keeper: &mut Command) -> io::Result<(
 
 struct Keeper {
     service: Pid,
+    /// The process group of the service. It has the number of the keeper, which has left it.
+    group: Pid,
     signals: SignalFd,
     /// The last signal of the supervisor.
     order: Option<Signal>,
@@ -87,11 +90,32 @@ impl Keeper {
                     .collect());
             }
             let has_left =
-                |pid: &Pid| *pid != self.service && getpgid(Some(*pid)).is_ok_and(|group| group != getpgrp());
+                |pid: &Pid| *pid != self.service && getpgid(Some(*pid)).is_ok_and(|group| group != self.group);
             for pid in Vec::from_iter(children.into_iter().filter(has_left)) {
                 self.adopted.entry(pid).or_insert_with(Instant::now);
             }
             self.wait(PAUSES[0])?;
+        }
+    }
+
+    /// Sends SIGTERM to each process group once, when it is due: what a process starts in order to shut down is spared.
+    fn terminate(&self, left: &[Stat], terminated: &mut BTreeSet<i32>) {
+        let is_due = |process: &&Stat| {
+            let is_first = process.pid == self.service.as_raw() || process.group == self.group.as_raw();
+            let is_relayed = || left.iter().any(|parent| parent.pid == process.parent && is_su(parent));
+            is_first || self.end.is_some() || is_relayed()
+        };
+        let groups: BTreeSet<i32> = left.iter().filter(is_due).map(|process| process.group).collect();
+        for group in groups.into_iter().filter(|group| terminated.insert(*group)) {
+            let members = || left.iter().filter(|process| process.group == group);
+            // Only a signal to the group reaches a process that is being forked. Any other group may have a daemon.
+            if group == self.group.as_raw() && !members().any(is_su) {
+                let _ = killpg(self.group, Signal::SIGTERM);
+                continue;
+            }
+            for process in members().filter(|process| !is_su(process) || !has_child(process, left)) {
+                let _ = kill(Pid::from_raw(process.pid), Signal::SIGTERM);
+            }
         }
     }
 
@@ -103,11 +127,11 @@ impl Keeper {
                 return Ok(end);
             }
             // Any of them may have exited meanwhile.
-            for pid in left {
-                if self.order != Some(Signal::SIGTERM) {
-                    let _ = kill(pid, Signal::SIGKILL);
-                } else if end.is_some() && getpgid(Some(pid)) != Ok(getpgrp()) && terminated.insert(pid) {
-                    let _ = kill(pid, Signal::SIGTERM);
+            if self.order == Some(Signal::SIGTERM) {
+                self.terminate(&left, &mut terminated);
+            } else {
+                for process in left {
+                    let _ = kill(Pid::from_raw(process.pid), Signal::SIGKILL);
                 }
             }
             self.wait(PAUSES[1])?;
@@ -115,12 +139,21 @@ impl Keeper {
     }
 }
 
+/// These programs kill their child two seconds after a SIGTERM, and end with it if they get none.
+fn is_su(process: &Stat) -> bool {
+    matches!(process.name.as_str(), "su" | "runuser")
+}
+
+fn has_child(parent: &Stat, processes: &[Stat]) -> bool {
+    processes.iter().any(|process| process.parent == parent.pid)
+}
+
 /// Runs the service, and returns its exit status when its processes are gone. A signal that has ended it ends this process too.
 pub fn keep() -> io::Result<u8> {
     let argv: Vec<OsString> = serde_json::from_str(&std::env::var(COMMAND).map_err(io::Error::other)?)?;
     let (program, arguments) = argv.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     prctl::set_child_subreaper(true)?;
-    // Signals to the process group are meant for the service.
+    // Only the supervisor gives orders.
     SigSet::all().thread_block()?;
     let wanted = SigSet::from_iter([Signal::SIGCHLD, Signal::SIGTERM, KILL]);
     let mut command = Command::new(program);
@@ -128,10 +161,13 @@ pub fn keep() -> io::Result<u8> {
     let mut keeper = Keeper {
         signals: SignalFd::with_flags(&wanted, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?,
         service: Pid::from_raw(command.spawn()?.id() as i32),
+        group: getpgrp(),
         order: None,
         end: None,
         adopted: BTreeMap::new(),
     };
+    // A SIGKILL for the group must leave somebody to clean up. The service is kept even if the supervisor is gone.
+    let _ = getpgid(Some(getppid())).and_then(|group| setpgid(Pid::this(), group));
     let daemons = keeper.watch()?;
     match keeper.finish(&daemons)? {
         WaitStatus::Signaled(_, signal, _) => {

@@ -7,7 +7,7 @@ use std::process::{Child, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill, killpg};
+use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
@@ -67,6 +67,8 @@ pub(super) enum Restart {
     Uncounted,
     /// The package is in maintenance mode: nothing is restarted, counted or reported.
     Suspended,
+    /// The machine is shutting down, and the package is about to be halted.
+    Pointless,
     /// The package fails; with the reason.
     Refused(String),
 }
@@ -90,7 +92,7 @@ struct Service {
     status: ServiceStatus,
     restarts: u32,
     max_restarts: Option<u32>,
-    /// The process group, as long as its leader has not been reaped: until then the number is not used again.
+    /// The keeper, whose number is that of the process group. Until it has been reaped, the number is not used again.
     group: Option<ProcessId>,
     /// It is being ended on purpose.
     halting: bool,
@@ -208,8 +210,9 @@ impl Services {
         {
             std::thread::sleep(POLL);
         }
+        // The keeper may have been killed.
+        session::identify(child.id()).map(session::kill_group);
         let mut table = self.lock();
-        let _ = killpg(pid, Signal::SIGKILL);
         let status = child.wait().ok()?;
         let service = table.services.get_mut(name)?;
         service.group = None;
@@ -245,6 +248,7 @@ impl Services {
         let refusal = match &verdict.restart {
             Restart::Uncounted => None,
             Restart::Suspended => Some("it is not restarted in maintenance mode"),
+            Restart::Pointless => Some("it is not restarted during a shutdown"),
             Restart::Refused(why) => Some(why.as_str()),
             Restart::Allowed if cannot_run => Some("its command cannot be run"),
             Restart::Allowed => (!left).then_some("restart limit reached"),
@@ -297,7 +301,7 @@ impl Services {
         }
     }
 
-    /// Ends a service: SIGTERM to its process group, and SIGKILL when its halt timeout is over.
+    /// Ends a service: SIGTERM through its keeper, and SIGKILL when its halt timeout is over.
     pub(super) fn halt(&self, name: &str) -> Result<(), String> {
         let mut table = self.lock();
         let timeout = table.halt_timeouts.get(name).copied().unwrap_or_default();
@@ -307,7 +311,7 @@ impl Services {
         };
         service.halting = true;
         if let Some(group) = service.group.filter(|_| !timeout.is_zero()) {
-            let _ = killpg(Pid::from_raw(group.pid), Signal::SIGTERM);
+            let _ = kill(Pid::from_raw(group.pid), Signal::SIGTERM);
         }
         self.changed.notify_all();
         let (table, ended) = self.wait_until_halted(table, name, timeout);

@@ -116,6 +116,8 @@ impl Package for Supervised {
             Restart::Uncounted
         } else if crate::action::is_in_maintenance(&self.parameters.package) {
             Restart::Suspended
+        } else if super::watch::is_shutting_down() {
+            Restart::Pointless
         } else if observed.in_maintenance {
             Restart::Refused("it was down when maintenance mode ended".to_string())
         } else {

@@ -266,6 +266,6 @@ impl WatchedService {
 }
 
 /// At shutdown, systemd may stop what a service needs before the cluster halts the package.
-fn is_shutting_down() -> bool {
+pub(super) fn is_shutting_down() -> bool {
     systemctl(&["show", "--property=SystemState"]).is_ok_and(|text| text.trim() == "SystemState=stopping")
 }

@@ -92,6 +92,23 @@ fn environment_keeps_text_as_text() {
 }
 
 #[test]
+fn service_in_a_login_session_gets_a_warning() {
+    for (command, is_warned) in [
+        ("exec /bin/su app -c", true),
+        ("runuser -l app -c", true),
+        ("runuser -u app -- ls -l", false),
+        ("/bin/sum", false),
+    ] {
+        let warnings = package(&FILE.replace("/bin/one", command)).warnings;
+        assert_eq!(
+            format!("{warnings:?}").contains("login session"),
+            is_warned,
+            "{command}"
+        );
+    }
+}
+
+#[test]
 fn mistakes_are_reported_at_their_place() {
     for (old, new, said) in [
         ("service_cmd", "#", "p:13:14: the service 'one' has no SERVICE_CMD"),
