@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::history::SHORT_LIFETIME;
+use super::history::{SHORT_LIFETIME, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::script::Script;
 use super::spec::Spec;
@@ -15,6 +15,9 @@ use super::systemd::{self, Systemd};
 use super::verify;
 use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
+
+/// How long a daemon may need until it can be reloaded.
+const START_TIME: Duration = Duration::from_secs(60);
 
 /// What has changed since the service loaded its configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -264,7 +267,7 @@ fn take_steps(
             Some(obstacle) => return Err(blocked(manager, step, obstacle, status)),
             None => {}
         }
-        let result = perform(spec, manager, step, status, probation);
+        let (step, result) = perform_or_restart(spec, manager, step, status, probation);
         // After a failed health check it has loaded its files all the same.
         if matches!(result, Ok(()) | Err(Failure::Health(_))) {
             done.push(step);
@@ -318,6 +321,30 @@ fn blocked(manager: &mut dyn Manager, step: Step, obstacle: Obstacle, status: St
         return Failure::Step(step, Failed { exit, output });
     }
     Failure::Blocked(step, obstacle)
+}
+
+/// A daemon that has just started may not handle the signal of a reload yet. If it ends, a start judges the files.
+fn perform_or_restart(
+    spec: &Spec,
+    manager: &mut dyn Manager,
+    step: Step,
+    before: Status,
+    probation: Duration,
+) -> (Step, Result<(), Failure>) {
+    let begun = monotonic_now();
+    let is_young = before.started_at.is_some_and(|at| begun < at + START_TIME);
+    let result = perform(spec, manager, step, before, probation);
+    if step != Step::Reload || !is_young || !matches!(result, Err(Failure::Died(..) | Failure::Step(..))) {
+        return (step, result);
+    }
+    match manager.status() {
+        Ok(now) if !now.is_up && !now.is_clustered => {
+            let lifetime = now.changed_at.unwrap_or(begun).saturating_sub(begun);
+            let probation = probation.max(verify::outliving(lifetime));
+            (Step::Restart, perform(spec, manager, Step::Restart, now, probation))
+        }
+        _ => (step, result),
+    }
 }
 
 fn perform(

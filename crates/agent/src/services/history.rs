@@ -31,6 +31,9 @@ pub struct History {
     /// The units that need it, and that ran before a restart which has not succeeded.
     #[serde(default)]
     pub dependents: BTreeSet<String>,
+    /// See [`Unit::has_forked_daemon`].
+    #[serde(default)]
+    pub has_forked_daemon: bool,
 }
 
 /// The restart counter of a unit when it was last started or found stable.

@@ -43,6 +43,8 @@ pub struct Status {
     pub is_unproven: bool,
     /// When one of its units has last started, reloaded or ended, on the monotonic clock. Only systemd knows.
     pub changed_at: Option<Duration>,
+    /// When its youngest daemon has started, likewise.
+    pub started_at: Option<Duration>,
 }
 
 /// Why a step cannot succeed, whatever the watched files contain.

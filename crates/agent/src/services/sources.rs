@@ -25,7 +25,7 @@ impl Sources {
         let family = family.flatten().unwrap_or_default();
         let mut names: BTreeSet<String> = spec.units().into_iter().collect();
         for unit in family.all() {
-            names.insert(unit.id().into());
+            names.extend(unit.names(&["Id", "Names"]));
             if unit.flag("Accept") {
                 names.extend(unit.id().strip_suffix(".socket").map(|stem| format!("{stem}@.service")));
             } else {

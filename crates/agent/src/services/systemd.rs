@@ -194,18 +194,44 @@ impl Systemd {
         })
     }
 
+    /// Asks for the links on the disk: the property `UnitFileState` changes only with a daemon-reload.
     fn is_enabled(&self) -> Option<bool> {
         let unit = self.family.leader();
-        match unit.text("UnitFileState") {
+        let meaning = |state: &str| match state {
             "enabled" => Some(true),
             "disabled" | "enabled-runtime" | "linked" | "linked-runtime" | "masked" | "masked-runtime" => Some(false),
-            // A start script: systemctl asks the SysV tools.
-            "generated" => match family::systemctl("is-enabled", &[unit.id()], self.timeout) {
-                Ok(lines) => lines.iter().any(|line| line == "enabled").then_some(true),
-                Err(failed) => failed.output.iter().any(|line| line == "disabled").then_some(false),
-            },
             _ => None,
+        };
+        let loaded = unit.text("UnitFileState");
+        // For a start script, systemctl asks the SysV tools.
+        if meaning(loaded).is_none() && loaded != "generated" {
+            return None;
         }
+        let lines = family::systemctl("is-enabled", &[unit.id()], self.timeout).unwrap_or_else(|failed| failed.output);
+        lines.iter().find_map(|line| meaning(line)).or(meaning(loaded))
+    }
+
+    /// systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
+    fn was_skipped_and_unloaded(&self) -> bool {
+        let unit = self.family.leader();
+        let matches = [format!("UNIT={}", unit.id())];
+        let says_so = |line: &String| line.to_lowercase().contains("skipped");
+        unit.state() == State::Inactive && self.journal(&matches).last().is_some_and(says_so)
+    }
+
+    /// The messages since the manager was created.
+    fn journal(&self, matches: &[String]) -> Vec<String> {
+        let _ = check::program(&["journalctl", "--sync"], self.timeout);
+        let mut words = vec![
+            "journalctl",
+            "--quiet",
+            "--no-pager",
+            "--output=cat",
+            "--since",
+            &self.since,
+        ];
+        words.extend(matches.iter().map(String::as_str));
+        check::program(&words, self.timeout).unwrap_or_default()
     }
 }
 
@@ -213,6 +239,8 @@ impl Manager for Systemd {
     fn status(&mut self) -> Result<Status, Failed> {
         self.family = Family::load(&self.candidates, self.timeout)?;
         self.family.ask_scripts(self.timeout);
+        self.history.has_forked_daemon |= self.family.main.has_forked_daemon();
+        self.family.main.had_process = self.history.has_forked_daemon;
         let (family, main, now) = (&self.family, &self.family.main, monotonic_now());
         let has_socket = family.socket.as_ref().is_some_and(Unit::is_active);
         let daemons = || self.workers().filter(|unit| unit.is_daemon());
@@ -239,6 +267,7 @@ impl Manager for Systemd {
             has_triggered: family.triggered_daemons().next().is_some(),
             is_unproven: self.history.is_unproven,
             changed_at: self.workers().filter_map(Unit::changed_at).max(),
+            started_at: daemons().filter_map(Unit::active_since).max(),
         })
     }
 
@@ -347,11 +376,11 @@ impl Manager for Systemd {
 
     fn has_failed(&self) -> bool {
         let mut units = self.workers().chain([self.family.leader()]);
-        units.any(|unit| unit.state() == State::Failed) || self.is_skipped()
+        units.any(|unit| unit.state() == State::Failed) || self.family.leader().is_skipped()
     }
 
     fn is_skipped(&self) -> bool {
-        self.family.leader().is_skipped()
+        self.family.leader().is_skipped() || self.was_skipped_and_unloaded()
     }
 
     fn remember(&mut self, finding: Finding) -> io::Result<()> {
@@ -390,6 +419,8 @@ impl Manager for Systemd {
     fn reload_units(&mut self) -> Result<(), Failed> {
         self.before_reload = Some(self.family.socket.clone().unwrap_or_default());
         let wanted = self.family.wanted_parts();
+        // The new unit may have no process.
+        self.history.has_forked_daemon &= !self.family.main.flag("NeedDaemonReload");
         self.daemon_reload()?;
         if !wanted.is_empty() {
             let now = Family::load(&self.candidates, self.timeout)?.wanted_parts();
@@ -417,17 +448,10 @@ impl Manager for Systemd {
     }
 
     fn log(&self) -> Vec<String> {
-        let journalctl = |arguments: &[&str]| {
-            let words = [&["journalctl", "--quiet", "--no-pager", "--output=cat"], arguments].concat();
-            check::program(&words, self.timeout).unwrap_or_default()
-        };
-        journalctl(&["--sync"]);
         let units = ids(self.workers().chain(&self.family.triggered).chain(&self.family.socket));
         let about = |field: &str| {
             let matches: Vec<String> = units.iter().map(|id| format!("{field}={id}")).collect();
-            let mut arguments = vec!["--since", &self.since];
-            arguments.extend(matches.iter().map(String::as_str));
-            journalctl(&arguments)
+            self.journal(&matches)
         };
         if units.is_empty() {
             return Vec::new();

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,InvocationID,\
+pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState,UnitFileState,Job,InvocationID,\
     CanReload,ReloadResult,NeedDaemonReload,RefuseManualStart,RefuseManualStop,\
     FragmentPath,SourcePath,DropInPaths,EnvironmentFiles,RuntimeDirectory,\
-    Type,RemainAfterExit,PIDFile,MainPID,NRestarts,Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
+    Type,RemainAfterExit,PIDFile,GuessMainPID,MainPID,NRestarts,Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,RequiredBy,BoundBy";
@@ -48,6 +48,8 @@ pub struct Unit {
     properties: BTreeMap<String, Vec<String>>,
     /// Its start script says that the daemon is not running.
     pub is_dead_by_script: bool,
+    /// It has been seen with a process.
+    pub had_process: bool,
 }
 
 /// An empty line separates two units.
@@ -119,11 +121,19 @@ impl Unit {
             "socket" | "timer" | "path" => Kind::Trigger,
             "target" => Kind::Group,
             "service" if self.script().is_some() => Kind::Script,
+            "service" if self.has_forked_daemon() => Kind::Daemon,
             "service" if self.flag("RemainAfterExit") && self.text("PIDFile").is_empty() => Kind::Group,
             "service" if self.text("Type") == "oneshot" => Kind::Oneshot,
             "service" => Kind::Daemon,
             _ => Kind::Other,
         }
+    }
+
+    /// With `RemainAfterExit=`, a forking unit may be a mere script, or its daemon may have left it through su(1). Only a process
+    /// shows otherwise.
+    pub fn has_forked_daemon(&self) -> bool {
+        let has_process = self.had_process || self.text("SubState") == "running" || self.has_exited();
+        self.text("Type") == "forking" && self.flag("GuessMainPID") && has_process
     }
 
     pub fn state(&self) -> State {
@@ -257,6 +267,14 @@ mod tests {
             ),
             ("Id=a.service,Type=oneshot,RemainAfterExit=no", Kind::Oneshot),
             ("Id=a.service,Type=oneshot,RemainAfterExit=yes", Kind::Group),
+            (
+                "Id=a.service,Type=forking,GuessMainPID=yes,RemainAfterExit=yes",
+                Kind::Group,
+            ),
+            (
+                "Id=a.service,Type=forking,GuessMainPID=yes,RemainAfterExit=yes,SubState=running",
+                Kind::Daemon,
+            ),
             ("Id=a.b.timer", Kind::Trigger),
             ("Id=srv.mount,SourcePath=/etc/fstab", Kind::Other),
         ] {
