@@ -28,6 +28,8 @@ Match User jailed
   ChrootDirectory %h
 Match User twofold
   AuthenticationMethods publickey,password
+Match User twokeys
+  AuthenticationMethods publickey,publickey
 Match User blank
   AuthorizedKeysFile \".ssh/my keys\"
 Match User command,idle,silent,broken
@@ -59,6 +61,7 @@ const WITHOUT_PAM: &[Case] = &[
     ("nokeys", "", "", "", "PubkeyAuthentication"),
     ("jailed", "", "", "", "ChrootDirectory"),
     ("twofold", "", "", "", "requires a password"),
+    ("twokeys", "", "", "", "AuthenticationMethods"),
     ("lapsed", "ssh-keygen -q -t ed25519 -N '' -f $H/k; sed -i 's/^/expiry-time=\"20200101\" /' $H/k.pub", "sshkeyfile=/home/lapsed/k.pub", "new", "expiry-time"),
     ("guest", "usermod -d /home/second $U", "", "", "no key file of this user alone"),
     ("vague", "", "action=$(undefined)", "old", "invalid value for action"),
@@ -70,6 +73,8 @@ const WITHOUT_PAM: &[Case] = &[
     ("openhome", "chmod 777 $H", "", "", "StrictModes"),
     ("grouphome", "chmod 775 $H", "", "new", ""),
     ("closed", "chown root: $H; chmod 700 $H", "", "", "cannot read /home/closed"),
+    ("ownacl", "chown root: $H; chmod 700 $H; setfacl -m u:$U:x $H", "", "new", ""),
+    ("otheracl", "chown root: $H; chmod 700 $H; setfacl -m u:bin:x $H", "", "", "cannot read /home/otheracl"),
     ("homeless", "rm -r $H", "", "", "/home/homeless: No such file"),
     ("moved", "cp -a $H /srv/moved", "home=/srv/moved", "new", ""),
     ("zero", "chage -E 0 $U", "state=present", "new", ""),

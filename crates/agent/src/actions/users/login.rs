@@ -36,7 +36,8 @@ pub(super) fn check_password(login: &Login, settings: &Settings, today: i64) -> 
         "the password is locked, so sshd without PAM refuses keys too; run 'usermod -U', or add state=locked".into()
     })?;
     let methods = settings.fixed("authenticationmethods");
-    let needs_password = !methods.is_empty() && methods.iter().all(|list| list.contains_str("password"));
+    let asks = |list: &BString| list.contains_str("password") || list.contains_str("keyboard-interactive");
+    let needs_password = !methods.is_empty() && methods.iter().all(asks);
     // PAM may take the password from elsewhere.
     let lacks_password = !login.has_password() && (settings.is("usepam", "no") || !has_other_passwords());
     refuse_if(needs_password && lacks_password, || {
@@ -131,7 +132,9 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
     refuse("AllowUsers", lacks("allowusers", &allows))?;
     refuse("DenyGroups", settings.fixed("denygroups").iter().any(has_group))?;
     refuse("AllowGroups", lacks("allowgroups", &has_group))?;
-    let takes_keys = |list: &BString| list == "any" || list.contains_str("publickey");
+    // Each `publickey` in a list needs another key.
+    let takes_keys =
+        |list: &BString| list == "any" || (1..=keys.len().max(1)).contains(&list.find_iter("publickey").count());
     refuse("AuthenticationMethods", lacks("authenticationmethods", &takes_keys))?;
     let is_unforced = || {
         keys.iter()
@@ -206,6 +209,39 @@ fn check_revocations(file: &BString, keys: &[Key]) -> Checked {
     refuse(keys.iter().any(|key| listed.contains(&key.fingerprint())))
 }
 
+/// The access check of acl(5), for one permission bit.
+fn is_permitted(path: &Path, meta: &fs::Metadata, (uid, gids): (u32, &[u32]), needed: u32) -> bool {
+    const USER: u8 = 2;
+    const OWNING_GROUP: u8 = 4;
+    const GROUP: u8 = 8;
+    let mode_allows = |shift: u32| (meta.mode() >> shift) & needed != 0;
+    if meta.uid() == uid {
+        return mode_allows(6);
+    }
+    // A version, then entries of tag, permissions and ID. The group bits of the mode are the mask.
+    let acl = xattr::get(path, "system.posix_acl_access")
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let entries = acl.get(4..).unwrap_or_default().chunks_exact(8);
+    let entries = Vec::from_iter(entries.map(|entry| {
+        let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
+        (entry[0], id, u32::from(entry[2]) & needed != 0)
+    }));
+    let is_member = gids.contains(&meta.gid());
+    let of_user = entries.iter().filter(|(tag, id, _)| *tag == USER && *id == uid);
+    let of_groups = entries
+        .iter()
+        .filter(|(tag, id, _)| *tag == GROUP && gids.contains(id) || *tag == OWNING_GROUP && is_member);
+    match [Vec::from_iter(of_user), Vec::from_iter(of_groups)]
+        .iter()
+        .find(|class| !class.is_empty())
+    {
+        Some(class) => class.iter().any(|(.., allows)| *allows) && mode_allows(3),
+        None => mode_allows(if is_member { 3 } else { 0 }),
+    }
+}
+
 /// sshd reads the file as the user. With `StrictModes` it checks the path up to the home directory.
 pub(super) fn check_path(file: &Path, database: &Database, account: &Account, settings: &Settings) -> Checked {
     // A file that could not be written is reported already.
@@ -218,16 +254,10 @@ pub(super) fn check_path(file: &Path, database: &Database, account: &Account, se
     for path in file.ancestors() {
         let shown = path.display();
         let meta = fs::metadata(path).map_err(|error| format!("{shown}: {error}"))?;
-        let shift = match (meta.uid() == account.uid, gids.contains(&meta.gid())) {
-            (true, _) => 6,
-            (false, true) => 3,
-            (false, false) => 0,
-        };
         let needed = if meta.is_dir() { 1 } else { 4 };
-        let has_acl = || matches!(xattr::get(path, "system.posix_acl_access"), Ok(Some(_)));
         refuse_if(
-            account.uid != 0 && (meta.mode() >> shift) & needed == 0 && !has_acl(),
-            || format!("the user cannot read {shown}; correct its owner or mode"),
+            account.uid != 0 && !is_permitted(path, &meta, (account.uid, &gids), needed),
+            || format!("the user cannot read {shown}; correct its owner, mode or ACL"),
         )?;
         refuse_if(is_strict && meta.uid() != 0 && meta.uid() != account.uid, || {
             format!("{shown} belongs to another user, which sshd refuses (StrictModes); correct its owner")
