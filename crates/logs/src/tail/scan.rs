@@ -18,6 +18,8 @@ use crate::spool::put_loss;
 
 /// How long a truncated log may take to get its old content back, as when a longer copy is written over it.
 const REWRITE_TIME: Duration = Duration::from_secs(10);
+/// A copy is written without such a pause. A job that prints the same lines again has one.
+const REWRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// An older copy of a truncated log is not that of copytruncate.
 const COPY_SECONDS: i64 = 60;
@@ -340,7 +342,9 @@ impl Scan<'_> {
             };
             let is_prefix = !start.is_empty() && start.starts_with(&shorter.start);
             if entry.is_current() {
-                if is_prefix && !progress.rotated && self.files[index].changed.elapsed() < REWRITE_TIME {
+                let pause = entry.metadata.modified().ok().and_then(|time| time.elapsed().ok());
+                let is_growing = pause.is_none_or(|pause| pause < REWRITE_PAUSE);
+                if is_prefix && is_growing && !progress.rotated && self.files[index].changed.elapsed() < REWRITE_TIME {
                     self.claimed.insert(identity(&entry.metadata));
                     return Ok(());
                 }

@@ -201,6 +201,21 @@ fn log_that_is_rewritten_with_more_lines_continues() {
 }
 
 #[test]
+fn job_that_prints_the_same_lines_again_is_collected() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "done\n");
+    host.collect();
+    let emptied = File::create(host.path("app.log")).unwrap();
+    emptied
+        .set_modified(SystemTime::now() - Duration::from_secs(2))
+        .unwrap();
+    host.collect();
+    host.append("app.log", "done\n");
+    host.collect();
+    assert_eq!(host.lines.join(" "), "done done");
+}
+
+#[test]
 fn overwritten_log_is_reported_only_if_it_was_busy() {
     let mut host = Host::new("logs");
     host.append("app.log", "one\n");
