@@ -515,7 +515,7 @@ fn server_has_its_halt_timeout_however_it_is_started() {
     }
     for starter in starters {
         let node = Node::new().with("services", "mon=60");
-        let save = "trap '/bin/sleep 3 && echo saved >@/saved; exit' TERM";
+        let save = "trap '/usr/bin/setsid /bin/sleep 3 && echo saved >@/saved; exit' TERM";
         let server = format!("#!/bin/sh\n{save}\necho $$ $$ >>@/pids\nwhile :; do /bin/sleep 0.1; done\n");
         node.script("server", &server);
         node.script("service", &format!("#!/bin/sh\n{starter}\n"));

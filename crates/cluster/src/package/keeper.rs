@@ -98,15 +98,15 @@ impl Keeper {
         }
     }
 
-    /// Sends SIGTERM to each process group once, when it is due: what a process starts in order to shut down is spared.
-    fn terminate(&self, left: &[Stat], terminated: &mut BTreeSet<i32>) {
+    /// Sends SIGTERM to those of the `pending` process groups that are due.
+    fn terminate(&self, left: &[Stat], pending: &mut BTreeSet<i32>) {
         let is_due = |process: &&Stat| {
             let is_first = process.pid == self.service.as_raw() || process.group == self.group.as_raw();
             let is_relayed = || left.iter().any(|parent| parent.pid == process.parent && is_su(parent));
             is_first || self.end.is_some() || is_relayed()
         };
         let groups: BTreeSet<i32> = left.iter().filter(is_due).map(|process| process.group).collect();
-        for group in groups.into_iter().filter(|group| terminated.insert(*group)) {
+        for group in groups.into_iter().filter(|group| pending.remove(group)) {
             let members = || left.iter().filter(|process| process.group == group);
             // Only a signal to the group reaches a process that is being forked. Any other group may have a daemon.
             if group == self.group.as_raw() && !members().any(is_su) {
@@ -120,7 +120,8 @@ impl Keeper {
     }
 
     fn finish(&mut self, daemons: &BTreeSet<Pid>) -> io::Result<WaitStatus> {
-        let mut terminated = BTreeSet::new();
+        // What the service starts later, in order to shut down, is spared.
+        let mut pending = BTreeSet::from_iter(session::descendants(daemons).iter().map(|process| process.group));
         loop {
             let (end, left) = (self.end, session::descendants(daemons));
             if let (Some(end), true) = (end, left.is_empty()) {
@@ -128,7 +129,7 @@ impl Keeper {
             }
             // Any of them may have exited meanwhile.
             if self.order == Some(Signal::SIGTERM) {
-                self.terminate(&left, &mut terminated);
+                self.terminate(&left, &mut pending);
             } else {
                 for process in left {
                     let _ = kill(Pid::from_raw(process.pid), Signal::SIGKILL);
