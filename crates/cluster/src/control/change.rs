@@ -70,6 +70,24 @@ impl Change {
         before.into_iter().filter(|name| !after.contains(name)).collect()
     }
 
+    /// Fails if a node runs a package that is deleted. Pacemaker does not know that until it has probed a node that has joined.
+    fn refuse_unprobed(&self, nodes: &ClusterNodes, state: &EngineState) -> Result<(), ControlError> {
+        let old = self.before.iter().flat_map(|(_, before)| &before.packages);
+        let mut deleted = Vec::from_iter(old.map(|package| package.name.as_str()));
+        deleted.retain(|name| self.after.1.package(name).is_none() && running_on(state, name).is_empty());
+        if deleted.is_empty() {
+            return Ok(());
+        }
+        let running = super::find_detached(nodes);
+        match deleted.iter().find(|name| running.contains_key(**name)) {
+            Some(name) => Err(ControlError::MustBeHalted {
+                what: format!("package {name}"),
+                halt: format!("cmhaltpkg {name}"),
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Checks that the cluster allows the change while it runs.
     pub fn check_running(&self, nodes: &ClusterNodes) -> Result<(), ControlError> {
         if let Some((_, before)) = &self.before {
@@ -85,6 +103,7 @@ impl Change {
             require_accounted(&engine, &state, &super::Absent::Awaited, &Paths::from_env())?;
         }
         self.refuse_detached(member)?;
+        self.refuse_unprobed(nodes, &state)?;
         // The node would reload the package from its old file.
         let changed = self.after.1.packages.iter().filter(|package| {
             let before = self

@@ -1,6 +1,6 @@
 //! Halting nodes while their packages keep running, for maintenance of the cluster software or of the heartbeat networks.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{Absent, ClusterNodes, ControlError, Progress, distribute, formation, halt, running_on};
 use crate::engine::{Detached, Engine, EngineError, EngineNode, EngineState, Mode, attributes};
@@ -153,6 +153,25 @@ pub fn reattach(engine: &Engine<'_>, node: &str) -> Result<(), ControlError> {
             nodes.retain(|other| other != node);
             engine.set_mode(&package, (!nodes.is_empty()).then_some(&Mode::Detached(nodes)))?;
         }
+    }
+    Ok(())
+}
+
+/// Waits until Pacemaker has found the packages that a node has kept running, as in maintenance mode. Until then they count as down.
+pub(super) fn await_probes(member: &Member) -> Result<(), ControlError> {
+    let deadline = Instant::now() + SETTLE;
+    while let Reply::Node(info) = member.ask(&Request::Probe)?
+        && !info.packages.is_empty()
+        && Instant::now() < deadline
+    {
+        let state = Engine::new(member).state()?;
+        let is_found = |package: &String| {
+            running_on(&state, package).contains(&member.name) || state.starting_in_background(package).next().is_some()
+        };
+        if !state.quorate || info.packages.iter().all(is_found) {
+            break;
+        }
+        std::thread::sleep(Duration::from_millis(500));
     }
     Ok(())
 }

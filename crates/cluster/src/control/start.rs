@@ -325,6 +325,7 @@ pub fn run_node(
         engine.set_left(&member.name, false)?;
     }
     detach::reattach(&engine, &member.name)?;
+    detach::await_probes(member)?;
     // Otherwise cmviewcl would show the node as failed when it is halted the next time.
     let _ = engine.forget_fencing(&member.name);
     if let Err(error) = engine.adjust_votes(&state, None) {
