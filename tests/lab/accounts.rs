@@ -26,6 +26,8 @@ Match User nokeys
   PubkeyAuthentication no
 Match User jailed
   ChrootDirectory %h
+Match User bare
+  ChrootDirectory /etc/ssh
 Match User twofold
   AuthenticationMethods publickey,password
 Match User twokeys
@@ -60,6 +62,9 @@ const WITHOUT_PAM: &[Case] = &[
     ("nofile", "", "", "", "AuthorizedKeysFile"),
     ("nokeys", "", "", "", "PubkeyAuthentication"),
     ("jailed", "", "", "", "ChrootDirectory"),
+    ("bare", "", "", "", "/etc/ssh/bin/sh does not exist"),
+    ("pasted", "printf '\\302\\240' | cat - /root/new.pub >$K", "", "new", ""),
+    ("behind", "mkdir -m 700 /srv/shut; ln -s $H /srv/shut/h; usermod -d /srv/shut/h $U", "", "", "cannot read /srv/shut"),
     ("twofold", "", "", "", "requires a password"),
     ("twokeys", "", "", "", "AuthenticationMethods"),
     ("lapsed", "ssh-keygen -q -t ed25519 -N '' -f $H/k; sed -i 's/^/expiry-time=\"20200101\" /' $H/k.pub", "sshkeyfile=/home/lapsed/k.pub", "new", "expiry-time"),

@@ -119,7 +119,11 @@ impl Keys {
         let mut merged = Merged::default();
         let mut lines: Vec<&[u8]> = Vec::new();
         for line in old.lines() {
-            let is_listed = self.named.iter().chain(&self.spared).any(|key| key.line == line.trim());
+            let is_listed = self
+                .named
+                .iter()
+                .chain(&self.spared)
+                .any(|key| key.line == line.trim_ascii());
             let old = Key::parse(line).ok();
             let newer = old.and_then(|old| self.named.iter().find(|key| key.is_same(&old)));
             if is_comment(line) || is_listed || !(self.purge || newer.is_some()) {
@@ -135,7 +139,7 @@ impl Keys {
         }
         for key in &self.named {
             let is_disputed = self.spared.iter().any(|other| other.is_same(key));
-            if adds && !is_disputed && !lines.iter().any(|line| key.line == line.trim()) {
+            if adds && !is_disputed && !lines.iter().any(|line| key.line == line.trim_ascii()) {
                 lines.push(&key.line);
                 merged.added += 1;
             }

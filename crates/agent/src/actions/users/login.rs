@@ -81,7 +81,20 @@ pub(super) fn check_chroot(settings: &Settings, account: &Account) -> Checked {
             )
         })?;
     }
-    Ok(())
+    let has_sftp = settings.is("forcecommand", "internal-sftp")
+        || settings.fixed("subsystem").iter().any(|word| word == "internal-sftp");
+    let shell = [dir.as_slice(), &account.shell].concat();
+    let lacks_shell = !runs_nothing(&account.shell) && fs::symlink_metadata(shell.as_bstr().as_path()).is_err();
+    refuse_if(lacks_shell && !has_sftp, || {
+        format!(
+            "{} does not exist; install it, or use internal-sftp with ChrootDirectory",
+            shell.as_bstr()
+        )
+    })
+}
+
+fn runs_nothing(shell: &[u8]) -> bool {
+    shell.ends_with(b"/nologin") || shell.ends_with(b"/false")
 }
 
 /// `is_named`: the rule asks for this shell.
@@ -100,9 +113,8 @@ pub(super) fn check_shell(account: &Account, is_named: bool, settings: &Settings
             closed.unwrap_or(shell.as_path()).display()
         )
     })?;
-    let refuses = shell.ends_with(b"/nologin") || shell.ends_with(b"/false");
     refuse_if(
-        refuses && !is_named && !settings.is("forcecommand", "internal-sftp"),
+        runs_nothing(shell) && !is_named && !settings.is("forcecommand", "internal-sftp"),
         || format!("shell {shell} runs no commands; set shell=, to the same value if that is intended"),
     )
 }
@@ -243,22 +255,26 @@ fn is_permitted(path: &Path, meta: &fs::Metadata, (uid, gids): (u32, &[u32]), ne
 }
 
 /// sshd reads the file as the user. With `StrictModes` it checks the path up to the home directory.
-pub(super) fn check_path(file: &Path, database: &Database, account: &Account, settings: &Settings) -> Checked {
+pub(super) fn check_path(named: &Path, database: &Database, account: &Account, settings: &Settings) -> Checked {
     // A file that could not be written is reported already.
-    let Ok(file) = fs::canonicalize(file) else {
+    let Ok(file) = fs::canonicalize(named) else {
         return Ok(());
     };
     let home = fs::canonicalize(account.home.as_path()).ok();
     let gids = database.gids(account);
     let mut is_strict = settings.is("strictmodes", "yes");
-    for path in file.ancestors() {
-        let shown = path.display();
-        let meta = fs::metadata(path).map_err(|error| format!("{shown}: {error}"))?;
+    let meta_of = |path: &Path| fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()));
+    // The directories above a link count too.
+    for path in file.ancestors().chain(named.ancestors()) {
+        let (shown, meta) = (path.display(), meta_of(path)?);
         let needed = if meta.is_dir() { 1 } else { 4 };
         refuse_if(
             account.uid != 0 && !is_permitted(path, &meta, (account.uid, &gids), needed),
             || format!("the user cannot read {shown}; correct its owner, mode or ACL"),
         )?;
+    }
+    for path in file.ancestors() {
+        let (shown, meta) = (path.display(), meta_of(path)?);
         refuse_if(is_strict && meta.uid() != 0 && meta.uid() != account.uid, || {
             format!("{shown} belongs to another user, which sshd refuses (StrictModes); correct its owner")
         })?;
