@@ -323,7 +323,7 @@ fn blocked(manager: &mut dyn Manager, step: Step, obstacle: Obstacle, status: St
     Failure::Blocked(step, obstacle)
 }
 
-/// A daemon that has just started may not handle the signal of a reload yet. If it ends, a start judges the files.
+/// A daemon that has just started may not handle a reload yet. It is asked again; if it ends, a start judges the files.
 fn perform_or_restart(
     spec: &Spec,
     manager: &mut dyn Manager,
@@ -342,6 +342,15 @@ fn perform_or_restart(
             let lifetime = now.changed_at.unwrap_or(begun).saturating_sub(begun);
             let probation = probation.max(verify::outliving(lifetime));
             (Step::Restart, perform(spec, manager, Step::Restart, now, probation))
+        }
+        Ok(now)
+            if now.is_up
+                && before
+                    .started_at
+                    .is_some_and(|at| begun < at + spec.health_timeout.min(START_TIME)) =>
+        {
+            std::thread::sleep(Duration::from_secs(1));
+            perform_or_restart(spec, manager, step, before, probation)
         }
         _ => (step, result),
     }

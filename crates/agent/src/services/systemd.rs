@@ -27,6 +27,8 @@ pub struct Systemd {
     family: Family,
     history: History,
     history_dir: PathBuf,
+    /// Where `systemctl enable` creates links.
+    unit_dir: PathBuf,
     /// The socket as it was before the unit files were read again; `None` if they were not.
     before_reload: Option<Unit>,
     /// The daemons that were restarted with their trigger.
@@ -66,6 +68,7 @@ impl Systemd {
             family: Family::default(),
             history: History::read(&history_dir, spec.key()),
             history_dir,
+            unit_dir: paths.at("/etc/systemd/system"),
             before_reload: None,
             restarted: BTreeSet::new(),
             own_parts: BTreeSet::new(),
@@ -208,7 +211,24 @@ impl Systemd {
             return None;
         }
         let lines = family::systemctl("is-enabled", &[unit.id()], self.timeout).unwrap_or_else(|failed| failed.output);
-        lines.iter().find_map(|line| meaning(line)).or(meaning(loaded))
+        let is_enabled = lines.iter().find_map(|line| meaning(line)).or(meaning(loaded))?;
+        Some(is_enabled && !self.has_only_alias(unit))
+    }
+
+    /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
+    fn has_only_alias(&self, unit: &Unit) -> bool {
+        let asks_for_link = || {
+            let text = std::fs::read_to_string(unit.text("FragmentPath")).unwrap_or_default();
+            text.lines().any(|line| {
+                line.strip_prefix("WantedBy=")
+                    .is_some_and(|units| !units.trim().is_empty())
+            })
+        };
+        let has_link = || {
+            let mut dirs = self.unit_dir.read_dir().into_iter().flatten().flatten();
+            dirs.any(|dir| dir.path().join(unit.id()).is_symlink())
+        };
+        unit.names(&["Names"]).len() > 1 && asks_for_link() && !has_link()
     }
 
     /// systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
