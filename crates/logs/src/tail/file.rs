@@ -92,12 +92,14 @@ pub struct Followed {
     pub start: Vec<u8>,
     /// The line at the end that has no line feed yet.
     pub unfinished: Vec<u8>,
-    /// When it was opened or closed, or last had new lines.
+    /// When it was opened, rotated or closed, or last had new lines.
     pub changed: Instant,
     /// When it was opened or its end was last reached.
     pub caught_up: Instant,
     /// The [`parent_identity`] of the log when the file was opened.
     pub parent: Option<(u64, u64)>,
+    /// When it was first found deleted.
+    pub deleted: Option<Instant>,
     /// The next [`Progress::durable`], and when it was reached.
     checkpoint: Option<(Mark, Instant)>,
     /// The last read found nothing new.
@@ -114,6 +116,7 @@ impl Followed {
             changed: Instant::now(),
             caught_up: Instant::now(),
             parent: None,
+            deleted: None,
             checkpoint: None,
             is_idle: false,
         }
@@ -142,7 +145,7 @@ impl Followed {
         (progress.inode, progress.stamp, progress.complete) = (metadata.ino(), None, false);
         progress.mount = Some(mount_depth(&progress.log.path));
         (progress.directory, self.parent) = (content.directory(), parent_identity(&progress.log.path));
-        (self.content, self.is_idle) = (Some(content), false);
+        (self.content, self.is_idle, self.deleted) = (Some(content), false, None);
         (self.changed, self.caught_up) = (Instant::now(), Instant::now());
     }
 

@@ -9,7 +9,7 @@ use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::content::{Content, HEAD, Mark, packer};
 use super::file::{Followed, Progress, Stamp, identity, mount_depth, put_line, stamp};
@@ -220,10 +220,15 @@ impl Scan<'_> {
         let file = &mut self.files[index];
         if let Some(metadata) = file.metadata() {
             if metadata.nlink() == 0 {
+                file.deleted.get_or_insert_with(Instant::now);
                 return Ok(false);
             }
             let is_name = |entry: &&&Entry| identity(&entry.metadata) == identity(&metadata) && entry.is_current();
             let name = same_inode.iter().rfind(is_name).and_then(|entry| entry.log.as_ref());
+            // Its writer may not know yet, however quiet it has been.
+            if name.is_none() && !file.progress.rotated {
+                file.changed = Instant::now();
+            }
             file.progress.rotated = name.is_none();
             if file.progress.rotated {
                 file.progress.directory = file.content.as_ref().and_then(Content::directory);
@@ -269,9 +274,14 @@ impl Scan<'_> {
     fn find_content(&mut self, index: usize, entries: &[Entry]) -> Result<bool, Changed> {
         let progress = self.files[index].progress.clone();
         let deleted_end = self.files[index].content.as_mut().map(|content| content.end(false));
+        let was_missing = self.files[index]
+            .deleted
+            .is_some_and(|since| since.elapsed() > REWRITE_PAUSE);
         for entry in entries.iter().filter(|_| progress.mark.offset > 0) {
+            // A file that was moved keeps its time.
+            let is_rewritten = was_missing && progress.stamp != Some(stamp(&entry.metadata));
             let may_have_it = match &deleted_end {
-                _ if entry.path == progress.log.path => !progress.rotated,
+                _ if entry.path == progress.log.path => !progress.rotated && !is_rewritten,
                 Some(_) => entry.is_rotation_of(&progress.log),
                 None if entry.log.is_none() => !progress.rotated || packer(&entry.path).is_some(),
                 // A rotation such as `app.1.log` may have become a log of its own.

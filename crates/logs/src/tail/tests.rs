@@ -216,6 +216,35 @@ fn job_that_prints_the_same_lines_again_is_collected() {
 }
 
 #[test]
+fn job_that_removes_its_log_and_prints_the_same_lines_is_collected() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "done\n");
+    let old = File::open(host.path("app.log")).unwrap();
+    old.set_modified(SystemTime::now() - Duration::from_secs(2)).unwrap();
+    host.collect();
+    fs::remove_file(host.path("app.log")).unwrap();
+    host.collect();
+    host.tailer.as_mut().unwrap().files[0].deleted = Instant::now().checked_sub(Duration::from_secs(2));
+    host.append("app.log", "done\n");
+    host.collect();
+    assert_eq!(host.lines.join(" "), "done done");
+}
+
+#[test]
+fn quiet_log_stays_open_after_its_rotation() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\n");
+    host.collect();
+    host.tailer.as_mut().unwrap().files[0].changed = Instant::now().checked_sub(Duration::from_secs(301)).unwrap();
+    host.rename("app.log", "../app.log.1");
+    host.collect();
+    host.append("../app.log.1", "two\n");
+    fs::remove_file(host.path("../app.log.1")).unwrap();
+    host.collect();
+    assert_eq!(host.lines.join(" "), "one two");
+}
+
+#[test]
 fn overwritten_log_is_reported_only_if_it_was_busy() {
     let mut host = Host::new("logs");
     host.append("app.log", "one\n");
