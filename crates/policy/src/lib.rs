@@ -82,7 +82,9 @@ pub use lint::{
     CHECKS, Check, Finding, GoldenFile, Severity, SiteNames, golden_files, lint, lint_in_site, uncopied_golden_files,
 };
 pub use names::ACTIONS as ACTION_WORDS;
-pub use outline::{HostClasses, KnownHost, Membership, Outline, PolicyFiles, UnreadImport, relative_import};
+pub use outline::{
+    HostClasses, KnownHost, Membership, Memberships, Outline, PolicyFiles, UnreadImport, relative_import,
+};
 pub use print::print;
 pub use program::{Options, Phase, Program, SequenceEntry, load};
 pub use rule::{Attr, Attrs, Body, EditCommand, Rule};

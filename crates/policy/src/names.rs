@@ -1,5 +1,7 @@
 //! The names of control and special variables. They ignore case and are shared by all scopes.
 
+use std::sync::LazyLock;
+
 /// Control variables with one value.
 pub(super) static SCALARS: &[&str] = &[
     "aixinstallcommand",
@@ -158,14 +160,14 @@ pub(super) static FACTS: &[&str] = &[
 
 /// The lower-case name of a control or special variable.
 pub(super) fn own(name: &[u8]) -> Option<&'static str> {
-    if name.is_empty() || name.len() > 32 {
-        return None;
-    }
-    let found = [SCALARS, LISTS, FACTS]
-        .into_iter()
-        .flatten()
-        .find(|known| known.as_bytes().eq_ignore_ascii_case(name))
-        .copied()?;
+    static SORTED: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        let mut all = [SCALARS, LISTS, FACTS].concat();
+        all.sort_unstable_by_key(|known| (known.len(), *known));
+        all
+    });
+    let lower = || name.iter().map(u8::to_ascii_lowercase);
+    let order = |known: &&str| known.len().cmp(&name.len()).then_with(|| known.bytes().cmp(lower()));
+    let found = SORTED[SORTED.binary_search_by(order).ok()?];
     Some(if found == "faculty" { "site" } else { found })
 }
 

@@ -4,6 +4,8 @@
 
 mod classes;
 mod imports;
+mod members;
+mod memberships;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -15,6 +17,7 @@ use super::{Context, Rule, Section};
 pub use classes::{HostClasses, KnownHost, Membership};
 use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport, relative_import};
+pub use memberships::Memberships;
 
 /// The variable that lists directories of `master_files` which every host may read.
 pub(crate) const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
@@ -25,7 +28,10 @@ struct Group {
     /// The predicate of the line, and the conditions of the imports that lead to it.
     guards: Vec<Guard>,
     assignment: Assignment,
-    index: classes::MemberIndex,
+    /// That of its group.
+    number: usize,
+    /// The positions of the members that are no plain host names.
+    others: Vec<usize>,
 }
 
 /// The groups and constants of a policy file and of all that it could import, under any class.
@@ -33,6 +39,7 @@ struct Group {
 pub struct Outline {
     /// In the order of evaluation.
     groups: Vec<Group>,
+    index: members::MemberIndex,
     constants: Context,
     unread: Vec<UnreadImport>,
     public: BTreeSet<BString>,
@@ -71,7 +78,8 @@ impl Outline {
             _ if assignment.groups => self.groups.push(Group {
                 guards,
                 assignment,
-                index: Default::default(),
+                number: 0,
+                others: Vec::new(),
             }),
             // Possibly no host reads this file. A constant that it unset would open the groups that use it to every host.
             _ if guards.iter().any(Guard::is_variable_import) => {}
@@ -272,6 +280,24 @@ mod tests {
             assert_eq!(hosts.each_ref().map(|host| host.has(group.into())), expected, "{group}");
         }
         assert_eq!(outline.classes_of("web-3.a.b", &[]).has("web".into()), Yes);
+    }
+
+    #[test]
+    fn host_lists_are_cut_without_moving_a_statement() {
+        for (line, expected) in [
+            ("g = ( h1 h2 h3 ) # all", Some("g = ( h1  ) # all")),
+            ("g = ( h1\n h2 h3\n h4 )", Some("g = ( h1\n \n  )")),
+            ("g = ( h1 h2 ) copy: /a dest=/b", None),
+            ("g = ( h1 h2 ) k = ( h3 h4 )", None),
+            ("g = ( h1 h2 linux )", None),
+            ("g = ( h1 h2. h3 )", None),
+            ("g = ( -h2 )\ng = ( h1 h2 )", None),
+            ("control: list = ( h1 h2 )", None),
+        ] {
+            let text = format!("classes: {line}\n");
+            let cut = read(&[("main", &text)]).without_host_lists(text.into());
+            assert_eq!(cut.as_bstr(), format!("classes: {}\n", expected.unwrap_or(line)));
+        }
     }
 
     #[test]

@@ -4,13 +4,15 @@ mod sources;
 mod templates;
 mod verdict;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::Site;
 use super::policy::{Loaded, PolicyKey, UNKNOWN};
+use super::tree::ClassNames;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Rank, Values};
 use dsau_policy::facts::VALUES_CLASS;
@@ -117,6 +119,7 @@ impl<'s> Host<'s> {
         let key = PolicyKey {
             groups: classes
                 .groups()
+                .possible()
                 .filter(|(_, is)| *is == Membership::Yes)
                 .map(|(group, _)| group.to_string())
                 .collect(),
@@ -143,8 +146,9 @@ impl<'s> Host<'s> {
     }
 
     /// Equal for hosts with the same verdict.
-    pub fn key(&self) -> (PolicyKey, Vec<Membership>, Vec<BString>) {
-        let groups = self.site.groups.iter().map(|group| self.has(group.as_str().into()));
+    pub fn key(&self) -> (PolicyKey, Vec<(BString, Membership)>, Vec<BString>) {
+        let groups = self.classes.memberships();
+        let groups = groups.possible().map(|(group, is)| (group.into(), is));
         let named = self
             .classes
             .own()
@@ -183,18 +187,20 @@ impl<'s> Host<'s> {
         }
     }
 
-    /// The names in a directory that may be classes of this host, from those that are no other host's.
-    fn candidates<'n>(&self, names: &'n super::tree::ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
-        let own = self
-            .classes
-            .own()
-            .filter_map(|class| names.of_hosts.get(class))
-            .flatten();
-        names
-            .others
-            .iter()
-            .chain(own)
-            .filter_map(|name| Some((self.rank(name)?, name)))
+    /// The names in a directory that may be classes of this host, in order.
+    fn candidates<'n>(&self, names: &'n ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
+        let groups = self.classes.groups().possible().map(|(group, _)| group);
+        let own = self.classes.own().chain(groups);
+        let own = own.filter_map(|class| names.by_class.get(class)).flatten();
+        let all = BTreeSet::from_iter(names.others.iter().chain(own));
+        all.into_iter().filter_map(|name| Some((self.rank(name)?, name)))
+    }
+
+    fn class_names(&self, dir: &[u8]) -> Rc<ClassNames> {
+        let is_group =
+            |class: &BString| self.classes.group(class.as_bstr()).is_some() && class != "all" && class != "any";
+        let is_listed = |class: &BString| self.site.host_classes.contains(class) || is_group(class);
+        self.site.tree.class_names(dir, &is_listed)
     }
 
     /// Its files of values. One whose name nothing shows to be a class may be misspelled, or that of a host that is not listed.
@@ -205,7 +211,7 @@ impl<'s> Host<'s> {
                 || tree.defined_words.contains(&class)
                 || outline.may_set_any_variable()
         };
-        let names = tree.class_names(b"values", &self.site.host_classes);
+        let names = self.class_names(b"values");
         let all = self
             .candidates(&names)
             .filter(|(rank, name)| *rank != Rank::Possible || may_be_class(canonify(name)));

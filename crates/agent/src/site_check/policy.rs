@@ -37,6 +37,8 @@ pub(super) struct PolicyKey {
 #[derive(Default)]
 pub(super) struct Policies {
     loaded: RefCell<HashMap<PolicyKey, Loaded>>,
+    /// The files of the policy, see [`dsau_policy::Outline::without_host_lists`].
+    shortened: RefCell<HashMap<PathBuf, Vec<u8>>>,
     /// The system is taken to be that of this machine.
     system: OnceCell<HostFacts>,
 }
@@ -47,11 +49,12 @@ impl Site {
         Rc::clone(
             loaded
                 .entry(key.clone())
-                .or_insert_with(|| Rc::new(self.load(key, name))),
+                .or_insert_with(|| Rc::new(self.load(key, name, true).or_else(|_| self.load(key, name, false)))),
         )
     }
 
-    fn load(&self, key: &PolicyKey, name: &str) -> Result<Program, Vec<PolicyError>> {
+    /// With `is_shortened`, errors may quote lines that the files do not have.
+    fn load(&self, key: &PolicyKey, name: &str, is_shortened: bool) -> Result<Program, Vec<PolicyError>> {
         let host = HostFacts {
             short: name.split('.').next().unwrap_or_default().into(),
             full: name.into(),
@@ -67,6 +70,7 @@ impl Site {
         let mut world = Nowhere {
             site: self,
             is_server: false,
+            is_shortened: false,
         };
         let options = Options::default();
         let update = load(
@@ -88,8 +92,9 @@ impl Site {
                 context.negate(group);
             }
         }
+        world.is_shortened = is_shortened;
         let main = load("cfagent.conf".into(), Phase::Main, &options, context, &mut world)?;
-        world.is_server = true;
+        (world.is_server, world.is_shortened) = (true, false);
         load("cfservd.conf".into(), Phase::Server, &options, before, &mut world)?;
         Ok(main)
     }
@@ -100,6 +105,8 @@ struct Nowhere<'s> {
     site: &'s Site,
     /// cfservd.conf names programs that must exist.
     is_server: bool,
+    /// The groups are decided already.
+    is_shortened: bool,
 }
 
 fn unknown_output() -> io::Result<CommandOutput> {
@@ -116,9 +123,17 @@ impl World for Nowhere<'_> {
         let shown = PathBuf::from(tree.name(path.as_os_str().as_encoded_bytes()));
         // Only the host has such a file, or knows its name.
         let is_open = name.starts_with(b"/") || name.contains(&b'$') || self.site.outline.has_variable_imports();
+        let mut shortened = self.site.policies.shortened.borrow_mut();
+        if let Some(text) = shortened.get(&path).filter(|_| self.is_shortened) {
+            return Ok((shown, text.clone()));
+        }
         match std::fs::read(tree.dir.join(&path)) {
             _ if name.starts_with(b"/") => Ok((shown, Vec::new())),
             Err(_) if is_open => Ok((shown, Vec::new())),
+            Ok(text) if self.is_shortened => {
+                let text = self.site.outline.without_host_lists(text);
+                Ok((shown, shortened.entry(path).or_insert(text).clone()))
+            }
             read => read.map(|text| (shown, text)),
         }
     }

@@ -48,8 +48,8 @@ pub(super) struct Tree {
 /// The names in a directory that stand for classes.
 #[derive(Default)]
 pub(super) struct ClassNames {
-    /// By class. Each host looks up its own.
-    pub of_hosts: HashMap<BString, Vec<BString>>,
+    /// Those of hosts and groups. Each host looks up its own.
+    pub by_class: HashMap<BString, Vec<BString>>,
     pub others: Vec<BString>,
 }
 
@@ -291,8 +291,8 @@ impl Tree {
         self.templates.values().flatten()
     }
 
-    /// `hosts` are the classes of the names of hosts.
-    pub fn class_names(&self, dir: &[u8], hosts: &HashSet<BString>) -> Rc<ClassNames> {
+    /// `is_listed`: whether a class is that of a host or group.
+    pub fn class_names(&self, dir: &[u8], is_listed: &dyn Fn(&BString) -> bool) -> Rc<ClassNames> {
         let list = || {
             let names: Vec<BString> = if dir == b"values" {
                 self.layers.keys().map(|class| class.as_str().into()).collect()
@@ -304,7 +304,7 @@ impl Tree {
             let mut all = ClassNames::default();
             for name in names {
                 match canonify(&name) {
-                    class if hosts.contains(&class) => all.of_hosts.entry(class).or_default().push(name),
+                    class if is_listed(&class) => all.by_class.entry(class).or_default().push(name),
                     _ => all.others.push(name),
                 }
             }

@@ -24,7 +24,7 @@ use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
-use names::{is_address, is_in_domain_or_network, own_directories, update_aliases};
+use names::{is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
 pub(super) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
@@ -86,11 +86,13 @@ impl Targets {
             .cloned()
             .collect();
         let mut stale = BTreeSet::new();
-        for name in managed {
-            if identities.get(&name).is_some_and(|known| known.aliases.is_some()) && !called.contains(&name) {
-                continue;
-            }
-            let (mut addresses, named) = (addresses_of(&name), store.named(&name));
+        let is_due =
+            |name: &String| identities.get(name).is_none_or(|known| known.aliases.is_none()) || called.contains(name);
+        let mut due = Vec::from_iter(managed.into_iter().filter(is_due).map(|name| (name, Vec::new(), None)));
+        look_up(due.iter_mut(), |(name, addresses, named)| {
+            (*addresses, *named) = (addresses_of(name), store.named(name));
+        });
+        for (name, mut addresses, named) in due {
             let at = |address: &IpAddr| store.trusted("root", *address).ok().flatten();
             let keys: BTreeSet<String> = match &named {
                 Some(named) => [named.key.fingerprint()].into(),

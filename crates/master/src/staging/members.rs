@@ -48,7 +48,7 @@ impl Staging<'_> {
                 .iter()
                 .min_by_key(|address| (address.is_loopback(), address.is_ipv6(), **address));
             members.retain(|group, members| {
-                let problem = match (access.groups.get(group).unwrap_or(&Membership::Yes), address) {
+                let problem = match (access.groups.get(group).unwrap_or(Membership::Yes), address) {
                     (Membership::No, _) => return true,
                     (Membership::Unknown, _) => format!("only {name} can tell whether it is a member"),
                     (Membership::Yes, None) => format!("{name} has no address"),

@@ -1,12 +1,13 @@
 //! The classes of one host, as far as its master can tell from its names and addresses.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::net::IpAddr;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::imports::{Guard, matches_import};
-use super::{Group, Outline};
+use super::members::first_class;
+use super::{Group, Memberships, Outline};
 use crate::ast::{Call, Value};
 use crate::facts::VALUES_CLASS;
 use crate::{ClassExpr, Context, canonify, ranges};
@@ -97,23 +98,10 @@ pub struct HostClasses<'a> {
     own: HashSet<BString>,
     /// Those by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
     by_alias: HashSet<BString>,
-    groups: HashMap<BString, Membership>,
+    groups: Memberships,
     other: OtherClasses<'a>,
     /// Its addresses and its full name are not known.
     is_offline: bool,
-}
-
-/// Which members of a line can concern a host, so that a site is not evaluated in quadratic time. All are positions in the line.
-#[derive(Debug, Default)]
-pub(super) struct MemberIndex {
-    /// Plain names, by the lower-case class of their first label.
-    by_name: HashMap<BString, Vec<usize>>,
-    /// Expressions, calls, groups and classes of the system.
-    others: Vec<usize>,
-}
-
-fn first_class(name: &[u8]) -> BString {
-    canonify(name.split_str(".").next().unwrap_or_default().to_ascii_lowercase())
 }
 
 fn short(name: &str) -> &str {
@@ -141,28 +129,6 @@ impl Group {
 }
 
 impl Outline {
-    pub(super) fn index_members(&mut self) {
-        let groups: HashSet<BString> = self.groups.iter().map(|group| group.assignment.name.clone()).collect();
-        let is_plain = |word: &BString| {
-            let first = canonify(word.split_str(".").next().unwrap_or_default());
-            word.first().is_some_and(u8::is_ascii_alphabetic)
-                && word
-                    .iter()
-                    .all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(byte))
-                && !(groups.contains(&first) || first.starts_with(b"ipv4_") || Outline::is_hard_class(first.as_bstr()))
-        };
-        for group in &mut self.groups {
-            for (at, value) in group.assignment.values.iter().enumerate() {
-                match value {
-                    Value::Word(word, _) if is_plain(word) => {
-                        group.index.by_name.entry(first_class(word)).or_default().push(at)
-                    }
-                    _ => group.index.others.push(at),
-                }
-            }
-        }
-    }
-
     /// The classes of a host of which only the name is known. A host that is listed by its address may have any name.
     pub fn classes_by_name<'a>(&self, name: &'a str) -> HostClasses<'a> {
         let host = KnownHost {
@@ -170,11 +136,11 @@ impl Outline {
             ..KnownHost::default()
         };
         let mut classes = match name.parse::<IpAddr>() {
-            Ok(_) => HostClasses::new(host, &|_| Some(Membership::Unknown)),
-            Err(_) => HostClasses::new(host, &|_| None),
+            Ok(_) => HostClasses::new(self, host, &|_| Some(Membership::Unknown)),
+            Err(_) => HostClasses::new(self, host, &|_| None),
         };
         classes.is_offline = true;
-        classes.evaluate(self.groups.iter(), name.parse::<IpAddr>().is_err())
+        classes.evaluate(self, |_| true, name.parse::<IpAddr>().is_err())
     }
 
     /// The classes of the host with this name and these addresses. An empty name is a host that the master does not know.
@@ -184,12 +150,12 @@ impl Outline {
             aliases: &[],
             addresses,
         };
-        HostClasses::new(host, &|_| None).evaluate(self.groups.iter(), true)
+        HostClasses::new(self, host, &|_| None).evaluate(self, |_| true, true)
     }
 
     /// As [`Outline::classes_of`]. `other` decides classes that are neither groups nor the host's own.
     pub fn classes_with<'a>(&self, host: KnownHost<'a>, other: OtherClasses<'a>) -> HostClasses<'a> {
-        HostClasses::new(host, other).evaluate(self.groups.iter(), leaves_names(other))
+        HostClasses::new(self, host, other).evaluate(self, |_| true, leaves_names(other))
     }
 
     /// As [`Outline::classes_with`], without the files of imports that have a variable in their name. `None` if those define no group.
@@ -198,60 +164,54 @@ impl Outline {
         host: KnownHost<'a>,
         other: OtherClasses<'a>,
     ) -> Option<HostClasses<'a>> {
-        let certain = self.groups.iter().filter(|group| !group.has_variable_import());
-        let differs = self.groups.iter().any(Group::has_variable_import);
-        differs.then(|| HostClasses::new(host, other).evaluate(certain, leaves_names(other)))
+        let certain = |group: &Group| !group.has_variable_import();
+        let differs = self.has_variable_imports && self.groups.iter().any(Group::has_variable_import);
+        differs.then(|| HostClasses::new(self, host, other).evaluate(self, certain, leaves_names(other)))
     }
 }
 
 impl<'a> HostClasses<'a> {
-    fn new(host: KnownHost<'a>, other: OtherClasses<'a>) -> Self {
+    fn new(outline: &Outline, host: KnownHost<'a>, other: OtherClasses<'a>) -> Self {
         HostClasses {
             host,
             own: classes_of_name(host.name).collect(),
             by_alias: host.aliases.iter().flat_map(|name| classes_of_name(name)).collect(),
-            groups: HashMap::new(),
+            groups: Memberships::new(&outline.index.groups),
             other,
             is_offline: false,
         }
     }
 
     /// With `is_indexed`, a plain name that is not one of the host is known to be false.
-    fn evaluate<'g>(self, groups: impl Iterator<Item = &'g Group>, is_indexed: bool) -> Self {
-        let mut classes = self;
-        let own: HashSet<BString> = classes
-            .own
-            .iter()
-            .chain(&classes.by_alias)
-            .map(|class| first_class(class))
-            .collect();
-        for Group {
-            guards,
-            assignment,
-            index,
-        } in groups
-        {
+    fn evaluate(mut self, outline: &Outline, counts: impl Fn(&Group) -> bool, is_indexed: bool) -> Self {
+        let own = self.own.iter().chain(&self.by_alias);
+        let named = own.filter_map(|class| outline.index.by_name.get(&first_class(class)));
+        let named: Vec<&(usize, usize)> = named.flatten().collect();
+        for (line, group) in outline.groups.iter().enumerate().filter(|(_, group)| counts(group)) {
+            let values = &group.assignment.values;
             let mut members: Vec<usize> = if is_indexed {
-                let named = own.iter().filter_map(|class| index.by_name.get(class)).flatten();
-                named.chain(&index.others).copied().collect()
+                let named = named.iter().filter(|(of, _)| *of == line).map(|(_, at)| at);
+                named.chain(&group.others).copied().collect()
             } else {
-                (0..assignment.values.len()).collect()
+                (0..values.len()).collect()
             };
             members.sort_unstable();
-            let applies = guards.iter().map(|guard| classes.passes(guard)).min();
-            let before = classes.group(assignment.name.as_bstr()).unwrap_or(Membership::No);
+            members.dedup();
+            let guards = group.guards.iter().filter(|_| !members.is_empty());
+            let applies = guards.map(|guard| self.passes(guard)).min();
+            let before = self.groups.values[group.number].unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
-                for (holds, removes) in members.iter().flat_map(|at| classes.members(&assignment.values[*at])) {
+                for (holds, removes) in members.iter().flat_map(|at| self.members(&values[*at])) {
                     now = if removes { now.min(holds.not()) } else { now.max(holds) };
                 }
             }
             if applies == Some(Membership::Unknown) && now != before {
                 now = Membership::Unknown;
             }
-            classes.groups.insert(assignment.name.clone(), now);
+            self.groups.values[group.number] = Some(now);
         }
-        classes
+        self
     }
 
     /// Whether the host has a class.
@@ -268,10 +228,18 @@ impl<'a> HostClasses<'a> {
         }
     }
 
-    pub fn groups(&self) -> impl Iterator<Item = (&BStr, Membership)> {
-        self.groups
-            .iter()
-            .map(|(name, membership)| (name.as_bstr(), *membership))
+    /// By the lines of the groups alone.
+    pub fn groups(&self) -> &Memberships {
+        &self.groups
+    }
+
+    /// [`HostClasses::has`] for each group: a host also has one that is named like itself.
+    pub fn memberships(&self) -> Memberships {
+        let mut groups = self.groups.clone();
+        for class in self.own().chain(["any".into()]) {
+            groups.set(class, Membership::Yes);
+        }
+        groups
     }
 
     /// The classes of its name.
@@ -281,7 +249,7 @@ impl<'a> HostClasses<'a> {
 
     /// `None` if the class is not a group.
     pub fn group(&self, class: &BStr) -> Option<Membership> {
-        self.groups.get(class).copied()
+        self.groups.get(class)
     }
 
     fn names(&self) -> impl Iterator<Item = &'a str> + use<'a> {

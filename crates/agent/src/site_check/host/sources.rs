@@ -52,7 +52,7 @@ impl Host<'_> {
                     all.push(source(path, membership));
                     continue;
                 }
-                let names = self.site.tree.class_names(&path, &self.site.host_classes);
+                let names = self.class_names(&path);
                 let mut dirs: Vec<_> = self.candidates(&names).collect();
                 dirs.sort();
                 for (rank, name) in dirs {

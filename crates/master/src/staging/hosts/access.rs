@@ -1,14 +1,14 @@
 //! Decides which directories of `master_files` a host is served. The server, the review and `cfshow` all ask here.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::names::{is_in_domain_or_network, own_directories};
 use crate::staging::targets::Targets;
 use crate::staging::view::{class_name, host_classes};
-use dsau_policy::{KnownHost, Membership, Outline, canonify};
+use dsau_policy::{KnownHost, Membership, Memberships, Outline, canonify};
 
 /// The policy of one revision, and the hosts of the master.
 pub(in crate::staging) struct Site<'a> {
@@ -23,7 +23,7 @@ pub(in crate::staging) struct Site<'a> {
 pub(in crate::staging) struct Access {
     /// Its own directories, as class names in lower case.
     pub own: Vec<String>,
-    pub groups: BTreeMap<String, Membership>,
+    pub groups: Memberships,
 }
 
 impl Targets {
@@ -71,23 +71,18 @@ impl<'a> Site<'a> {
     pub fn access(&self, host: KnownHost<'_>) -> Access {
         let other = |class: &BStr| self.address_class(class);
         let classes = self.outline.classes_with(host, &other);
-        let certain = self.outline.classes_without_variable_imports(host, &other);
-        let membership = |group: &BStr| match classes.has(group) {
+        let mut groups = classes.memberships();
+        if let Some(certain) = self.outline.classes_without_variable_imports(host, &other) {
             // A file that the host may never read does not add it to a group that the other files define.
-            Membership::Unknown
-                if certain.as_ref().and_then(|certain| certain.group(group)) == Some(Membership::No) =>
-            {
-                Membership::No
+            for (group, membership) in classes.memberships().possible() {
+                if membership == Membership::Unknown && certain.group(group) == Some(Membership::No) {
+                    groups.set(group, Membership::No);
+                }
             }
-            membership => membership,
-        };
+        }
         Access {
             own: own_directories(host),
-            groups: self
-                .groups
-                .iter()
-                .map(|group| (group.clone(), membership(group.as_str().into())))
-                .collect(),
+            groups,
         }
     }
 }
@@ -95,8 +90,8 @@ impl<'a> Site<'a> {
 impl Access {
     /// Whether the host gets the secrets of a class. It must be a listed one, and have the class for certain.
     pub fn is_entrusted(&self, class: &BStr, host: KnownHost<'_>) -> bool {
-        let is_member = match self.groups.get(&*canonify(class).to_str_lossy()) {
-            Some(membership) => *membership == Membership::Yes || host_classes(host.name).contains(&class_name(class)),
+        let is_member = match self.groups.get(canonify(class)) {
+            Some(membership) => membership == Membership::Yes || host_classes(host.name).contains(&class_name(class)),
             None => class == "all" || self.own.contains(&class_name(class)),
         };
         is_member && !host.name.is_empty()
@@ -108,8 +103,8 @@ impl Access {
             return true;
         }
         let class = class_name(directory);
-        if let Some(membership) = self.groups.get(&*canonify(directory).to_str_lossy()) {
-            return *membership != Membership::No || host_classes(host.name).contains(&class);
+        if let Some(membership) = self.groups.get(canonify(directory)) {
+            return membership != Membership::No || host_classes(host.name).contains(&class);
         }
         let is_entitled = if targets.private.contains(&class) {
             self.own.contains(&class)

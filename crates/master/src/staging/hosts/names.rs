@@ -64,6 +64,20 @@ fn names(host: KnownHost<'_>) -> impl Iterator<Item = &str> {
     [host.name].into_iter().chain(aliases).filter(|name| !name.is_empty())
 }
 
+/// Does work that waits for name servers, for several hosts at a time.
+pub(super) fn look_up<T>(hosts: impl ExactSizeIterator<Item = T> + Send, work: impl Fn(T) + Sync) {
+    let (threads, pending) = (hosts.len().min(LOOKUP_THREADS), Mutex::new(hosts));
+    let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || std::iter::from_fn(next).for_each(&work);
+    thread::scope(|scope| {
+        for _ in 1..threads {
+            // Without further threads, this one does all the work.
+            let _ = thread::Builder::new().spawn_scoped(scope, work);
+        }
+        work();
+    });
+}
+
 /// Looks up the aliases of the hosts in `stale`, and drops all aliases that would give a host the directory of another one.
 pub(super) fn update_aliases(
     identities: &mut BTreeMap<String, Identity>,
@@ -71,25 +85,18 @@ pub(super) fn update_aliases(
     private: &BTreeSet<String>,
 ) {
     let deadline = Instant::now() + LOOKUP_TIME;
-    let pending = Mutex::new(identities.iter_mut().filter(|(name, _)| stale.contains(*name)));
-    let next = || pending.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let work = || {
-        while let Some((name, identity)) = next().filter(|_| Instant::now() < deadline) {
-            let found = identity.addresses.iter().flat_map(|address| {
-                // Only /etc/hosts has names for loopback addresses.
-                let left = deadline.saturating_duration_since(Instant::now());
-                dns::names_of(*address, if address.is_loopback() { Duration::ZERO } else { left })
-            });
-            let found = found.collect();
-            adopt(name, identity, found, private);
+    let pending = Vec::from_iter(identities.iter_mut().filter(|(name, _)| stale.contains(*name)));
+    look_up(pending.into_iter(), |(name, identity)| {
+        if Instant::now() >= deadline {
+            return;
         }
-    };
-    thread::scope(|scope| {
-        for _ in 1..stale.len().min(LOOKUP_THREADS) {
-            // Without further threads, this one does all the work.
-            let _ = thread::Builder::new().spawn_scoped(scope, work);
-        }
-        work();
+        let found = identity.addresses.iter().flat_map(|address| {
+            // Only /etc/hosts has names for loopback addresses.
+            let left = deadline.saturating_duration_since(Instant::now());
+            dns::names_of(*address, if address.is_loopback() { Duration::ZERO } else { left })
+        });
+        let found = found.collect();
+        adopt(name, identity, found, private);
     });
     let listed: BTreeSet<String> = identities.keys().flat_map(|name| host_classes(name)).collect();
     for (name, identity) in identities {

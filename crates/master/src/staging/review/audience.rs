@@ -51,6 +51,7 @@ pub(super) struct Privacy<'a> {
     host_directories: BTreeSet<String>,
     access: OnceCell<Vec<(KnownHost<'a>, Access)>>,
     open_groups: OnceCell<BTreeMap<String, Cause>>,
+    vague_groups: OnceCell<BTreeMap<BString, &'a str>>,
 }
 
 impl<'a> Privacy<'a> {
@@ -63,6 +64,7 @@ impl<'a> Privacy<'a> {
             inputs,
             access: OnceCell::new(),
             open_groups: OnceCell::new(),
+            vague_groups: OnceCell::new(),
         }
     }
 
@@ -71,6 +73,20 @@ impl<'a> Privacy<'a> {
         let hosts = self.site.targets.known_hosts();
         self.access
             .get_or_init(|| hosts.map(|host| (host, self.site.access(host))).collect())
+    }
+
+    /// The first host that alone can tell whether it belongs to a group.
+    fn vague_host(&self, group: &[u8]) -> Option<&str> {
+        let find = || {
+            let mut vague = BTreeMap::new();
+            for (host, access) in self.hosts() {
+                for (group, _) in access.groups.possible().filter(|(_, is)| *is == Membership::Unknown) {
+                    vague.entry(group.into()).or_insert(host.name);
+                }
+            }
+            vague
+        };
+        self.vague_groups.get_or_init(find).get(group).copied()
     }
 
     pub fn findings(&self) -> Vec<Finding> {
@@ -133,12 +149,11 @@ impl<'a> Privacy<'a> {
     /// Why the master cannot tell which hosts get the secrets of a class.
     pub fn doubt_about_secrets(&self, class: &BStr) -> Option<String> {
         let group = canonify(class).to_string();
-        let is_vague = |(_, access): &&(KnownHost<'_>, Access)| access.groups.get(&group) == Some(&Membership::Unknown);
         match self.owner(class) {
             _ if class == "all" => None,
             Owner::Host | Owner::Removed => None,
-            Owner::Group => match self.hosts().iter().find(is_vague) {
-                Some((host, _)) => Some(format!("only {} can tell whether it has the class {class}", host.name)),
+            Owner::Group => match self.vague_host(group.as_bytes()) {
+                Some(host) => Some(format!("only {host} can tell whether it has the class {class}")),
                 None => {
                     let cause = self
                         .open_groups
@@ -208,9 +223,10 @@ impl<'a> Privacy<'a> {
                 if let Some(cause) = self.open_groups.get_or_init(|| self.find_open_groups()).get(&*group) {
                     return Err(cause.clone());
                 }
-                let mut hosts = self.hosts().iter();
-                let is_vague = hosts.any(|(_, access)| access.groups.get(&*group) == Some(&Membership::Unknown));
-                Ok(files.first().filter(|_| is_vague).map(client_class))
+                Ok(files
+                    .first()
+                    .filter(|_| self.vague_host(&class).is_some())
+                    .map(client_class))
             }
             Owner::HardClass => Ok(files.first().map(client_class)),
             Owner::Unknown => self.check_unknown(directory, files),
@@ -272,9 +288,9 @@ impl<'a> Privacy<'a> {
         let stranger = KnownHost::default();
         let by_address = |class: &BStr| self.site.address_class(class);
         if let Some(certain) = outline.classes_without_variable_imports(stranger, &by_address) {
-            for (group, membership) in self.site.access(stranger).groups {
-                if membership == Membership::Unknown && certain.group(group.as_str().into()).is_none() {
-                    open.insert(group, Cause::VariableImport);
+            for (group, membership) in self.site.access(stranger).groups.possible() {
+                if membership == Membership::Unknown && certain.group(group).is_none() {
+                    open.insert(group.to_string(), Cause::VariableImport);
                 }
             }
         }
@@ -291,9 +307,9 @@ impl<'a> Privacy<'a> {
                 by_address(class).or((!is_known).then_some(Membership::Unknown))
             };
             let strict = outline.classes_with(*host, &unattributed);
-            for (group, membership) in &access.groups {
-                if *membership == Membership::Yes && strict.has(group.as_str().into()) != Membership::Yes {
-                    open.entry(group.clone()).or_insert_with(|| cause.clone());
+            for (group, membership) in access.groups.possible() {
+                if membership == Membership::Yes && strict.has(group) != Membership::Yes {
+                    open.entry(group.to_string()).or_insert_with(|| cause.clone());
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! Lists the directories of `master_files` with the hosts that are served them.
 
+use std::collections::{BTreeSet, HashMap};
+
 use bstr::{BString, ByteSlice};
 use serde::Serialize;
 
@@ -10,6 +12,7 @@ use crate::groups::Inputs;
 use crate::pushes::TreeState;
 use crate::staging::hosts::access::Site;
 use crate::staging::hosts::listed_hosts;
+use crate::staging::view::class_name;
 use crate::staging::{StagingError, Targets};
 use dsau_policy::{KnownHost, Outline};
 use dsau_transfer::keys::KeyStore;
@@ -62,9 +65,22 @@ impl Master {
         let groups = outline.groups();
         let privacy = Privacy::new(&tree, Site::new(&outline, &groups, &targets), &inputs);
         let stranger = privacy.site.access(KnownHost::default());
+        let mut owners = HashMap::<&String, Vec<_>>::new();
+        for host in privacy.hosts() {
+            for class in BTreeSet::from_iter(&host.1.own) {
+                owners.entry(class).or_default().push(host);
+            }
+        }
         let directory = |finding: Finding| {
             let name = finding.directory.as_bstr();
-            let hosts = privacy.hosts().iter();
+            // Only its owners can be served the directory of a host.
+            let is_own = matches!(finding.owner, Owner::Host | Owner::Removed) && !outline.is_declared_public(name);
+            let hosts = if is_own {
+                owners.get(&class_name(name)).cloned().unwrap_or_default()
+            } else {
+                Vec::from_iter(privacy.hosts())
+            };
+            let hosts = hosts.into_iter();
             let served = hosts.filter(|(host, access)| access.is_served(name, *host, &outline, &targets));
             let hosts: Vec<String> = served.map(|(host, _)| host.name.to_string()).collect();
             let is_for_all = hosts.len() == privacy.hosts().len()

@@ -1,0 +1,112 @@
+//! The host names in the lines of groups. A large site has many, and each concerns only one host.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use bstr::{BString, ByteSlice};
+
+use super::Outline;
+use super::memberships::GroupNames;
+use crate::ast::{Stmt, Value};
+use crate::parse::{ClassCache, parse};
+use crate::{canonify, look_alikes};
+
+/// Finds the members that can concern a host, so that a site is not evaluated in quadratic time.
+#[derive(Debug, Default)]
+pub(super) struct MemberIndex {
+    pub groups: Arc<GroupNames>,
+    /// Plain names, by the lower-case class of their first label: the number of the line, and the position in it.
+    pub by_name: HashMap<BString, Vec<(usize, usize)>>,
+}
+
+pub(super) fn first_class(name: &[u8]) -> BString {
+    canonify(name.split_str(".").next().unwrap_or_default().to_ascii_lowercase())
+}
+
+fn is_name_byte(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"_-.".contains(byte)
+}
+
+impl MemberIndex {
+    /// `None` for expressions, calls, groups and classes of the system.
+    fn host_name<'v>(&self, value: &'v Value) -> Option<&'v BString> {
+        let Value::Word(word, _) = value else { return None };
+        let first = canonify(word.split_str(".").next().unwrap_or_default());
+        let is_class = self.groups.number(&first).is_some()
+            || first.starts_with(b"ipv4_")
+            || Outline::is_hard_class(first.as_bstr());
+        (word.first().is_some_and(u8::is_ascii_alphabetic) && word.iter().all(is_name_byte) && !is_class)
+            .then_some(word)
+    }
+}
+
+impl Outline {
+    pub(super) fn index_members(&mut self) {
+        let mut names = GroupNames::default();
+        for group in &mut self.groups {
+            group.number = names.add(&group.assignment.name);
+        }
+        self.index.groups = Arc::new(names);
+        for (line, group) in self.groups.iter_mut().enumerate() {
+            for (at, value) in group.assignment.values.iter().enumerate() {
+                match self.index.host_name(value).map(|name| first_class(name)) {
+                    Some(class) => self.index.by_name.entry(class).or_default().push((line, at)),
+                    None => group.others.push(at),
+                }
+            }
+        }
+    }
+
+    /// A file of the policy without most members of the groups that only list hosts, for a reader that has decided these groups by
+    /// the outline. Every statement keeps its position.
+    pub fn without_host_lists(&self, text: Vec<u8>) -> Vec<u8> {
+        let source = match look_alikes::source(&"".into(), text.clone()) {
+            Ok((source, errors)) if errors.is_empty() && !text.contains_str("#line ") => source,
+            _ => return text,
+        };
+        let parsed = parse(&source, &mut ClassCache::new());
+        if !parsed.errors.is_empty() {
+            return text;
+        }
+        let mixed = self.groups.iter().filter(|group| !group.others.is_empty());
+        let mixed: HashSet<&BString> = mixed.map(|group| &group.assignment.name).collect();
+        // A final dot may be an error.
+        let is_name = |value: &Value| self.index.host_name(value).is_some_and(|name| !name.ends_with(b"."));
+        let mut spare = HashMap::<usize, Vec<std::ops::Range<usize>>>::new();
+        for stmt in &parsed.stmts {
+            if let Stmt::Assign(line) = stmt
+                && line.groups
+                && !mixed.contains(&line.name)
+                && line.values.iter().all(is_name)
+            {
+                for value in line.values.iter().skip(1) {
+                    if let Value::Word(name, pos) = value {
+                        let start = pos.col as usize - 1;
+                        spare
+                            .entry(pos.line as usize - 1)
+                            .or_default()
+                            .push(start..start + name.len());
+                    }
+                }
+            }
+        }
+        let lines = source.bytes.lines_with_terminator().enumerate();
+        let lines = lines.map(|(number, line)| without(line, spare.get(&number).map_or(&[], Vec::as_slice)));
+        lines.flatten().collect()
+    }
+}
+
+/// Cuts the names out of a line, if only blanks are between them, and no statement follows.
+fn without(line: &[u8], names: &[std::ops::Range<usize>]) -> Vec<u8> {
+    let (Some(first), Some(last)) = (names.first(), names.last()) else {
+        return line.into();
+    };
+    let is_list = |part: &[u8]| part.iter().all(|byte| is_name_byte(byte) || b" \t".contains(byte));
+    let rest = line.get(last.end..).unwrap_or_default();
+    let code = rest.split_str("#").next().unwrap_or_default();
+    if line.get(first.start..last.end).is_some_and(is_list) && matches!(code.trim(), b"" | b")") {
+        [&line[..first.start], rest].concat()
+    } else {
+        line.into()
+    }
+}
