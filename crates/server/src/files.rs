@@ -233,7 +233,7 @@ impl<'a> AccessView<'a> {
         let tree = match (root, self.revision) {
             (Root::Staged { path, .. }, Some(revision)) => {
                 let (key, list) = staged::listing(revision, path.as_ref(), &select);
-                trees.current(key.as_ref(), &select, |_| true, list, tick)?
+                trees.fixed((key, &select), list, tick)?
             }
             (Root::Staged { .. }, None) => return Err(missing(asked)),
             (Root::Live(root), _) => {

@@ -112,22 +112,23 @@ impl<K: Clone + Eq + Hash, V> SingleFlightCache<K, V> {
     /// Removes the least recently used entries until the rest fits.
     fn evict(&self) {
         let mut entries = lock(&self.entries);
-        let mut by_use: Vec<_> = entries
-            .iter()
-            .map(|(key, entry)| {
-                let state = lock(&entry.state);
-                let size = state.value.as_ref().map_or(0, |value| (self.capacity.size_of)(value));
-                (state.last_used, size, key.clone())
-            })
-            .collect();
-        by_use.sort_unstable_by_key(|(last_used, ..)| std::cmp::Reverse(*last_used));
-        let mut total = 0;
-        for (number, (_, size, key)) in by_use.into_iter().enumerate() {
+        let usage = |entry: &Arc<CacheEntry<V>>| {
+            let state = lock(&entry.state);
+            let size = state.value.as_ref().map_or(0, |value| (self.capacity.size_of)(value));
+            (state.last_used, size)
+        };
+        let mut by_use: Vec<_> = entries.iter().map(|(key, entry)| (usage(entry), key)).collect();
+        by_use.sort_unstable_by_key(|((last_used, _), _)| std::cmp::Reverse(*last_used));
+        let (mut total, mut evicted) = (0, Vec::new());
+        for (number, ((_, size), key)) in by_use.into_iter().enumerate() {
             total += size;
             if total > self.capacity.max_size || number >= self.capacity.max_entries {
                 total -= size;
-                entries.remove(&key);
+                evicted.push(key.clone());
             }
+        }
+        for key in evicted {
+            entries.remove(&key);
         }
     }
 }

@@ -195,6 +195,28 @@ impl Default for TreeCache {
 }
 
 impl TreeCache {
+    /// A tree that never changes, so that a request has nothing to compare or store.
+    pub fn fixed(
+        &self,
+        (key, select): (BString, &Select),
+        list: impl FnOnce() -> Result<TreeSnapshot, Refusal>,
+        tick: &mut dyn FnMut() -> std::io::Result<()>,
+    ) -> Result<Arc<TreeSnapshot>, Refusal> {
+        match self.0.get((key, select.clone()), MAX_WAIT, |_| true, tick) {
+            Ok(Lookup::Hit(cached)) => Ok(Arc::clone(&cached.tree)),
+            Ok(Lookup::Compute(guard, _)) => {
+                let (began, tree) = (Instant::now(), Arc::new(list()?));
+                let cached = CachedTree {
+                    began,
+                    tree: Arc::clone(&tree),
+                };
+                self.0.insert(guard, Arc::new(cached));
+                Ok(tree)
+            }
+            Ok(Lookup::TimedOut) | Err(_) => list().map(Arc::new),
+        }
+    }
+
     /// The tree at `root` as it is now. `is_current` compares an older snapshot with the file system; if it is
     /// outdated, `walk` scans the tree.
     pub fn current(
