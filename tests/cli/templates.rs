@@ -221,6 +221,6 @@ fn the_list_of_clients_is_read() {
     let path: PathBuf = dir.path().join("cfrun.hosts");
     let list = dsau::hosts::CfrunHosts::read(&path).unwrap();
     assert_eq!(list.domain.as_deref(), Some("example.com"));
-    assert_eq!(list.max_child, Some(10));
+    assert_eq!(list.max_child, None);
     assert!(list.hosts.is_empty());
 }

@@ -25,12 +25,15 @@ const RESTART_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_OUTPUT: usize = 16 << 20;
 /// Time limit for connecting to each address of a host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Parallel calls without `maxchild=`.
-pub const DEFAULT_PARALLEL: u16 = 16;
 /// Each call needs a thread and a connection.
 pub const MAX_PARALLEL: u16 = 1000;
 /// Stack size of the thread for each host.
 const THREAD_STACK: usize = 512 << 10;
+
+/// Parallel calls without `maxchild=`. Each host connects to cfservd in turn, which serves 100 at a time by default.
+pub fn default_parallel(hosts: usize) -> usize {
+    (hosts / 10).clamp(16, 80)
+}
 
 /// The calls of one `cfrun`. Hosts are named by their index.
 pub struct Run<'a> {

@@ -19,7 +19,7 @@ use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
-use dsau_master::calls::{DEFAULT_PARALLEL, MAX_PARALLEL, Run};
+use dsau_master::calls::{MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
 use dsau_master::push::{Kind, Prepared, Request};
 use dsau_master::rollout::Batches;
@@ -116,7 +116,9 @@ impl<'a> Call<'a> {
             offers_revisions: self.is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
             list: &list,
             own_address,
-            at_once: usize::from(at_once.unwrap_or(DEFAULT_PARALLEL).min(MAX_PARALLEL)),
+            at_once: at_once.map_or(default_parallel(hosts.len()), |at_once| {
+                at_once.min(MAX_PARALLEL).into()
+            }),
             paths: paths.clone(),
             note: &|host, note| stderr_line(&format!("cfrun:{}: {note}", host.name)),
         };
