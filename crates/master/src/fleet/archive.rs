@@ -10,6 +10,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -234,8 +235,31 @@ impl Archive {
 
     /// All reports; a host may have several. Damaged files are left out.
     pub fn all(&self) -> io::Result<Vec<StoredReport>> {
-        let store = Store::reading(&self.dir);
-        Ok(self.files()?.iter().filter_map(|file| read(&store, file)).collect())
+        const SHARE: usize = 500;
+        let (store, files) = (Store::reading(&self.dir), self.files()?);
+        let read_all = |files: &[String]| Vec::from_iter(files.iter().filter_map(|file| read(&store, file)));
+        let threads = thread::available_parallelism().map_or(1, usize::from);
+        let mut shares = files.chunks(files.len().div_ceil(threads).max(SHARE));
+        let own = shares.next().unwrap_or_default();
+        thread::scope(|scope| {
+            let others = shares.map(|share| {
+                (
+                    share,
+                    thread::Builder::new().spawn_scoped(scope, move || read_all(share)),
+                )
+            });
+            let others = Vec::from_iter(others);
+            let mut all = read_all(own);
+            for (share, thread) in others {
+                all.extend(
+                    thread
+                        .ok()
+                        .and_then(|thread| thread.join().ok())
+                        .unwrap_or_else(|| read_all(share)),
+                );
+            }
+            Ok(all)
+        })
     }
 
     /// As [`Archive::all`], with the reports of the other archive.
