@@ -110,7 +110,11 @@ pub(super) struct EarlyTop {
 /// Metadata of the destination, read while the source still checks its own tree.
 #[derive(Default)]
 pub(super) struct PrefetchedMetadata {
-    found: Vec<(BString, Option<Meta>)>,
+    /// For each object: its path, and its packed metadata if it exists.
+    bytes: Vec<u8>,
+    /// Where each of these begins and ends.
+    found: Vec<[u32; 3]>,
+    top: Option<Meta>,
     at: Cell<usize>,
 }
 
@@ -128,7 +132,7 @@ impl EarlyTop {
             return PrefetchedMetadata::default();
         };
         let dirs = OpenDirs::new(top);
-        let mut found = Vec::with_capacity(entries.len());
+        let (mut bytes, mut found) = (Vec::new(), Vec::with_capacity(entries.len()));
         let mut missing: Option<&BString> = None;
         for entry in entries {
             let path = &entry.path;
@@ -144,10 +148,16 @@ impl EarlyTop {
             if entry.kind == Kind::Dir && !meta.is_some_and(|meta| meta.is_dir()) {
                 missing = Some(path);
             }
-            found.push((path.clone(), meta));
+            let start = bytes.len();
+            bytes.extend_from_slice(path);
+            meta.inspect(|meta| meta.pack(&mut bytes));
+            let Ok(end) = u32::try_from(bytes.len()) else { break };
+            found.push([start as u32, (start + path.len()) as u32, end]);
         }
         PrefetchedMetadata {
+            bytes,
             found,
+            top: self.dir.self_meta().ok(),
             at: Cell::new(0),
         }
     }
@@ -160,10 +170,13 @@ impl PrefetchedMetadata {
         const MAX_SKIPPED: usize = 256;
         let at = self.at.get();
         let next = self.found.get(at..)?.iter().take(MAX_SKIPPED);
-        let found = next.enumerate().find(|(_, (path, _))| path == rel);
-        let (skip, (_, meta)) = found?;
+        let part = |from: u32, to: u32| &self.bytes[from as usize..to as usize];
+        let (skip, [_, start, end]) = next
+            .enumerate()
+            .find(|(_, [start, end, _])| part(*start, *end) == rel)?;
         self.at.set(at + skip + 1);
-        Some(*meta)
+        let top = self.top?;
+        Some((start < end).then(|| top.unpacked(part(*start, *end))))
     }
 }
 

@@ -19,7 +19,7 @@ use crate::sources::is_local;
 use crate::{BytesPath, Job, Level, Outcome, Run, owner};
 use dsau_policy::Phase;
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_transfer::fsx::{Dir, Kind, Select, Source, SourceError, any_matches};
+use dsau_transfer::fsx::{Dir, Entry, Kind, Select, Source, SourceError, any_matches};
 
 /// Links that lead to links are followed this far.
 const MAX_LINKS: usize = 16;
@@ -97,14 +97,7 @@ pub(super) fn copy(
     let unread: Vec<BString> = source.unread().iter().map(|(path, _)| path.clone()).collect();
     report_unread(run, job, source, from);
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
-    let mut items: Vec<Item> = entries
-        .into_iter()
-        .map(|entry| Item {
-            rel: entry.path.clone(),
-            entry,
-            root: 0,
-        })
-        .collect();
+    let mut items = items_of(entries);
     let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
     if nix::unistd::geteuid().is_root() && !(options.owners_given && options.groups_given) {
         owners::translate(source, &mut items)?;
@@ -173,6 +166,21 @@ pub(super) fn copy(
         purge::purge(run, &copy, &items, &unread);
     }
     Ok(())
+}
+
+/// Frees a long manifest while it is converted, so that it is not in memory twice.
+fn items_of(mut entries: Vec<Entry>) -> Vec<Item> {
+    const STEP: usize = 4096;
+    let mut items = Vec::with_capacity(entries.len());
+    while let Some(entry) = entries.pop() {
+        let rel = entry.path.clone();
+        items.push(Item { rel, entry, root: 0 });
+        if entries.len().is_multiple_of(STEP) {
+            entries.shrink_to_fit();
+        }
+    }
+    items.reverse();
+    items
 }
 
 /// Records the files that get a secret, from the master or from a file of this host that has one.

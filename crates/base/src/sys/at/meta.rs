@@ -9,10 +9,51 @@ use nix::sys::stat::{FileStat, SFlag};
 #[derive(Clone, Copy)]
 pub struct Meta(pub(super) FileStat);
 
+/// Calls a macro with the fields that [`Meta`] reads.
+macro_rules! with_fields {
+    ($apply:ident) => {
+        $apply! {
+            st_dev st_ino st_mode st_nlink st_uid st_gid st_rdev st_size st_blocks
+            st_atime st_atime_nsec st_mtime st_mtime_nsec st_ctime st_ctime_nsec
+        }
+    };
+}
+
 impl Meta {
     /// A copy with other values, for an object as a dry run would leave it.
     pub fn edited(mut self, edit: impl FnOnce(&mut FileStat)) -> Meta {
         edit(&mut self.0);
+        self
+    }
+
+    /// Appends it in about a third of its size: each number in groups of seven bits.
+    #[allow(clippy::unnecessary_cast)]
+    pub fn pack(&self, out: &mut Vec<u8>) {
+        macro_rules! put {
+            ($($field:ident)*) => { [$(self.0.$field as u64),*] };
+        }
+        for mut number in with_fields!(put) {
+            while number >= 0x80 {
+                out.push(number as u8 | 0x80);
+                number >>= 7;
+            }
+            out.push(number as u8);
+        }
+    }
+
+    /// A copy with the values that [`Meta::pack`] has written.
+    pub fn unpacked(mut self, bytes: &[u8]) -> Meta {
+        let value = |groups: &[u8]| {
+            groups
+                .iter()
+                .rev()
+                .fold(0, |high, group| high << 7 | u64::from(group & 0x7f))
+        };
+        let mut numbers = bytes.split_inclusive(|group| *group < 0x80).map(value);
+        macro_rules! take {
+            ($($field:ident)*) => { $(self.0.$field = numbers.next().unwrap_or(0) as _;)* };
+        }
+        with_fields!(take);
         self
     }
 
@@ -123,4 +164,18 @@ impl std::fmt::Debug for Meta {
 
 fn nanos(seconds: i64, nano: i64) -> i128 {
     i128::from(seconds) * 1_000_000_000 + i128::from(nano)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packed_values_are_restored() {
+        let [device, dir] = ["/dev/null", "/"].map(|path| Meta::following(Path::new(path)).unwrap());
+        let original = device.edited(|stat| (stat.st_ino, stat.st_mtime, stat.st_blksize) = (!0, -1, dir.0.st_blksize));
+        let mut bytes = Vec::new();
+        original.pack(&mut bytes);
+        assert_eq!(dir.unpacked(&bytes).0, original.0);
+    }
 }
