@@ -2,6 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
+#[path = "scale_parts/fleet.rs"]
+mod fleet;
+#[path = "scale_parts/hosts.rs"]
+mod hosts;
 #[path = "scale_parts/staged.rs"]
 mod staged;
 
@@ -477,6 +481,7 @@ fn main() {
             clients.iter().for_each(|count| bench.reports(*count));
         }
         "staged" => clients.iter().take(1).for_each(|count| bench.staged_crowd(*count)),
+        "fleet" => fleet::run(&bench.cfservd, clients[0], rounds),
         "delta" => bench.staged_delta(),
         "content" => {
             bench.prepare(1);
