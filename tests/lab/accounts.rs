@@ -62,7 +62,6 @@ const WITHOUT_PAM: &[Case] = &[
     ("nofile", "", "", "", "AuthorizedKeysFile"),
     ("nokeys", "", "", "", "PubkeyAuthentication"),
     ("jailed", "", "", "", "ChrootDirectory"),
-    ("bare", "", "", "", "/etc/ssh/bin/sh does not exist"),
     ("pasted", "printf '\\302\\240' | cat - /root/new.pub >$K", "", "new", ""),
     ("behind", "mkdir -m 700 /srv/shut; ln -s $H /srv/shut/h; usermod -d /srv/shut/h $U", "", "", "cannot read /srv/shut"),
     ("twofold", "", "", "", "requires a password"),
@@ -96,6 +95,7 @@ const WITHOUT_PAM: &[Case] = &[
 
 #[rustfmt::skip]
 const WITH_PAM: &[Case] = &[
+    ("bare", "", "", "", "/etc/ssh/bin/sh does not exist"),
     ("aged", "chage -M 60 -d 100 $U", "", "new", ""),
     ("forced", "chage -d 0 $U", "", "new", ""),
     ("empty", "passwd -d $U; chage -d 0 $U", "", "", "password has expired"),
@@ -175,7 +175,10 @@ fn check(lab: &Lab, cases: &[Case]) {
 fn exactly_the_named_keys_log_in_or_the_rule_fails() {
     let Some(lab) = host(SSHD) else { return };
     check(&lab, WITHOUT_PAM);
-    lab.ok("host", "sed -i 's/^UsePAM no/UsePAM yes/' /etc/ssh/sshd_config");
+    lab.ok(
+        "host",
+        "sed -i 's/^UsePAM no/UsePAM yes/; /^Subsystem/d' /etc/ssh/sshd_config",
+    );
     lab.reload_sshd("host");
     check(&lab, WITH_PAM);
 }
