@@ -505,6 +505,18 @@ fn killed_process_group_leaves_no_process_behind() {
 }
 
 #[test]
+fn workers_are_left_to_their_server() {
+    let node = Node::new().with("services", "mon=60");
+    let stop = "trap '/bin/sleep 1; kill $! && echo stopped >@/stopped; exit' TERM";
+    node.script("server", &format!("#!/bin/sh\n{stop}\n{IN_NEW_SESSION} &\nwait\n"));
+    node.script("service", "#!/bin/sh\n@/server; :\n");
+    assert_eq!(node.status("start"), 0);
+    node.started(1);
+    assert_eq!(node.status("stop"), 0);
+    assert_eq!(node.read("stopped"), "stopped\n");
+}
+
+#[test]
 fn server_has_its_halt_timeout_however_it_is_started() {
     let mut starters = vec!["exec /usr/bin/setsid @/server", "/usr/bin/setsid @/server; :"];
     if support::user().uid.is_root() {

@@ -98,12 +98,12 @@ impl Keeper {
         }
     }
 
-    /// Sends SIGTERM to those of the `pending` process groups that are due.
+    /// Sends SIGTERM to those of the `pending` process groups that no parent is left to stop.
     fn terminate(&self, left: &[Stat], pending: &mut BTreeSet<i32>) {
         let is_due = |process: &&Stat| {
-            let is_first = process.pid == self.service.as_raw() || process.group == self.group.as_raw();
+            let is_first = process.parent == Pid::this().as_raw() || process.group == self.group.as_raw();
             let is_relayed = || left.iter().any(|parent| parent.pid == process.parent && is_su(parent));
-            is_first || self.end.is_some() || is_relayed()
+            is_first || is_relayed()
         };
         let groups: BTreeSet<i32> = left.iter().filter(is_due).map(|process| process.group).collect();
         for group in groups.into_iter().filter(|group| pending.remove(group)) {
