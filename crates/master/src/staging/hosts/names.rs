@@ -11,7 +11,7 @@ use crate::staging::view::{class_name, host_classes};
 use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
-/// How long a push waits for the name servers, for all hosts together.
+/// How long a push waits for name servers that answer about no host.
 const LOOKUP_TIME: Duration = Duration::from_secs(3);
 const LOOKUP_THREADS: usize = 16;
 
@@ -78,24 +78,41 @@ pub(super) fn look_up<T>(hosts: impl ExactSizeIterator<Item = T> + Send, work: i
     });
 }
 
+/// As [`look_up`]. Skips the remaining hosts once no lookup has ended in time for as long as `timeout`.
+fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: impl Fn(T) + Sync) {
+    let answered = Mutex::new(Instant::now());
+    let last_answer = || answered.lock().unwrap_or_else(PoisonError::into_inner);
+    look_up(hosts.into_iter(), |host| {
+        let begun = Instant::now();
+        if last_answer().elapsed() < timeout {
+            work(host);
+            if begun.elapsed() < timeout / 2 {
+                *last_answer() = Instant::now();
+            }
+        }
+    });
+}
+
 /// Looks up the aliases of the hosts in `stale`, and drops all aliases that would give a host the directory of another one.
 pub(super) fn update_aliases(
     identities: &mut BTreeMap<String, Identity>,
     stale: &BTreeSet<String>,
     private: &BTreeSet<String>,
 ) {
-    let deadline = Instant::now() + LOOKUP_TIME;
-    let pending = Vec::from_iter(identities.iter_mut().filter(|(name, _)| stale.contains(*name)));
-    look_up(pending.into_iter(), |(name, identity)| {
-        if Instant::now() >= deadline {
-            return;
-        }
-        let found = identity.addresses.iter().flat_map(|address| {
-            // Only /etc/hosts has names for loopback addresses.
-            let left = deadline.saturating_duration_since(Instant::now());
-            dns::names_of(*address, if address.is_loopback() { Duration::ZERO } else { left })
-        });
-        let found = found.collect();
+    let pending = identities.iter_mut().filter(|(name, _)| stale.contains(*name));
+    // Only /etc/hosts has names for loopback addresses.
+    let names_of = |address: IpAddr| {
+        dns::names_of(
+            address,
+            if address.is_loopback() {
+                Duration::ZERO
+            } else {
+                LOOKUP_TIME
+            },
+        )
+    };
+    while_answering(pending.collect(), LOOKUP_TIME, |(name, identity)| {
+        let found = identity.addresses.iter().copied().flat_map(names_of).collect();
         adopt(name, identity, found, private);
     });
     let listed: BTreeSet<String> = identities.keys().flat_map(|name| host_classes(name)).collect();
@@ -131,6 +148,19 @@ mod tests {
 
     fn set(names: &[&str]) -> BTreeSet<String> {
         names.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn only_silent_name_servers_are_given_up() {
+        let looked_up = |count: usize, millis| {
+            let mut done = vec![false; count * LOOKUP_THREADS];
+            while_answering(done.iter_mut().collect(), Duration::from_secs(2), |done| {
+                thread::sleep(Duration::from_millis(millis));
+                *done = true;
+            });
+            done.iter().all(|done| *done)
+        };
+        assert!(looked_up(50, 50) && !looked_up(3, 2000));
     }
 
     #[test]
