@@ -32,6 +32,10 @@ struct Group {
     number: usize,
     /// The positions of the members that are no plain host names.
     others: Vec<usize>,
+    /// The first of each series of host names that are added, or removed.
+    samples: Vec<usize>,
+    /// It does more than to add hosts by name.
+    is_mixed: bool,
 }
 
 /// The groups and constants of a policy file and of all that it could import, under any class.
@@ -80,6 +84,8 @@ impl Outline {
                 assignment,
                 number: 0,
                 others: Vec::new(),
+                samples: Vec::new(),
+                is_mixed: false,
             }),
             // Possibly no host reads this file. A constant that it unset would open the groups that use it to every host.
             _ if guards.iter().any(Guard::is_variable_import) => {}
@@ -192,7 +198,7 @@ mod tests {
     const POLICY: &str = "
         control: canary = ( web1 ) policyhost = ( \"$(canary).a.b\" ) debian:: varies = ( web1 )
         classes: any::
-            web = ( web1 WEB2.a.b web-3 )
+            web = ( web1, WEB2.a.b,web-3 )
             most = ( web db1 -web2 )
             first = ( $(canary) )
             vague = ( $(varies) )
@@ -279,6 +285,7 @@ mod tests {
         ] {
             assert_eq!(hosts.each_ref().map(|host| host.has(group.into())), expected, "{group}");
         }
+        assert_eq!(outline.classes_by_name("10.0.0.9").has("most".into()), Unknown);
         assert_eq!(outline.classes_of("web-3.a.b", &[]).has("web".into()), Yes);
     }
 
@@ -287,6 +294,7 @@ mod tests {
         for (line, expected) in [
             ("g = ( h1 h2 h3 ) # all", Some("g = ( h1  ) # all")),
             ("g = ( h1\n h2 h3\n h4 )", Some("g = ( h1\n \n  )")),
+            ("g = ( h1, h2,h3, h4 )", Some("g = ( h1,  )")),
             ("g = ( h1 h2 ) copy: /a dest=/b", None),
             ("g = ( h1 h2 ) k = ( h3 h4 )", None),
             ("g = ( h1 h2 linux )", None),

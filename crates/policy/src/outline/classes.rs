@@ -192,6 +192,9 @@ impl<'a> HostClasses<'a> {
             let mut members: Vec<usize> = if is_indexed {
                 let named = named.iter().filter(|(of, _)| *of == line).map(|(_, at)| at);
                 named.chain(&group.others).copied().collect()
+            } else if self.is_offline {
+                // Any name may be its own, so one stands for all.
+                [&group.samples[..], &group.others].concat()
             } else {
                 (0..values.len()).collect()
             };
@@ -202,7 +205,7 @@ impl<'a> HostClasses<'a> {
             let before = self.groups.values[group.number].unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
-                for (holds, removes) in members.iter().flat_map(|at| self.members(&values[*at])) {
+                for (holds, removes) in members.iter().map(|at| self.member(&values[*at])) {
                     now = if removes { now.min(holds.not()) } else { now.max(holds) };
                 }
             }
@@ -296,26 +299,19 @@ impl<'a> HostClasses<'a> {
         Membership::of_expression(class, &value)
     }
 
-    /// For each member: whether it holds, and whether it removes the host from the group.
-    fn members(&self, value: &Value) -> Vec<(Membership, bool)> {
+    /// Whether a member holds, and whether it removes the host from the group.
+    fn member(&self, value: &Value) -> (Membership, bool) {
         match value {
-            Value::Call(call) => vec![(self.call(call), false)],
+            Value::Call(call) => (self.call(call), false),
             Value::Expression(expression) => {
                 let call = |name: &BStr| expression.call(name).map(|call| self.call(call));
-                vec![(self.holds(&expression.class, &call), expression.removes)]
+                (self.holds(&expression.class, &call), expression.removes)
             }
-            Value::Text(..) => vec![(Membership::Unknown, false)],
-            Value::Word(words, _) => {
-                let member = |word: &[u8]| match word.strip_prefix(b"-") {
-                    Some(word) => (self.word(word), true),
-                    None => (self.word(word), false),
-                };
-                words
-                    .split_str(",")
-                    .filter(|word| !word.is_empty())
-                    .map(member)
-                    .collect()
-            }
+            Value::Text(..) => (Membership::Unknown, false),
+            Value::Word(word, _) => match word.strip_prefix(b"-") {
+                Some(word) => (self.word(word), true),
+                None => (self.word(word), false),
+            },
         }
     }
 

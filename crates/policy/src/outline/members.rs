@@ -27,16 +27,19 @@ fn is_name_byte(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_-.".contains(byte)
 }
 
+/// The members of a word: people write lists with commas.
+fn members_of(word: &BString) -> impl Iterator<Item = &[u8]> {
+    word.split_str(",").filter(|member| !member.is_empty())
+}
+
 impl MemberIndex {
-    /// `None` for expressions, calls, groups and classes of the system.
-    fn host_name<'v>(&self, value: &'v Value) -> Option<&'v BString> {
-        let Value::Word(word, _) = value else { return None };
-        let first = canonify(word.split_str(".").next().unwrap_or_default());
+    /// False for expressions, groups and classes of the system.
+    fn is_host_name(&self, member: &[u8]) -> bool {
+        let first = canonify(member.split_str(".").next().unwrap_or_default());
         let is_class = self.groups.number(&first).is_some()
             || first.starts_with(b"ipv4_")
             || Outline::is_hard_class(first.as_bstr());
-        (word.first().is_some_and(u8::is_ascii_alphabetic) && word.iter().all(is_name_byte) && !is_class)
-            .then_some(word)
+        member.first().is_some_and(u8::is_ascii_alphabetic) && member.iter().all(is_name_byte) && !is_class
     }
 }
 
@@ -45,14 +48,42 @@ impl Outline {
         let mut names = GroupNames::default();
         for group in &mut self.groups {
             group.number = names.add(&group.assignment.name);
+            let split = |value| match value {
+                Value::Word(word, pos) => members_of(&word)
+                    .map(|one| Value::Word(one.into(), pos.clone()))
+                    .collect(),
+                other => vec![other],
+            };
+            group.assignment.values = std::mem::take(&mut group.assignment.values)
+                .into_iter()
+                .flat_map(split)
+                .collect();
         }
         self.index.groups = Arc::new(names);
         for (line, group) in self.groups.iter_mut().enumerate() {
+            let mut removes_last = None;
             for (at, value) in group.assignment.values.iter().enumerate() {
-                match self.index.host_name(value).map(|name| first_class(name)) {
-                    Some(class) => self.index.by_name.entry(class).or_default().push((line, at)),
-                    None => group.others.push(at),
+                let (name, removes) = match value {
+                    Value::Word(word, _) => word
+                        .strip_prefix(b"-")
+                        .map_or((word.as_slice(), false), |name| (name, true)),
+                    _ => (&[][..], false),
+                };
+                let is_name = self.index.is_host_name(name);
+                if is_name {
+                    self.index
+                        .by_name
+                        .entry(first_class(name))
+                        .or_default()
+                        .push((line, at));
+                } else {
+                    group.others.push(at);
                 }
+                if is_name && removes_last != Some(removes) {
+                    group.samples.push(at);
+                }
+                removes_last = is_name.then_some(removes);
+                group.is_mixed |= removes || !is_name;
             }
         }
     }
@@ -68,10 +99,11 @@ impl Outline {
         if !parsed.errors.is_empty() {
             return text;
         }
-        let mixed = self.groups.iter().filter(|group| !group.others.is_empty());
+        let mixed = self.groups.iter().filter(|group| group.is_mixed);
         let mixed: HashSet<&BString> = mixed.map(|group| &group.assignment.name).collect();
         // A final dot may be an error.
-        let is_name = |value: &Value| self.index.host_name(value).is_some_and(|name| !name.ends_with(b"."));
+        let is_plain = |member: &[u8]| self.index.is_host_name(member) && !member.ends_with(b".");
+        let is_name = |value: &Value| matches!(value, Value::Word(word, _) if members_of(word).all(is_plain));
         let mut spare = HashMap::<usize, Vec<std::ops::Range<usize>>>::new();
         for stmt in &parsed.stmts {
             if let Stmt::Assign(line) = stmt
@@ -96,12 +128,12 @@ impl Outline {
     }
 }
 
-/// Cuts the names out of a line, if only blanks are between them, and no statement follows.
+/// Cuts the names out of a line, if only separators are between them, and no statement follows.
 fn without(line: &[u8], names: &[std::ops::Range<usize>]) -> Vec<u8> {
     let (Some(first), Some(last)) = (names.first(), names.last()) else {
         return line.into();
     };
-    let is_list = |part: &[u8]| part.iter().all(|byte| is_name_byte(byte) || b" \t".contains(byte));
+    let is_list = |part: &[u8]| part.iter().all(|byte| is_name_byte(byte) || b" \t,".contains(byte));
     let rest = line.get(last.end..).unwrap_or_default();
     let code = rest.split_str("#").next().unwrap_or_default();
     if line.get(first.start..last.end).is_some_and(is_list) && matches!(code.trim(), b"" | b")") {

@@ -1,6 +1,6 @@
 //! Finds the owner of each directory of `master_files`, and the doubts about it.
 
-use std::cell::OnceCell;
+use std::cell::{LazyCell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -306,9 +306,11 @@ impl<'a> Privacy<'a> {
                     groups.contains(&*class.to_str_lossy()) || self.host_directories.contains(&class_name(class));
                 by_address(class).or((!is_known).then_some(Membership::Unknown))
             };
-            let strict = outline.classes_with(*host, &unattributed);
+            // This goes through every member of every group.
+            let strict = LazyCell::new(|| outline.classes_with(*host, &unattributed));
             for (group, membership) in access.groups.possible() {
-                if membership == Membership::Yes && strict.has(group) != Membership::Yes {
+                let is_new = membership == Membership::Yes && !open.contains_key(&*group.to_str_lossy());
+                if is_new && strict.has(group) != Membership::Yes {
                     open.entry(group.to_string()).or_insert_with(|| cause.clone());
                 }
             }
