@@ -32,6 +32,12 @@ pub struct CurrentConfig {
     pub main: PathBuf,
 }
 
+/// Keeps the first of equal names.
+pub(super) fn drop_repeated(names: &mut Vec<String>) {
+    let mut seen = std::collections::HashSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+}
+
 impl CurrentConfig {
     /// Missing files are not an error.
     pub fn read(paths: &Paths) -> Result<Self, WizardError> {
@@ -47,11 +53,8 @@ impl CurrentConfig {
         let list = inputs.join("cfrun.hosts");
         let mut clients: Vec<String> = Vec::new();
         if list.exists() {
-            for host in CfrunHosts::read(&list)?.hosts {
-                if !clients.contains(&host.name) {
-                    clients.push(host.name);
-                }
-            }
+            clients.extend(CfrunHosts::read(&list)?.hosts.into_iter().map(|host| host.name));
+            drop_repeated(&mut clients);
         }
         let at_boot = RcFile::load(&paths.rc_cfservd(), UnknownLines::Keep)
             .is_ok_and(|rc| rc.get(CONFIGURED).is_some_and(|value| value == "1"));

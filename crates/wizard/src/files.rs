@@ -117,10 +117,8 @@ fn render(templates: &Path, name: &str, content: &PolicyValues) -> Result<Vec<u8
 
 fn with_clients(bytes: &[u8], clients: &[String]) -> Result<Vec<u8>, FilesError> {
     let mut file = CfrunHostsFile::from_bytes(bytes);
-    for client in clients {
-        file.add(&file.spelling(client))
-            .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
-    }
+    file.add_all(clients)
+        .map_err(|e| FilesError::ResolvedHost(e.to_string()))?;
     Ok(file.to_bytes())
 }
 

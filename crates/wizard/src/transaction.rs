@@ -256,11 +256,8 @@ fn restore_clients(wizard: &mut Wizard<'_>, run: &Interrupted) -> Result<(), Wiz
 /// Writes the policy for the members, the clients there were and those that are being added.
 fn write_policy(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), WizardError> {
     let mut clients = run.members.clone();
-    for client in all_clients(&run.site.clients, &run.clients) {
-        if !clients.contains(&client) {
-            clients.push(client);
-        }
-    }
+    clients.extend(all_clients(&run.site.clients, &run.clients));
+    super::current_config::drop_repeated(&mut clients);
     run.made = wizard.write_policy(&run.master, &clients, &run.clients.succeeded_names())?;
     Ok(())
 }

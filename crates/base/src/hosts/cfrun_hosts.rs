@@ -1,5 +1,6 @@
 //! `cfrun.hosts`, cfrun.hosts(5): a parser with line numbers, and an editor that preserves all other lines.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -338,7 +339,8 @@ impl CfrunHostsFile {
 
     /// Whether a line names this host, with or without the domain of the file. Ignores case and port.
     pub fn contains(&self, name: &str) -> bool {
-        self.lines.iter().any(|line| self.names(line, name))
+        let wanted = Some(identity(name, self.domain()));
+        self.identities().contains(&wanted)
     }
 
     /// Adds a host line at the end unless the host is listed; returns whether it was added.
@@ -347,21 +349,38 @@ impl CfrunHostsFile {
         if self.contains(name) {
             return Ok(false);
         }
+        self.append(name);
+        Ok(true)
+    }
+
+    /// Adds those of these hosts that are not listed. Their names are complete, see [`CfrunHostsFile::spelling`].
+    pub fn add_all(&mut self, names: &[String]) -> Result<(), super::ListError> {
+        let domain = self.domain().map(String::from);
+        let mut listed: HashSet<String> = self.identities().into_iter().flatten().collect();
+        for name in names.iter().map(|name| spelling(name, domain.as_deref())) {
+            host(name.as_bytes()).map_err(super::ListError::new)?;
+            if listed.insert(identity(&name, domain.as_deref())) {
+                self.append(&name);
+            }
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, name: &str) {
         if let Some(last) = self.lines.last_mut()
             && !last.ends_with(b"\n")
         {
             last.extend_from_slice(self.format.line_end().as_bytes());
         }
         self.lines.push(format!("{name}{}", self.format.line_end()).into());
-        Ok(true)
     }
 
     /// Removes every line of this host; returns whether there was one.
     pub fn remove(&mut self, name: &str) -> bool {
         let exact = self.spelling(name);
         let name = if self.contains(&exact) { &exact } else { name };
-        let gone: Vec<bool> = self.lines.iter().map(|line| self.names(line, name)).collect();
-        let mut gone = gone.into_iter();
+        let wanted = Some(identity(name, self.domain()));
+        let mut gone = self.identities().into_iter().map(|listed| listed == wanted);
         let before = self.lines.len();
         self.lines.retain(|_| !gone.next().unwrap_or(false));
         self.lines.len() != before
@@ -369,8 +388,7 @@ impl CfrunHostsFile {
 
     /// How a name is written so that the domain of the file is not added to it.
     pub fn spelling(&self, name: &str) -> String {
-        let is_short = self.domain().is_some() && !name.contains(['.', ':']);
-        format!("{name}{}", if is_short { "." } else { "" })
+        spelling(name, self.domain())
     }
 
     fn domain(&self) -> Option<&str> {
@@ -380,14 +398,26 @@ impl CfrunHostsFile {
         })
     }
 
-    fn names(&self, text: &[u8], name: &str) -> bool {
-        let (wanted, _) = host(name.as_bytes()).unwrap_or_else(|_| (name.to_string(), None));
-        let wanted = qualify(&wanted, self.domain());
-        match line(&text::blanks(text)) {
-            Ok(ParsedLine::Host { name, .. }) => text::same_host(&qualify(&name, self.domain()), &wanted),
-            _ => false,
-        }
+    /// The [`identity`] of the host of each line.
+    fn identities(&self) -> Vec<Option<String>> {
+        let domain = self.domain();
+        let of_line = |text: &BString| match line(&text::blanks(text)) {
+            Ok(ParsedLine::Host { name, .. }) => Some(text::normalized_host_name(&qualify(&name, domain)).into_owned()),
+            _ => None,
+        };
+        self.lines.iter().map(of_line).collect()
     }
+}
+
+fn spelling(name: &str, domain: Option<&str>) -> String {
+    let is_short = domain.is_some() && !name.contains(['.', ':']);
+    format!("{name}{}", if is_short { "." } else { "" })
+}
+
+/// Equal for all ways to write one host.
+fn identity(name: &str, domain: Option<&str>) -> String {
+    let (name, _) = host(name.as_bytes()).unwrap_or_else(|_| (name.to_string(), None));
+    text::normalized_host_name(&qualify(&name, domain)).into_owned()
 }
 
 #[cfg(test)]
