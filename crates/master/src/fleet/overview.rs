@@ -164,6 +164,7 @@ pub struct Sources {
 struct Index<'a> {
     by_name: HashMap<String, Vec<usize>>,
     by_address: HashMap<&'a str, Vec<usize>>,
+    expected: HashMap<String, Vec<&'a str>>,
     attempts: HashMap<String, Vec<(&'a str, &'a Attempt)>>,
     now: i64,
 }
@@ -214,10 +215,14 @@ impl Sources {
     fn index(&self) -> Index<'_> {
         let mut index = Index {
             by_name: HashMap::new(),
+            expected: HashMap::new(),
             by_address: HashMap::new(),
             attempts: HashMap::new(),
             now: self.now,
         };
+        for host in &self.expected {
+            index.expected.entry(key(&host.name)).or_default().push(&host.name);
+        }
         for (at, stored) in self.reports.iter().enumerate() {
             index.by_name.entry(key(&stored.name)).or_default().push(at);
             if !stored.address.is_empty() {
@@ -240,7 +245,8 @@ impl Sources {
         for address in &host.addresses {
             for at in index.by_address.get(address.as_str()).into_iter().flatten() {
                 let name = &self.reports[*at].name;
-                let is_other = || !name.is_empty() && self.expected.iter().any(|other| same_name(&other.name, name));
+                let mut similar = index.expected.get(&key(name)).into_iter().flatten();
+                let mut is_other = || !name.is_empty() && similar.any(|other| same_name(other, name));
                 if !found.contains(at) && !is_other() {
                     found.push(*at);
                 }
