@@ -98,7 +98,6 @@ impl Targets {
                 Some(named) => [named.key.fingerprint()].into(),
                 None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
             };
-            let is_full_name = name.contains('.') && !is_address(&name);
             let known = identities.entry(name.clone()).or_default();
             // The names of an address that a host may have left say nothing about it.
             let keeps_aliases = named.is_some() && is_address(&name) && known.aliases.is_some() && known.keys == keys;
@@ -110,9 +109,7 @@ impl Targets {
             if addresses.is_empty() {
                 continue;
             }
-            let has_moved = addresses.iter().any(|address| !known.addresses.contains(address));
-            // A full name is usually all that a host has, which saves a large site a reverse lookup per host and push.
-            if !keeps_aliases && (!is_full_name || has_moved || known.aliases.is_none()) {
+            if !keeps_aliases {
                 stale.insert(name);
             }
             (known.addresses, known.keys) = (addresses, keys);

@@ -78,17 +78,16 @@ pub(super) fn look_up<T>(hosts: impl ExactSizeIterator<Item = T> + Send, work: i
     });
 }
 
-/// As [`look_up`]. Skips the remaining hosts once no lookup has ended in time for as long as `timeout`.
-fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: impl Fn(T) + Sync) {
+/// As [`look_up`]. `work` returns whether it has found a name. Skips the remaining hosts once all lookups have timed out for as
+/// long as `timeout`.
+fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: impl Fn(T) -> bool + Sync) {
     let answered = Mutex::new(Instant::now());
     let last_answer = || answered.lock().unwrap_or_else(PoisonError::into_inner);
     look_up(hosts.into_iter(), |host| {
         let begun = Instant::now();
-        if last_answer().elapsed() < timeout {
-            work(host);
-            if begun.elapsed() < timeout / 2 {
-                *last_answer() = Instant::now();
-            }
+        let is_answering = last_answer().elapsed() < timeout;
+        if is_answering && (work(host) || begun.elapsed() < timeout) {
+            *last_answer() = Instant::now();
         }
     });
 }
@@ -97,7 +96,7 @@ fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: impl Fn(T) +
 pub(super) fn update_aliases(
     identities: &mut BTreeMap<String, Identity>,
     stale: &BTreeSet<String>,
-    private: &BTreeSet<String>,
+    private: &mut BTreeSet<String>,
 ) {
     let pending = identities.iter_mut().filter(|(name, _)| stale.contains(*name));
     // Only /etc/hosts has names for loopback addresses.
@@ -112,15 +111,21 @@ pub(super) fn update_aliases(
         )
     };
     while_answering(pending.collect(), LOOKUP_TIME, |(name, identity)| {
-        let found = identity.addresses.iter().copied().flat_map(names_of).collect();
+        let found: BTreeSet<String> = identity.addresses.iter().copied().flat_map(names_of).collect();
+        let has_names = !found.is_empty();
         adopt(name, identity, found, private);
+        has_names
     });
     let listed: BTreeSet<String> = identities.keys().flat_map(|name| host_classes(name)).collect();
     for (name, identity) in identities {
         let own = host_classes(name);
         let is_free = |class: &String| own.contains(class) || !listed.contains(class);
         if let Some(aliases) = &mut identity.aliases {
-            aliases.retain(|alias| host_classes(alias).iter().all(is_free));
+            for alias in aliases.extract_if(.., |alias| !host_classes(alias).iter().all(is_free)) {
+                // The directory of its full name must not become public.
+                let [full, _] = host_classes(&alias);
+                private.extend(Some(full).filter(is_free));
+            }
         }
     }
 }
@@ -157,6 +162,7 @@ mod tests {
             while_answering(done.iter_mut().collect(), Duration::from_secs(2), |done| {
                 thread::sleep(Duration::from_millis(millis));
                 *done = true;
+                false
             });
             done.iter().all(|done| *done)
         };
@@ -179,7 +185,9 @@ mod tests {
             ..Identity::default()
         };
         let mut identities = BTreeMap::from([("web".to_string(), web), ("db".to_string(), Identity::default())]);
-        update_aliases(&mut identities, &set(&[]), &set(&[]));
+        let mut private = set(&[]);
+        update_aliases(&mut identities, &set(&[]), &mut private);
+        assert_eq!(private, set(&["db_a_b"]));
         assert_eq!(identities["web"].aliases.as_deref().unwrap(), ["www.a.b"]);
     }
 }
