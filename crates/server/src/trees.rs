@@ -244,9 +244,11 @@ impl TreeCache {
             Ok(Lookup::TimedOut) | Err(_) => return walk().map(Arc::new),
         };
         let began = Instant::now();
-        let tree = match old.map(|cached| Arc::clone(&cached.tree)) {
-            Some(tree) if is_current(&tree) => tree,
-            _ => Arc::new(walk()?),
+        // An outdated snapshot is freed before the scan, so that a large tree is not in memory twice.
+        let old = old.map(|cached| Arc::clone(&cached.tree));
+        let tree = match old.filter(|tree| is_current(tree)) {
+            Some(tree) => tree,
+            None => Arc::new(walk()?),
         };
         let cached = CachedTree {
             began,
