@@ -5,6 +5,7 @@ mod import_circles;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use support::project as root;
@@ -167,6 +168,19 @@ fn no_test_file_is_forgotten() {
                 !direct || name == "main" || main.contains(&format!("mod {name};")),
                 "{dir}/{name}.rs is not compiled"
             );
+        }
+    }
+}
+
+#[test]
+fn every_scenario_is_listed() {
+    let dir = root().join("tests/scenarios");
+    let list = fs::read_to_string(dir.join("list")).unwrap();
+    for entry in fs::read_dir(&dir).unwrap().map(Result::unwrap) {
+        let (name, meta) = (entry.file_name().into_string().unwrap(), entry.metadata().unwrap());
+        if meta.is_file() && meta.permissions().mode() & 0o100 != 0 && name != "run" {
+            let is_listed = list.contains(&format!("tests/scenarios/{name}"));
+            assert!(is_listed, "'make test-long' does not run {name}");
         }
     }
 }

@@ -113,7 +113,7 @@ fn edits_survive_a_killed_wizard() {
     }
 }
 
-/// Kills the wizard, or cuts the power of its node, at some of its events; at each in `tests/faults -w`. The next wizard, there or on
+/// Kills the wizard, or cuts the power of its node, at some of its events; at each in `tests/scenarios/sync-faults -w`. The next wizard, there or on
 /// another member, finishes or takes it back. An edit that was made in between stays.
 fn interrupted_at_events(base: &Site, input: &str, power: bool) {
     let whole = base.copy();

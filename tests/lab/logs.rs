@@ -1,4 +1,4 @@
-//! Log consolidation on machines with systemd. `tests/lab/logs-faults` has the faults at full size, and the cluster package.
+//! Log consolidation on machines with systemd. `tests/scenarios/logs-faults` has the faults at full size, and the cluster package.
 
 use support::lab::Lab;
 

@@ -1,4 +1,4 @@
-//! Staging and rollouts with real agents. `rollout-mistakes` and `rollout-faults` beside this file try more, and take longer.
+//! Staging and rollouts with real agents. `rollout-mistakes` and `rollout-faults` in `tests/scenarios` try more, and take longer.
 
 use support::lab::Lab;
 use support::lab_site::{FILES, INPUTS};

@@ -1,4 +1,4 @@
-//! The launcher with which cfservd starts the agent under systemd. `tests/lab/selinux` has pushes through it.
+//! The launcher with which cfservd starts the agent under systemd. `tests/scenarios/selinux` has pushes through it.
 
 use support::lab::Lab;
 

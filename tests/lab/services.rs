@@ -1,4 +1,4 @@
-//! `services:` under systemd, with the real sshd and nginx. `tests/lab/service-table` has every kind of unit in every state.
+//! `services:` under systemd, with the real sshd and nginx. `tests/scenarios/service-table` has every kind of unit in every state.
 
 use support::lab::Lab;
 
@@ -110,8 +110,8 @@ fn sshd_and_nginx_survive_bad_changes() {
 #[test]
 fn kinds_of_units_run_with_their_current_files() {
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
-    lab.write("host", "/root/service-cases", include_str!("service-cases"));
-    lab.write("host", "/root/service-group-cases", include_str!("service-group-cases"));
+    lab.write("host", "/root/service-cases", include_str!("../scenarios/service-cases"));
+    lab.write("host", "/root/service-group-cases", include_str!("../scenarios/service-group-cases"));
     let cases = [
         "simple-restarting-stopped-none",
         "script-dead-running-none",

@@ -59,7 +59,7 @@ class Command:
 
 class Lab:
     def __init__(self, is_verbose: bool) -> None:
-        self.program = [str(HERE / "lab"), "-n", f"days{os.getpid()}"]
+        self.program = [str(HERE.parent / "lab/lab"), "-n", f"days{os.getpid()}"]
         self.is_verbose = is_verbose
         self.log: list[str] = []
 
@@ -89,8 +89,8 @@ class Lab:
         root = ["-r", os.environ["ROOT"]] if "ROOT" in os.environ else []
         self.tool(*root, "up", *hosts).check()
         names = " ".join(host.split(":")[0] for host in hosts)
-        script = f'lab=("$@"); on() {{ "${{lab[@]}}" sh "$@"; }}; . "$0"; logins {names}'
-        Command(["bash", "-ec", script, str(HERE / "logins"), *self.program]).check()
+        script = f'KEEP=1; . "$0"; DRIVER=("$@"); logins {names}'
+        Command(["bash", "-ec", script, str(HERE / "lib.sh"), *self.program]).check()
 
     def down(self) -> None:
         self.tool("down").check()
