@@ -1,6 +1,7 @@
 //! Many clients of one cfservd with the real protocol and real keys, one thread each. See `benches/scale`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
+#![allow(clippy::disallowed_methods)]
 
 #[path = "scale_parts/fleet.rs"]
 mod fleet;

@@ -3,6 +3,7 @@
 //! Everything below them is in `crates/`, see ARCHITECTURE.md. Nothing below `tools` parses arguments, prints or exits.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub(crate) mod sched;
 pub mod tools;
@@ -16,5 +17,6 @@ pub use dsau_master::{self as master, fleet, pushes};
 pub use dsau_policy as policy;
 pub use dsau_policy::facts;
 pub use dsau_server as serve;
+pub use dsau_setup as setup;
 pub use dsau_transfer::{dns, fsx, keys, state, sync, tls, wire};
 pub use dsau_wizard as wizard;

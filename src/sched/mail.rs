@@ -4,9 +4,11 @@ use std::io::{self, Write};
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use super::smtp::{self, SmtpServer};
 use super::{RunOutput, SchedError, Settings};
+use dsau_base::sys::child;
 
 /// The usual paths of sendmail(8).
 const SENDMAIL: &[&str] = &["/usr/sbin/sendmail", "/usr/lib/sendmail", "/usr/bin/sendmail"];
@@ -95,6 +97,9 @@ fn sendmail() -> Option<&'static str> {
     SENDMAIL.iter().copied().find(|path| Path::new(path).exists())
 }
 
+/// Some implementations of sendmail(8) deliver before they exit.
+const SENDMAIL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
 fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
     let failed = |why: String| SchedError::Mail {
         to: mail.to.clone(),
@@ -102,18 +107,14 @@ fn by_sendmail(mail: &Mail) -> Result<(), SchedError> {
         again: Some(mail.to.clone()),
     };
     let program = sendmail().ok_or_else(|| failed("sendmail(8) not found".into()))?;
-    let mut child = Command::new(program)
+    let started = Command::new(program)
         .args(["-oi", "-t"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .map_err(|e| failed(format!("{program}: {e}")))?;
-    if let Some(mut pipe) = child.stdin.take() {
-        // If sendmail does not read its input, its status shows the failure.
-        let _ = pipe.write_all(&mail.text);
-    }
-    match child.wait() {
+    match child::communicate(started, &mail.text, SENDMAIL_TIMEOUT, 0).map(|output| output.status) {
         Ok(status) if status.success() => Ok(()),
         // sysexits.h: wrong usage or data, unknown user or host. Nothing of that changes by itself.
         Ok(status) if matches!(status.code(), Some(64 | 65 | 67 | 68)) => Err(SchedError::Mail {

@@ -5,14 +5,14 @@ use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid};
 
 use super::SchedError;
-use dsau_base::sys::at::try_lock;
+use dsau_base::sys::lock;
 use dsau_base::sys::procfs::{Stat, processes};
 
 /// Seconds between the starts of two runs: five minutes, less a margin, so that a schedule of five minutes loses no run.
@@ -56,7 +56,7 @@ impl RunLock {
             .open(path)
             .map_err(SchedError::file(path))?;
         let mut ended = None;
-        if !try_lock(&file).map_err(SchedError::file(path))? {
+        if !lock::try_exclusive(&file).map_err(SchedError::file(path))? {
             let (pid, since) = read(&mut file).unwrap_or((0, now));
             let seconds = (now - since).max(0);
             if pid <= 1 || seconds < EXPIRE_AFTER || !end(&mut file, pid)? {
@@ -123,12 +123,8 @@ fn end(file: &mut File, pid: i32) -> Result<bool, SchedError> {
         if !matches!(sent, Ok(()) | Err(Errno::ESRCH)) {
             return Ok(false);
         }
-        let until = Instant::now() + Duration::from_secs(3);
-        while Instant::now() < until {
-            if try_lock(file).map_err(SchedError::file("the lock file"))? {
-                return Ok(true);
-            }
-            std::thread::sleep(Duration::from_millis(20));
+        if lock::exclusive_within(file, Duration::from_secs(3)).map_err(SchedError::file("the lock file"))? {
+            return Ok(true);
         }
     }
     Ok(false)
@@ -140,6 +136,7 @@ mod tests {
     use std::os::unix::process::CommandExt;
 
     use super::*;
+    use std::time::Instant;
 
     fn busy(result: Result<RunLock, SchedError>) -> RunLockError {
         match result.unwrap_err() {

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use bstr::ByteSlice;
 
 use super::{Mail, SchedError};
-use dsau_base::sys::at::try_lock;
-use dsau_base::sys::replace;
+use dsau_base::sys::{lock, replace};
 
 /// Seconds after which a mail is given up.
 const GIVE_UP: i64 = 5 * 24 * 3600;
@@ -92,7 +91,7 @@ fn take(path: &Path) -> io::Result<Option<(File, Mail)>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
     };
-    if !try_lock(&file)? || file.metadata()?.nlink() == 0 {
+    if !lock::try_exclusive(&file)? || file.metadata()?.nlink() == 0 {
         return Ok(None);
     }
     let mut content = Vec::new();

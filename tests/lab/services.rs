@@ -110,8 +110,16 @@ fn sshd_and_nginx_survive_bad_changes() {
 #[test]
 fn kinds_of_units_run_with_their_current_files() {
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
-    lab.write("host", "/root/service-cases", include_str!("../scenarios/service-cases"));
-    lab.write("host", "/root/service-group-cases", include_str!("../scenarios/service-group-cases"));
+    lab.write(
+        "host",
+        "/root/service-cases",
+        include_str!("../scenarios/service-cases"),
+    );
+    lab.write(
+        "host",
+        "/root/service-group-cases",
+        include_str!("../scenarios/service-group-cases"),
+    );
     let cases = [
         "simple-restarting-stopped-none",
         "script-dead-running-none",

@@ -11,12 +11,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use dsau::diag::Exit;
+use dsau::setup::dialog::{Dialog, DialogError, Question, ReplayDialog, TextDialog};
+use dsau::setup::process::run_with_input;
+use dsau::setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 use dsau::ssh::{Cause, SshFailure};
 use dsau::sys::Paths;
-use dsau::wizard::{
-    Answers, Dialog, DialogError, NameService, Options, Question, RemoteError, ReplayDialog, ScriptCall, ScriptOutput,
-    ScriptRunner, TextDialog, Wizard, WizardError, run_with_input,
-};
+use dsau::wizard::{Answers, NameService, Options, Wizard, WizardError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::getpid;
 

@@ -10,8 +10,9 @@ use std::process::Command;
 
 use dsau::cluster::applied::Applied;
 use dsau::cluster::engine::{EngineError, EngineNode, EngineState, Resource};
+use dsau::setup::remote::{RemoteError, ScriptCall, ScriptOutput};
 use dsau::sys::Paths;
-use dsau::wizard::{ClusterHost, PushFailure, RemoteError, ScriptCall, ScriptOutput, WizardError};
+use dsau::wizard::{ClusterHost, PushFailure, WizardError};
 use ipnetwork::IpNetwork;
 
 use crate::wizard::{PID, Site};

@@ -32,6 +32,7 @@
 //! | `preconf`, `resources`, `splay` | `cf.preconf`, `cfrc`, `SplayTime` |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod action;
 mod actions;

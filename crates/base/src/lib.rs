@@ -1,5 +1,7 @@
 //! Messages, system calls, text files, lists of hosts, templates: what all parts of dsau share.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod diag;
 pub mod diff;
 pub mod digest;

@@ -1,6 +1,7 @@
 //! Serviceguard's files and commands on Corosync and Pacemaker, and, for all other tools, the members of this machine's cluster.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod action;
 pub mod applied;

@@ -15,6 +15,7 @@
 //! | `setup` | clog_wizard(1) |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod collect;
 mod error;

@@ -1,6 +1,7 @@
 //! What a master records and decides: its pushes, the revision of each host, and the reports of its clients.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod attempts;
 pub mod calls;

@@ -1,6 +1,6 @@
 //! One push at a time. The lock is released when its process ends; its file names the holder.
 
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, Read, Write};
 
 use bstr::ByteSlice;
@@ -8,6 +8,7 @@ use nix::unistd::{User, getuid};
 
 use crate::Master;
 use crate::pushes::Push;
+use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
@@ -20,19 +21,15 @@ impl PushLock {
     pub fn acquire(master: &Master, purpose: &str, wait: &mut dyn FnMut(&str) -> bool) -> io::Result<PushLock> {
         let store = Store::open(master.records())?;
         let mut file = Dir::open(store.dir())?.open_or_create(b"push.lock".as_bstr(), 0o600)?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::Error(error)) => return Err(error),
-            Err(TryLockError::WouldBlock) => {
-                let mut holder = String::new();
-                let _ = File::open(store.dir().join("push.lock"))?
-                    .take(500)
-                    .read_to_string(&mut holder);
-                if !wait(&holder) {
-                    return Err(io::Error::new(io::ErrorKind::WouldBlock, holder));
-                }
-                file.lock()?;
+        if !lock::try_exclusive(&file)? {
+            let mut holder = String::new();
+            let _ = File::open(store.dir().join("push.lock"))?
+                .take(500)
+                .read_to_string(&mut holder);
+            if !wait(&holder) {
+                return Err(io::Error::new(io::ErrorKind::WouldBlock, holder));
             }
+            lock::exclusive(&file)?;
         }
         let since = jiff::Zoned::now().strftime("%H:%M:%S");
         let holder = format!("{purpose} by {}, PID {}, since {since}", user(), std::process::id());

@@ -39,7 +39,10 @@ pub fn first_in_tree(master: &Master) -> io::Result<Option<BString>> {
     Ok(tree.objects.keys().find(is_secret).map(|key| path_of(key)))
 }
 
-/// Runs a program of age, which neither waits for a terminal nor for the network.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "age waits neither for a terminal nor for the network"
+)]
 fn age(program: &str, args: &[&std::ffi::OsStr], input: Stdio) -> io::Result<Vec<u8>> {
     let mut command = Command::new(program);
     command

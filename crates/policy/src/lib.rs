@@ -24,6 +24,7 @@
 //! | `program`, `evaluate`, `control`, `groups` | loading a policy with its imports into a [`Program`] |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod accounts;
 mod arguments;

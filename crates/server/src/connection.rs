@@ -11,7 +11,7 @@ mod transfer;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, TcpStream};
 use std::os::unix::net::UnixStream;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bstr::BString;
 use nix::unistd::{Gid, Group, Uid, User};
@@ -27,7 +27,7 @@ use super::rules::{Peer, grants};
 use super::session::is_agent_user;
 use super::session::{Refusal, Session, SessionAction};
 use super::timeouts::{LINGER, REJECT};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
 use dsau_transfer::keys::{NamedKey, PublicKey};
 use dsau_transfer::tls::{Deadline, TlsError, refuse};
@@ -86,7 +86,7 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     if let Err(why) = check_connection_access(&mut slot, &config, &peer, context.timeouts.slot) {
         ::log::warn!("{address}: refused: {why}");
         if why != ConnectionRefusal::Repeated {
-            record_refusal(context, address, "root", &why.to_string(), now());
+            record_refusal(context, address, "root", &why.to_string(), clock::seconds());
         }
         return incoming.reject();
     }
@@ -151,12 +151,6 @@ fn record_refusal(context: &ServerContext, address: IpAddr, user: &str, reason: 
     if context.config().last_seen && is_agent_user(user) && is_known() {
         context.sightings.add_refusal(address, reason.to_string(), now);
     }
-}
-
-/// Seconds since the epoch.
-fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// A connection after the handshake.
@@ -239,7 +233,7 @@ impl Connection<'_> {
 
     /// Handles one request. `false` ends the connection.
     fn handle(&mut self, config: &Config, id: u32, request: Request) -> io::Result<bool> {
-        let now = now();
+        let now = clock::seconds();
         let (context, peer, key) = (self.context, &self.peer, &self.key);
         let (mut greeted, mut recognized) = (None, None);
         let action = self.session.handle(config, now, id, request, &mut |user| {

@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use bstr::BString;
 
-use dsau_base::sys::Paths;
 use dsau_base::sys::process::{self, Argv, Command};
+use dsau_base::sys::{Paths, clock};
 use dsau_transfer::state::{CurrentPolicy, Runs, Store, Transcript};
 use dsau_transfer::wire::{MAX_TEXT, RESUME, RUN_ID, RunCounts};
 
@@ -205,7 +205,7 @@ pub fn resume(transcript: Transcript) -> std::io::Result<Receiver<AgentEvent>> {
 
 /// The summary that the agent stored about its run since `began`; `None` without one.
 pub fn run_summary(began: SystemTime) -> Option<RunCounts> {
-    let began = began.duration_since(UNIX_EPOCH).ok()?.as_secs();
+    let began = clock::seconds_at(began)?;
     let state = Paths::from_env().state();
     let runs: Runs = Store::peek(&state.join(Runs::FILE)).ok()??;
     let run = runs.runs.last()?;

@@ -25,6 +25,7 @@
 //! | `timeouts`, `threads`, `reject` | time limits, client threads, log messages about rejected clients |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod acceptor;
 mod admission;

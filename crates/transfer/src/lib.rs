@@ -1,6 +1,7 @@
 //! Files: comparing, replacing and sending them, with keys, TLS and the state that is kept.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod dns;
 pub mod fsx;

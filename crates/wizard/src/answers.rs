@@ -12,6 +12,7 @@ use dsau_base::text;
 use super::cluster::PackageSettings;
 use super::logins;
 use super::names::is_name;
+use dsau_setup::backup::private_dir;
 
 /// Clients in one file.
 const MAX_CLIENTS: usize = 100_000;
@@ -114,13 +115,13 @@ impl Answers {
                 }
                 "POLICYHOST" => answers.policy_host = Some(name(value)?),
                 "MANAGE_CLIENTS" => {
-                    let yes = super::question::yes(value)
+                    let yes = dsau_setup::dialog::yes(value)
                         .ok_or_else(|| bad(format!("MANAGE_CLIENTS must be y or n, not '{value}'")))?;
                     wanted = Some((yes, setting.line));
                 }
                 "HA" => {
-                    let yes =
-                        super::question::yes(value).ok_or_else(|| bad(format!("HA must be y or n, not '{value}'")))?;
+                    let yes = dsau_setup::dialog::yes(value)
+                        .ok_or_else(|| bad(format!("HA must be y or n, not '{value}'")))?;
                     available = Some((yes, setting.line));
                 }
                 key if PackageSettings::has(key) => {
@@ -189,7 +190,7 @@ impl Answers {
     /// Replaces the file atomically; only root can read it.
     pub fn store(&self, path: &Path) -> io::Result<()> {
         if let Some(dir) = path.parent() {
-            super::files::private_dir(dir)?;
+            private_dir(dir)?;
         }
         dsau_base::sys::replace(path, self.to_text().as_bytes(), 0o600)
     }

@@ -46,7 +46,7 @@ fn add(out: &mut Vec<u8>, top: &Path, name: &Path, is_excluded: &dyn Fn(&[u8]) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::process::run_with_input;
+    use dsau_setup::process::run_with_input;
 
     #[test]
     fn shell_unpacks_what_was_packed() {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bstr::ByteSlice;
 use serde::Serialize;
@@ -22,9 +22,10 @@ use super::first_run::FirstRun;
 use super::fleet::Fleet;
 use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
-use super::remote::ScriptOutput;
 use super::staging;
+use dsau_base::sys::clock;
 use dsau_base::text::counted;
+use dsau_setup::remote::ScriptOutput;
 
 /// Seconds of clock difference. More breaks copies that compare times, and confuses readers of logs.
 const MAX_CLOCK_SKEW: u64 = 5;
@@ -347,14 +348,13 @@ fn evaluate(name: &str, output: &ScriptOutput, here: &MasterState, known: Option
 
 fn ahead(said: &str, first_output: SystemTime) -> Option<i64> {
     let theirs: i64 = said.trim().parse().ok()?;
-    let ours = first_output.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+    let ours = clock::seconds_at(first_output)?;
     Some(theirs - i64::try_from(ours).ok()?)
 }
 
 fn seconds_since(moment: &str, now: SystemTime) -> Option<u64> {
     let at: jiff::Timestamp = moment.parse().ok()?;
-    let at = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(at.as_second()).ok()?);
-    Some(now.duration_since(at).unwrap_or_default().as_secs())
+    Some(clock::seconds_at(now)?.saturating_sub(u64::try_from(at.as_second()).ok()?))
 }
 
 /// A duration in one unit.

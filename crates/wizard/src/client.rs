@@ -15,8 +15,8 @@ use dsau_transfer::keys::PublicKey;
 use super::first_run::FirstRun;
 use super::install::{Installed, System};
 use super::names::ResolvedHost;
-use super::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 use super::scripts;
+use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 pub use error::ClientError;
 
 /// The start-up file of cfservd.

@@ -12,9 +12,9 @@ use dsau_master::staging::StagingError;
 use dsau_transfer::keys::KeyError;
 
 use super::cluster::ClusterError;
-use super::dialog::DialogError;
 use super::files::FilesError;
 use super::names::NameError;
+use dsau_setup::dialog::DialogError;
 
 /// Why a choice of the menu failed.
 #[derive(Debug)]

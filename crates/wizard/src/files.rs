@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use bstr::ByteSlice;
@@ -179,17 +178,6 @@ fn edit(line: &[u8], name: &str, value: &str) -> Option<Vec<u8>> {
     edited.extend_from_slice(format!(" \"{value}\" ").as_bytes());
     edited.extend_from_slice(&line[close..]);
     Some(edited)
-}
-
-/// Creates a directory with mode 0700, and its parents.
-pub fn private_dir(dir: &Path) -> io::Result<()> {
-    if let Some(parent) = dir.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    match fs::DirBuilder::new().mode(0o700).create(dir) {
-        Err(e) if e.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
-        other => other,
-    }
 }
 
 #[cfg(test)]

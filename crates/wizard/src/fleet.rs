@@ -6,7 +6,7 @@ use dsau_transfer::keys::PublicKey;
 use super::client::{ClientError, ClientStep};
 use super::first_run::FirstRun;
 use super::names::ResolvedHost;
-use super::remote::ScriptRunner;
+use dsau_setup::remote::ScriptRunner;
 
 /// A client and the state of its configuration.
 pub(super) struct Member {

@@ -1,6 +1,6 @@
 //! csync_wizard(1): sets up a master and its clients.
 //!
-//! The wizard runs on the master. It asks through a [`Dialog`], runs scripts on clients through a [`ScriptRunner`] and resolves names
+//! The wizard runs on the master. It asks through a `Dialog`, runs scripts on clients through a `ScriptRunner` and resolves names
 //! through a [`NameService`]; tests replace all three. It preserves an administrator's policy and existing keys, and can be
 //! run again at any time. A run that fails is rolled back, on the master and on the clients. After a crash the next run rolls
 //! back or finishes.
@@ -8,10 +8,9 @@
 //! | file | owns |
 //! |---|---|
 //! | `question`, `text` | prompts and screens |
-//! | `dialog` | terminal, pipe, replay |
 //! | `answers` | the answer file |
 //! | `names` | fully qualified names, addresses, domain lists |
-//! | `remote`, `logins` | ssh to many clients, as root or through sudo |
+//! | `logins` | how each client is reached over ssh |
 //! | `install`, `bundle` | `--install`; trees of files on their way to other members |
 //! | `trust` | the keys of clients on the master, `--enable roaming` |
 //! | `first_run`, `reach` | what the first run has done; whether connections work in both directions |
@@ -20,9 +19,9 @@
 //! | `current_config` | the current configuration |
 //! | `files` | the policy files |
 //! | `transaction` | choices 1 and 2 as steps that can be rolled back; the transaction around every change of the configuration |
-//! | `backup`, `journal`, `recover` | saved files, the journal of a run, rollback and recovery |
+//! | `journal`, `recover` | the journal of a run, rollback and recovery |
 //! | `revert` | edits that were made since, kept when a run is taken back |
-//! | `local`, `process` | programs, services and keys on the master |
+//! | `local` | programs, services and keys on the master |
 //! | `menu` | the menu, and the replay of an answer file |
 //! | `master`, `add`, `remove`, `rekey` | choices 1 to 4 of the menu |
 //! | `leftovers` | what remains of a removed client |
@@ -33,10 +32,10 @@
 //! | `retry`, `undo`, `check` | `--retry`, `--undo` and `--backups`, `--check` |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod add;
 mod answers;
-mod backup;
 mod bundle;
 mod check;
 pub mod client;
@@ -44,7 +43,6 @@ mod cluster;
 pub mod csync;
 mod current_config;
 mod departure;
-mod dialog;
 mod error;
 mod examples;
 pub mod files;
@@ -58,12 +56,10 @@ mod logins;
 pub mod master;
 mod menu;
 pub mod names;
-mod process;
 mod question;
 mod reach;
 mod recover;
 mod rekey;
-mod remote;
 mod remove;
 mod retry;
 mod revert;
@@ -76,19 +72,14 @@ mod trust;
 mod undo;
 
 pub use answers::{Action, Answers};
-pub use backup::{Backups, SavedFile};
 pub use client::ClientError;
 pub use cluster::{ClusterError, ClusterHost, PackageSettings, SystemClusterHost};
 pub use cluster::{member_files, package_master};
 pub use current_config::CurrentConfig;
-pub use dialog::{Dialog, DialogError, ReplayDialog, TextDialog};
 pub use error::WizardError;
 pub use examples::switch as switch_example;
 pub use install::Package;
 pub use logins::remembered_logins;
 pub use menu::{Options, Wizard};
 pub use names::{NameError, NameService, SystemNameService};
-pub use process::run_with_input;
-pub use question::{Question, yes};
 pub use reach::PushFailure;
-pub use remote::{PasswordPrompt, Progress, RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};

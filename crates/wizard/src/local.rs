@@ -7,15 +7,13 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use nix::fcntl::{Flock, FlockArg};
-
-use dsau_base::sys::{self, Paths};
+use dsau_base::sys::{self, Paths, child, lock};
 use dsau_transfer::keys::{KeyError, KeyStore, PublicKey};
 
 use super::error::WizardError;
-use super::files::private_dir;
-use super::process::{STEP_TIMEOUT, wait_with_timeout};
-use super::remote::ScriptOutput;
+use dsau_setup::backup::private_dir;
+use dsau_setup::process::STEP_TIMEOUT;
+use dsau_setup::remote::ScriptOutput;
 
 /// The user that keys are trusted for: cfkey(8).
 pub const USER: &str = "root";
@@ -58,7 +56,7 @@ pub(super) fn capture(paths: &Paths, program: &Path, args: &[&str]) -> io::Resul
     if root != Path::new("/") {
         command.env("DSAU_ROOT", root);
     }
-    let status = wait_with_timeout(&mut sys::spawn_group(&mut command)?, STEP_TIMEOUT)?;
+    let status = child::code(child::wait_or_kill(&mut sys::spawn_group(&mut command)?, STEP_TIMEOUT)?);
     said.rewind()?;
     let mut stdout = Vec::new();
     said.take(MAX_OUTPUT).read_to_end(&mut stdout)?;
@@ -152,7 +150,7 @@ pub(super) fn tmpdir(paths: &Paths) -> io::Result<std::path::PathBuf> {
 }
 
 /// Prevents two wizards at once.
-pub(super) fn lock(paths: &Paths) -> Result<Flock<File>, WizardError> {
+pub(super) fn lock(paths: &Paths) -> Result<lock::LockGuard, WizardError> {
     let held = tmpdir(paths).and_then(|dir| {
         fs::OpenOptions::new()
             .read(true)
@@ -163,15 +161,12 @@ pub(super) fn lock(paths: &Paths) -> Result<Flock<File>, WizardError> {
             .open(dir.join("csync_wizard.lock"))
     });
     let file = held.map_err(WizardError::io("cannot create the lock file"))?;
-    let held = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(file, errno)| match errno {
-        nix::errno::Errno::EWOULDBLOCK => WizardError::Busy(holder(file)),
-        other => WizardError::io("cannot lock")(other.into()),
-    })?;
+    if !lock::try_exclusive(&file).map_err(WizardError::io("cannot lock"))? {
+        return Err(WizardError::Busy(holder(file)));
+    }
     // Only for the message above.
-    let _ = held
-        .set_len(0)
-        .and_then(|()| (&*held).write_all(format!("{}\n", std::process::id()).as_bytes()));
-    Ok(held)
+    let _ = file.set_len(0).and_then(|()| writeln!(&file, "{}", std::process::id()));
+    Ok(lock::LockGuard(file))
 }
 
 /// The process in a lock file, and its terminal: ` (process 12 on /dev/pts/3)`.

@@ -7,10 +7,8 @@ use dsau_base::sys::{self, DeferredSignals, Paths};
 use dsau_master::Master;
 
 use super::answers::{Action, Answers};
-use super::backup::Backups;
 use super::client;
 use super::current_config::CurrentConfig;
-use super::dialog::DialogError;
 use super::error::WizardError;
 use super::files::{self, PolicyFile, PolicyValues};
 use super::fleet::{Fleet, Member};
@@ -23,6 +21,9 @@ use super::staging;
 use super::text;
 use super::transaction::Run;
 use super::trust::Trust;
+use dsau_setup::backup::Backups;
+use dsau_setup::backup::private_dir;
+use dsau_setup::dialog::DialogError;
 
 impl<'w> Wizard<'w> {
     /// Asks the questions. `None`: the administrator cancelled.
@@ -247,7 +248,7 @@ impl<'w> Wizard<'w> {
         if let Some(hosts) = made.iter_mut().find(|made| made.name == "cfrun.hosts") {
             hosts.bytes = self.note_logins(&hosts.bytes, reached);
         }
-        files::private_dir(&self.paths.master().join("master_files"))
+        private_dir(&self.paths.master().join("master_files"))
             .map_err(WizardError::io("cannot create the directory for golden files"))?;
         for made in &made {
             if made.replaced {

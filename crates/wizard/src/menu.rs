@@ -11,17 +11,18 @@ use super::answers::{Action, Answers};
 use super::client;
 use super::cluster::{self, ClusterHost};
 use super::current_config::CurrentConfig;
-use super::dialog::{Dialog, DialogError};
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::install::Package;
 use super::local;
 use super::logins;
 use super::names::{self, NameError, NameService, ResolvedHost};
-use super::question::{self, Question};
-use super::remote::ScriptRunner;
+use super::question;
 use super::remove::IfUnreachable;
 use super::{text, trust};
+use dsau_setup::dialog::Question;
+use dsau_setup::dialog::{Dialog, DialogError};
+use dsau_setup::remote::ScriptRunner;
 
 /// The wizard and its connections to the outside.
 pub struct Wizard<'a> {
@@ -314,7 +315,7 @@ impl Wizard<'_> {
     pub(super) fn ask_yes(&mut self, question: &Question) -> Result<bool, WizardError> {
         loop {
             let answer = self.dialog.ask(question)?;
-            match question::yes(&answer) {
+            match dsau_setup::dialog::yes(&answer) {
                 Some(yes) => return Ok(yes),
                 None => self.dialog.say("Please answer y or n.")?,
             }

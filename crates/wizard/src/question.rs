@@ -1,14 +1,6 @@
 //! The questions. Prompts that the manual of HP shows are quoted from it; see `share/doc/deviations.md`.
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
-    /// Without the blank after it.
-    pub prompt: &'static str,
-    /// Used for an empty answer.
-    pub default: &'static str,
-    /// Shown for the answer `?`.
-    pub help: &'static str,
-}
+use dsau_setup::dialog::Question;
 
 /// The choice in the menu.
 pub const CHOICE: Question = Question {
@@ -85,12 +77,3 @@ pub const FINISH: Question = Question {
     help: "Answer y to repeat the last run from the beginning. Answer n to undo its changes: \
            this system and the clients then return to their previous state.",
 };
-
-/// Parses y, yes, n or no.
-pub fn yes(answer: &str) -> Option<bool> {
-    match answer.to_ascii_lowercase().as_str() {
-        "y" | "yes" => Some(true),
-        "n" | "no" => Some(false),
-        _ => None,
-    }
-}

@@ -9,7 +9,6 @@ use dsau_base::rcconf::{RcFile, UnknownLines};
 use dsau_base::sys::{self, DeferredSignals};
 
 use super::answers::{Action, Answers};
-use super::backup::{Backups, SavedFile};
 use super::client::{self, CONFIGURED};
 use super::cluster::{ClusterError, PolicyPlace};
 use super::error::WizardError;
@@ -24,6 +23,7 @@ use super::revert::{Revert, Versions, revert};
 use super::staging;
 use super::text;
 use super::transaction::{KEY_PREFIX, START_UP};
+use dsau_setup::backup::{Backups, SavedFile};
 
 /// A run that has not ended.
 pub(super) struct Interrupted {

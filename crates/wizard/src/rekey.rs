@@ -11,7 +11,6 @@ use dsau_base::sys::{DeferredSignals, Paths};
 use dsau_transfer::keys::{KeyStore, PrivateKey, PublicKey};
 
 use super::answers::{Action, Answers};
-use super::backup::Backups;
 use super::client;
 use super::error::WizardError;
 use super::fleet::Fleet;
@@ -24,6 +23,7 @@ use super::recover::Interrupted;
 use super::text;
 use super::trust::Trust;
 use dsau_base::text::counted;
+use dsau_setup::backup::Backups;
 
 impl Wizard<'_> {
     /// Asks for confirmation.

@@ -1,10 +1,7 @@
-//! Screens and progress lines, and their folding at 80 columns.
+//! Screens and progress lines.
 //!
 //! They quote the manual of HP's csync_wizard. `share/doc/deviations.md`, "Screens of the wizard", lists the differences and
 //! the texts that are our own.
-
-/// Columns of a screen.
-const WIDTH: usize = 80;
 
 pub fn querying(host: &str) -> String {
     format!("Querying the system {host} for current status, one moment...")
@@ -22,8 +19,6 @@ checking for processes, etc. For a detailed description of the cfengine manageme
 page.\n\n\
 The csync wizard helps you set up this system as a cfengine master, add or remove cfengine-managed clients, and perform the \
 required security setup.";
-
-pub const PAUSE: &str = "Press \"Enter\" to continue...";
 
 pub const MENU: &str = concat!(
     "Configuration Synchronization Wizard Menu\n",
@@ -176,46 +171,10 @@ pub fn not_retried(name: &str) -> String {
     format!("{name} was never configured and has been removed from the retry list.")
 }
 
-/// Folds lines at 80 columns and keeps their indent.
-pub fn fold(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 16);
-    for (n, line) in text.split('\n').enumerate() {
-        if n > 0 {
-            out.push('\n');
-        }
-        fold_line(line, &mut out);
-    }
-    out
-}
-
-fn fold_line(line: &str, out: &mut String) {
-    if line.chars().count() <= WIDTH {
-        out.push_str(line);
-        return;
-    }
-    let indent = &line[..line.len() - line.trim_start().len()];
-    let mut column = 0;
-    for word in line.split_whitespace() {
-        let width = word.chars().count();
-        if column > 0 && column + 1 + width > WIDTH {
-            out.push('\n');
-            column = 0;
-        }
-        if column == 0 {
-            out.push_str(indent);
-            column = indent.chars().count();
-        } else {
-            out.push(' ');
-            column += 1;
-        }
-        out.push_str(word);
-        column += width;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dsau_setup::dialog::{WIDTH, fold};
 
     #[test]
     fn screens_fold_at_80_columns() {

@@ -13,7 +13,6 @@ use dsau_base::text::same_host;
 use dsau_transfer::keys::KeyStore;
 
 use super::answers::{Action, Answers};
-use super::backup::Backups;
 use super::client::{self, CONFIGURED, ClientError};
 use super::cluster::{self, PACKAGE_DIR};
 use super::current_config::CurrentConfig;
@@ -29,6 +28,7 @@ use super::names::ResolvedHost;
 use super::recover::Interrupted;
 use super::text;
 use super::trust::Trust;
+use dsau_setup::backup::Backups;
 
 /// What the steps of [`SET_UP`] work with.
 pub(super) struct Run<'w> {

@@ -7,7 +7,6 @@ use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::DeferredSignals;
 use dsau_base::text::read_file;
 
-use super::backup::{Backups, SavedFile, is_version};
 use super::client;
 use super::cluster::ThisNode;
 use super::current_config::{CurrentConfig, value};
@@ -20,6 +19,7 @@ use super::question;
 use super::staging;
 use super::transaction::{KEY_PREFIX, addresses};
 use super::trust::{self, Trust};
+use dsau_setup::backup::{Backups, SavedFile, is_version};
 
 /// The name of the newest backup on the command line.
 const NEWEST: &str = "newest";

@@ -21,8 +21,8 @@ use self::policy::{Policy, time};
 use super::policy_report::PolicyQuery;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::sys::Paths;
 use dsau_base::sys::pid_file::PidFile;
+use dsau_base::sys::{Paths, wait};
 use dsau_policy::PolicyError;
 use dsau_server::{Server, Timeouts, UnprivilegedUser};
 use dsau_transfer::keys::{KeyError, KeyStore};
@@ -245,10 +245,8 @@ impl Daemon {
             if signal != 0 {
                 self.save_last_seen();
                 // Up to two seconds to finish the "last seen" file.
-                let until = Instant::now() + Duration::from_secs(2);
-                while self.notes.as_ref().is_some_and(|notes| !notes.is_finished()) && Instant::now() < until {
-                    thread::sleep(Duration::from_millis(10));
-                }
+                let is_saved = || self.notes.as_ref().is_none_or(|notes| notes.is_finished());
+                wait::until(Duration::from_secs(2), Duration::from_millis(10), is_saved);
                 return Ok(self.end(signal));
             }
             if self.reread.swap(0, Ordering::Relaxed) != 0 || self.policy.changed() {

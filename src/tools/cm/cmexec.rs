@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 
@@ -10,6 +10,7 @@ use super::Site;
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::Host;
+use dsau_base::sys::child;
 use dsau_cluster::node::root_ssh;
 
 pub static TOOL: Tool = Tool {
@@ -53,23 +54,13 @@ impl RemoteCommand {
         let mut words = launch.argv.iter();
         let mut command = Command::new(words.next().cloned().unwrap_or_default());
         let mut child = command.args(words).envs(launch.env).spawn().map_err(failed)?;
-        let begun = Instant::now();
-        loop {
-            if let Some(status) = child.try_wait().map_err(failed)? {
-                return Ok(status.code().map_or(255, |code| code as u8));
-            }
-            if let Some(seconds) = self
-                .timeout
-                .filter(|seconds| begun.elapsed().as_secs() >= u64::from(*seconds))
-            {
-                let _ = child.kill();
-                let _ = child.wait();
-                return Err(Fail::new(
-                    Exit::Failed,
-                    format!("the command on {node} timed out after {seconds} s"),
-                ));
-            }
-            std::thread::sleep(Duration::from_millis(10));
+        let seconds = self.timeout.map_or(u64::MAX, u64::from);
+        match child::wait_or_kill(&mut child, Duration::from_secs(seconds)) {
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => Err(Fail::new(
+                Exit::Failed,
+                format!("the command on {node} timed out after {seconds} s"),
+            )),
+            status => Ok(status.map_err(failed)?.code().map_or(255, |code| code as u8)),
         }
     }
 }

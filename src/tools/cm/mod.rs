@@ -37,7 +37,7 @@ use bstr::ByteSlice;
 
 use crate::tools::Tool;
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, child};
 use dsau_base::text::{FileError, format_error, read_file, read_lines};
 use dsau_cluster::applied::Applied;
 use dsau_cluster::configuration::Configuration;
@@ -305,7 +305,7 @@ pub(super) fn warner(tool: &'static Tool) -> impl Fn(&str) {
 /// Calls the command again as root, with sudo(8), when a role of the user allows that (USER_ROLE in cmclconf(5)).
 pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
     use std::os::unix::process::CommandExt;
-    use std::process::{Command, Stdio};
+    use std::process::Command;
     if nix::unistd::geteuid().is_root() || std::env::var_os("DSAU_ROOT").is_some() {
         return Ok(());
     }
@@ -317,12 +317,8 @@ pub(super) fn with_role(tool: &'static Tool, args: &Args) -> Result<(), Fail> {
             .args(args.iter().skip(1));
         command
     };
-    let allowed = sudo(&["-n", "-l"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    if !allowed.is_ok_and(|status| status.success()) {
+    let allowed = child::output(&mut sudo(&["-n", "-l"]), child::QUERY_TIMEOUT);
+    if !allowed.is_ok_and(|output| output.status.success()) {
         let fail = Fail::new(Exit::Failed, "only root and users with a role may do this");
         return Err(fail.hint("USER_NAME in the cluster file gives users a role, see cmclconf(5)"));
     }

@@ -13,8 +13,9 @@ use dsau_cluster::configuration::Configuration;
 use dsau_cluster::control::running_on;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_cluster::model::{ClusterConfig, Node};
+use dsau_setup::remote::SshRemote;
 use dsau_wizard::csync::Members;
-use dsau_wizard::{NameService, SshRemote, SystemNameService};
+use dsau_wizard::{NameService, SystemNameService};
 
 pub static TOOL: Tool = Tool {
     name: "csync_dispatcher",

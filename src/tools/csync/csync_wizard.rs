@@ -15,10 +15,9 @@ use dsau_base::hosts;
 use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::MultiplexOptions;
-use dsau_wizard::{
-    Action, Answers, CurrentConfig, Dialog, Package, Progress, ReplayDialog, SshRemote, SystemClusterHost,
-    SystemNameService, TextDialog, Wizard, WizardError,
-};
+use dsau_setup::dialog::{Dialog, ReplayDialog, TextDialog};
+use dsau_setup::remote::{Progress, SshRemote};
+use dsau_wizard::{Action, Answers, CurrentConfig, Package, SystemClusterHost, SystemNameService, Wizard, WizardError};
 
 pub static TOOL: Tool = Tool {
     name: "csync_wizard",

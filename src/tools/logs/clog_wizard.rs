@@ -15,7 +15,8 @@ use dsau_base::hosts::{self, Host, ListError};
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::known_hosts::PublicKey;
 use dsau_logs::setup::{Addition, Server, SetupError, Storage, TextLogs, Wizard};
-use dsau_wizard::{SshRemote, TextDialog};
+use dsau_setup::dialog::TextDialog;
+use dsau_setup::remote::SshRemote;
 
 pub static TOOL: Tool = Tool {
     name: "clog_wizard",

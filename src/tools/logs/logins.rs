@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use dsau_base::hosts::Host;
 use dsau_base::sys::{self, Paths};
 use dsau_master::fleet::same_name;
-use dsau_wizard::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote, remembered_logins};
+use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};
+use dsau_wizard::remembered_logins;
 
 /// Has a line `USER@HOST` for each host that was reached as a named user.
 const FILE: &str = "/var/opt/dsau/clog_wizard.logins";

@@ -16,12 +16,14 @@ use nix::sys::stat::{Mode, umask};
 use self::layout::{Content, Entry};
 use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
-use dsau_base::sys::{Paths, replace_link};
+use dsau_base::sys::{Paths, child, replace_link};
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, Wanted};
 
 /// Tells an installation of this command from one of a package.
 const MARK: &str = "/opt/dsau/share/installed-by-dsau-setup";
+/// The limit for a start script, systemctl or the labelling of files.
+const STEP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(900);
 const SERVICES: &[&str] = &[
     "cfservd.service",
     "cfexecd.service",
@@ -194,7 +196,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
     }
     for name in ["clog", "cfexecd", "cfservd"] {
         let script = paths.init_d().join(name);
-        let _ = Command::new(script).arg("stop").stdout(Stdio::null()).status();
+        let _ = child::status(Command::new(script).arg("stop").stdout(Stdio::null()), STEP_TIMEOUT);
     }
     manage_services(paths, &["disable"]);
     selinux_labels(paths, "remove");
@@ -230,7 +232,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
 /// The script reports its own failure, which leaves the installation usable.
 fn selinux_labels(paths: &Paths, verb: &str) {
     if paths.at("/") == Path::new("/") {
-        let _ = Command::new("/opt/dsau/libexec/selinux_labels").arg(verb).status();
+        let _ = child::status(Command::new("/opt/dsau/libexec/selinux_labels").arg(verb), STEP_TIMEOUT);
     }
 }
 
@@ -241,7 +243,7 @@ fn manage_services(paths: &Paths, verb: &[&str]) {
     }
     for words in [&["daemon-reload"], &[verb, SERVICES].concat()[..]] {
         let mut command = Command::new("systemctl");
-        let _ = command.args(words).stdout(Stdio::null()).stderr(Stdio::null()).status();
+        let _ = child::output(command.args(words), STEP_TIMEOUT);
     }
 }
 

@@ -7,6 +7,7 @@ use bstr::ByteSlice;
 use super::{AgentRun, EarlyExit};
 use crate::report::{Level, Report};
 use dsau_base::sys::at::process_exists;
+use dsau_base::sys::wait;
 use dsau_policy::Context;
 use dsau_transfer::state::{AgentLock, LockHolder};
 
@@ -90,14 +91,13 @@ fn announce_wait(report: &mut Report<'_>, pid: i32, seconds: i64) -> Instant {
 fn end_process(pid: i32) {
     use nix::sys::signal::{Signal, kill};
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGKILL] {
-        if kill(nix::unistd::Pid::from_raw(pid), signal).is_err() {
+        let has_ended = || {
+            wait::until(Duration::from_secs(2), Duration::from_millis(100), || {
+                !process_exists(pid)
+            })
+        };
+        if kill(nix::unistd::Pid::from_raw(pid), signal).is_err() || has_ended() {
             return;
-        }
-        for _ in 0..20 {
-            std::thread::sleep(Duration::from_millis(100));
-            if !process_exists(pid) {
-                return;
-            }
         }
     }
 }

@@ -13,7 +13,7 @@ use super::withdraw::{Withdrawal, revert_marked};
 use crate::lastgood::{self, PolicySnapshot};
 use crate::services;
 use crate::undo::Undo;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 use dsau_transfer::state::{AgentLock, Store};
 
 const POLL: Duration = Duration::from_millis(250);
@@ -47,10 +47,6 @@ pub struct Fetch {
     pub(super) covered: BTreeSet<PathBuf>,
     /// The messages of the run.
     pub errors: Vec<String>,
-}
-
-fn now() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
 }
 
 /// The record of the top generation, if that has this revision.
@@ -133,7 +129,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         let Some(top) = stack.generations.last_mut().filter(|top| top.state != State::Kept) else {
             return Ok(None);
         };
-        let (before, mut time) = (top.state, now());
+        let (before, mut time) = (top.state, clock::milliseconds());
         if let State::Waiting { timeout, deadline } = before {
             seen = seen.filter(|(known, _)| *known == deadline);
             if seen.get_or_insert((deadline, Instant::now())).1.elapsed() >= timeout {
@@ -144,8 +140,8 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
         top.state = before.after(Event::Idle(time));
         if top.state == State::Reverting {
             // An agent that has not reached its server yet must not change files meanwhile.
-            if let Ok(_alone) = AgentLock::take(&state, now() / 1000)? {
-                let undo = Undo::below(&state, now() / 1000);
+            if let Ok(_alone) = AgentLock::take(&state, clock::seconds())? {
+                let undo = Undo::below(&state, clock::seconds());
                 let withdrawal = revert_marked(paths, &undo, &generations, stack);
                 undo.close();
                 return Ok(Some(withdrawal?));

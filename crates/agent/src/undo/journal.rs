@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bstr::BString;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     ObjectChange, ObjectState, OldContent, Restore, Restored, Scope, Undo, UndoStore, Verdict, expand, path_of,
 };
-use dsau_base::sys::at;
+use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
@@ -219,13 +219,9 @@ impl Journal {
             }
         }
         let file = Dir::open(self.dir())?.open_or_create("lock".into(), 0o600)?;
-        let deadline = Instant::now() + LOCK_TIMEOUT;
-        while !at::try_lock(&file)? {
-            if Instant::now() > deadline {
-                let why = format!("{} is locked by another cfagent", self.dir().display());
-                return Err(io::Error::new(io::ErrorKind::WouldBlock, why));
-            }
-            std::thread::sleep(Duration::from_millis(50));
+        if !lock::exclusive_within(&file, LOCK_TIMEOUT)? {
+            let why = format!("{} is locked by another cfagent", self.dir().display());
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, why));
         }
         state.lock = Some(file);
         Ok(())

@@ -495,15 +495,6 @@ pub fn keep_access_time(file: &File) {
     let _ = fcntl::fcntl(file, fcntl::FcntlArg::F_SETFL(flags));
 }
 
-/// Takes an exclusive lock without waiting; it ends when the file is closed. False: somebody else has it.
-pub fn try_lock(file: &File) -> io::Result<bool> {
-    match file.try_lock() {
-        Ok(()) => Ok(true),
-        Err(std::fs::TryLockError::WouldBlock) => Ok(false),
-        Err(std::fs::TryLockError::Error(error)) => Err(error),
-    }
-}
-
 /// Whether a process with that id exists (also when it is not ours).
 pub fn process_exists(pid: i32) -> bool {
     pid > 0

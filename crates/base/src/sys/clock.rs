@@ -1,5 +1,7 @@
 //! The system clock, and whether it was set back.
 
+use std::time::SystemTime;
+
 use nix::time::{ClockId, clock_gettime};
 
 const NANOS: i128 = 1_000_000_000;
@@ -11,6 +13,22 @@ const BOOT: usize = 36;
 /// Nanoseconds since the epoch.
 pub fn now() -> i128 {
     read(ClockId::CLOCK_REALTIME)
+}
+
+/// Seconds since the epoch.
+pub fn seconds() -> i64 {
+    milliseconds() / 1000
+}
+
+/// Seconds since the epoch at another time; `None` for one before it.
+#[expect(clippy::disallowed_methods, reason = "this is the one implementation")]
+pub fn seconds_at(time: SystemTime) -> Option<u64> {
+    Some(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs())
+}
+
+/// Milliseconds since the epoch.
+pub fn milliseconds() -> i64 {
+    i64::try_from(now() / 1_000_000).unwrap_or(i64::MAX)
 }
 
 /// Nanoseconds since the epoch at the last tick of the kernel. Files get their time stamps from this clock.

@@ -3,12 +3,14 @@
 
 pub mod at;
 mod attributes;
+pub mod child;
 pub mod clock;
 pub mod confine;
 mod deferred_signals;
 pub mod environment;
 pub mod fd_passing;
 pub mod identity;
+pub mod lock;
 pub mod memory;
 pub mod mount_table;
 #[allow(unsafe_code)]
@@ -30,6 +32,7 @@ pub mod terminal;
 pub mod threads;
 pub mod time_limit;
 pub mod unix_sockets;
+pub mod wait;
 
 pub use deferred_signals::DeferredSignals;
 pub use paths::Paths;

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use super::at::{process_exists, try_lock};
+use super::at::process_exists;
+use super::lock;
 
 /// Attempts to get the file that has the name, while others replace it.
 const TRIES: u32 = 16;
@@ -46,7 +47,7 @@ impl PidFile {
                 .mode(0o600)
                 .open(path)?;
             let found = file.metadata()?;
-            if !try_lock(&file)? {
+            if !lock::try_exclusive(&file)? {
                 let noted = fs::read_to_string(path).unwrap_or_default().trim().to_string();
                 if found.mode() & 0o077 == 0 || is_own_process(&noted) {
                     return Err(PidFileError::Running(noted));
@@ -124,7 +125,7 @@ mod tests {
             fs::write(&path, stale).unwrap();
             fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
             let stranger = File::open(&path).unwrap();
-            assert!(try_lock(&stranger).unwrap());
+            assert!(lock::try_exclusive(&stranger).unwrap());
             let ours = PidFile::take(&path).unwrap();
             assert_eq!(fs::metadata(ours.path()).unwrap().mode() & 0o777, 0o600);
             assert!(matches!(PidFile::take(&path), Err(PidFileError::Running(_))));
@@ -138,7 +139,7 @@ mod tests {
         fs::write(&path, format!("{}\n", std::process::id())).unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let daemon = File::open(&path).unwrap();
-        assert!(try_lock(&daemon).unwrap());
+        assert!(lock::try_exclusive(&daemon).unwrap());
         assert!(matches!(PidFile::take(&path), Err(PidFileError::Running(_))));
     }
 }

@@ -10,11 +10,12 @@ use std::io::{self, PipeReader, Read};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use super::child;
 use bstr::{BStr, BString, ByteSlice};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
@@ -178,6 +179,7 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
     drop(builder);
     let Some(pipe) = pipe else {
         // Reaps the child, so that no zombie stays.
+        #[expect(clippy::disallowed_methods, reason = "nobody waits for this thread")]
         std::thread::spawn(move || child.wait());
         return Ok(Outcome {
             status: 0,
@@ -192,22 +194,17 @@ pub fn run_until(command: &Command, line: &mut dyn FnMut(&[u8]) -> ControlFlow<(
         end_group(&mut child);
     }
     lines.finish();
-    let (status, late) = match deadline {
-        Some(deadline) if !timed_out => wait_until(&mut child, deadline)?,
-        _ => (child.wait()?, false),
-    };
+    // A command may close its output before it ends.
+    let left = deadline.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()));
+    let ended = child::wait(&mut child, left)?;
+    if ended.is_none() && !timed_out {
+        end_group(&mut child);
+    }
     Ok(Outcome {
-        status: code(status),
-        timed_out: timed_out || late,
+        status: child::code(child::kill(&mut child)?),
+        timed_out: timed_out || ended.is_none(),
         pid,
     })
-}
-
-/// The exit status as a shell shows it.
-fn code(status: ExitStatus) -> i32 {
-    status
-        .code()
-        .unwrap_or_else(|| 128 + status.signal().unwrap_or_default())
 }
 
 fn build(command: &Command) -> io::Result<std::process::Command> {
@@ -332,22 +329,6 @@ fn readable(pipe: &PipeReader, wait: Duration) -> io::Result<bool> {
     }
 }
 
-/// Waits for a command that closed its output before it ended. True: the time limit ended it.
-fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<(ExitStatus, bool)> {
-    let mut nap = Duration::from_millis(1);
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok((status, false));
-        }
-        if Instant::now() >= deadline {
-            end_group(child);
-            return Ok((child.wait()?, true));
-        }
-        std::thread::sleep(nap);
-        nap = (nap * 2).min(LOOK);
-    }
-}
-
 /// SIGTERM to the process group, then SIGKILL.
 fn end_group(child: &mut Child) {
     let Ok(pid) = i32::try_from(child.id()) else { return };
@@ -356,13 +337,7 @@ fn end_group(child: &mut Child) {
     if killpg(group, Signal::SIGTERM).is_err() {
         return;
     }
-    let until = Instant::now() + GRACE;
-    while Instant::now() < until {
-        if !matches!(child.try_wait(), Ok(None)) {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let _ = child::wait(child, GRACE);
     // Children that survive their leader keep the group alive.
     let _ = killpg(group, Signal::SIGKILL);
 }

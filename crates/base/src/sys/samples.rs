@@ -16,7 +16,7 @@ pub fn write_program(path: impl AsRef<Path>, text: impl AsRef<[u8]>) {
         if let Some(mut pipe) = writer.stdin.take() {
             pipe.write_all(text.as_ref())?;
         }
-        writer.wait()
+        super::child::wait_or_kill(&mut writer, super::child::QUERY_TIMEOUT)
     };
     let path = path.as_ref().display();
     assert!(

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::prctl::set_pdeathsig;
@@ -133,20 +133,13 @@ pub fn is_group_alive(leader: ProcessId) -> bool {
 
 /// Kills until nothing is left: a process may fork between the look and the signal.
 fn kill_all(choose: impl Fn(&[Stat]) -> BTreeSet<i32>) -> bool {
-    let deadline = Instant::now() + KILL_TIMEOUT;
-    loop {
+    super::wait::until(KILL_TIMEOUT, Duration::from_millis(5), || {
         let chosen = choose(&processes().collect::<Vec<_>>());
-        if chosen.is_empty() {
-            return true;
+        for pid in &chosen {
+            let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
         }
-        for pid in chosen {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-        }
-        if Instant::now() >= deadline {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        chosen.is_empty()
+    })
 }
 
 /// The processes chosen by `root`, and their children to the last. `su -c` gives its child a session of its own, so the
@@ -171,6 +164,7 @@ fn with_descendants(table: &[Stat], root: impl Fn(&Stat) -> bool, except: i32) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Instant;
     use std::fs;
     use std::process::{Child, Stdio};
 

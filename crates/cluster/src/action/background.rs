@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -29,8 +29,8 @@ use crate::engine::{Engine, EngineError, EngineState, LocalRunner, attributes};
 use crate::history::{Observation, Recorder};
 use crate::model::{DependencyLocation, PackageConfig};
 use crate::package::{Parameters, Refusal, Status};
-use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
+use dsau_base::sys::{Paths, wait};
 
 /// Set in the environment of the worker.
 const WORKER: &str = "DSAU_START_WORKER";
@@ -129,10 +129,7 @@ impl<'a> Start<'a> {
             if is_running(worker) {
                 let _ = kill(Pid::from_raw(worker.pid), signal);
             }
-            let deadline = Instant::now() + CANCEL_TIMEOUT;
-            while is_running(worker) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(50));
-            }
+            wait::until(CANCEL_TIMEOUT, Duration::from_millis(50), || !is_running(worker));
         }
         true
     }

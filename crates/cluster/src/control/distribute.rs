@@ -1,7 +1,5 @@
 //! One configuration on all nodes: every node that is up gets it, or none does.
 
-use std::time::SystemTime;
-
 use super::change::is_vouched_for;
 use super::{ClusterNodes, ControlError};
 use crate::applied::Applied;
@@ -9,20 +7,16 @@ use crate::configuration::Configuration;
 use crate::node::protocol::{ConfigFile, ConfigKind, NodeInfo, Reply, Request};
 use crate::node::{Member, MemberError};
 use crate::plan;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 
 /// What each connected node reports about itself, in the order of the nodes.
 pub fn probe(nodes: &ClusterNodes) -> Vec<Result<NodeInfo, MemberError>> {
-    let now = || {
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        since.map_or(0, |since| since.as_secs() as i64)
-    };
     let ask = |member: &Member| {
-        let begun = now();
+        let begun = clock::seconds();
         match member.ask(&Request::Probe)? {
             Reply::Node(mut info) => {
                 // The node read its clock at some time between request and reply, which can be seconds apart on a busy machine.
-                info.skew = (begun - info.clock).max(info.clock - now()).max(0) as u64;
+                info.skew = (begun - info.clock).max(info.clock - clock::seconds()).max(0) as u64;
                 Ok(*info)
             }
             _ => Err(MemberError::NoAgent {

@@ -1,11 +1,12 @@
 //! Starting the command-line tools of Corosync and Pacemaker.
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self};
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
+use dsau_base::sys::child;
 use serde::{Deserialize, Serialize};
 
 /// The tools that may be started, and nothing else: a node agent takes their names from another member.
@@ -185,53 +186,16 @@ pub fn run_program(program: &Path, args: &[&str], stdin: &str, limit: Duration) 
 }
 
 fn run_command(command: &mut Command, stdin: &str, limit: Duration) -> io::Result<Option<ToolOutput>> {
-    let mut child = command
-        .env("LC_ALL", "C.UTF-8")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    // Threads for all pipes: a program may fill its output before it has read all of its input.
-    let (stdout, stderr) = (read(child.stdout.take()), read(child.stderr.take()));
-    let (pipe, text) = (child.stdin.take(), stdin.to_string());
-    std::thread::spawn(move || {
-        if let Some(mut pipe) = pipe {
-            // A program that ends without reading says why itself.
-            let _ = pipe.write_all(text.as_bytes());
-        }
-    });
-    let deadline = Instant::now() + limit;
-    // Most tools end within 50 ms, and commands run several in a row.
-    let quick = Instant::now() + Duration::from_millis(200);
-    let mut pause = Duration::from_millis(1);
-    let status = loop {
-        if let Some(status) = child.try_wait()? {
-            break status;
-        }
-        if Instant::now() >= deadline {
-            let _ = child.kill();
-            child.wait()?;
-            return Ok(None);
-        }
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(if Instant::now() < quick { 4 } else { 20 }));
-    };
-    Ok(Some(ToolOutput {
-        status: status.code().unwrap_or(-1),
-        stdout: stdout.join().unwrap_or_default(),
-        stderr: stderr.join().unwrap_or_default(),
-    }))
-}
-
-/// Reads a pipe to its end from a thread.
-fn read(pipe: Option<impl Read + Send + 'static>) -> std::thread::JoinHandle<String> {
-    std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        if let Some(mut pipe) = pipe {
-            let _ = pipe.read_to_end(&mut bytes);
-        }
-        String::from_utf8_lossy(&bytes).into_owned()
-    })
+    let started = child::piped(command.env("LC_ALL", "C.UTF-8")).spawn()?;
+    match child::communicate(started, stdin.as_bytes(), limit, usize::MAX) {
+        Ok(output) => Ok(Some(ToolOutput {
+            status: output.status.code().unwrap_or(-1),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        })),
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// How long a tool may take: a minute, and longer where its own option `--timeout` says so.

@@ -14,7 +14,7 @@ use crate::control::ClusterNodes;
 use crate::engine::{Engine, EngineState, LocalRunner};
 use crate::node::protocol::{Reply, Request};
 use crate::node::{connect, root_ssh};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 
 /// The private attribute with the latest event of a node.
 const LATEST: &str = "sg-event";
@@ -34,7 +34,7 @@ impl Observation {
     /// What is known now. It uses no ssh, which could hold up the action.
     pub fn now(recorder: &Recorder<'_>) -> Observation {
         Observation {
-            time: store::now(),
+            time: clock::milliseconds().unsigned_abs(),
             claims: recorder.claims(),
             state: Engine::new(&LocalRunner).state().unwrap_or_default(),
         }

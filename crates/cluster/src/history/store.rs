@@ -5,11 +5,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use super::Event;
 use super::claim::Claim;
-use dsau_base::sys::{Paths, replace};
+use dsau_base::sys::{Paths, clock, lock, replace};
 
 /// How many events are kept at least.
 pub(super) const KEPT: usize = 2000;
@@ -50,7 +49,7 @@ impl History {
         fs::create_dir_all(&self.runtime)?;
         let path = self.runtime.join(purpose);
         let file = File::options().create(true).append(true).mode(0o600).open(path)?;
-        file.lock()?;
+        lock::exclusive(&file)?;
         Ok(file)
     }
 
@@ -78,7 +77,7 @@ impl History {
     pub(super) fn append(&self, event: Event) -> io::Result<Event> {
         let _lock = self.lock("lock")?;
         let known = self.read()?;
-        let time = now();
+        let time = clock::milliseconds().unsigned_abs();
         let event = Event {
             time,
             order: known.last().map_or(time, |last| time.max(last.order.saturating_add(1))),
@@ -142,10 +141,4 @@ fn lines(events: &[Event]) -> io::Result<Vec<u8>> {
         bytes.push(b'\n');
     }
     Ok(bytes)
-}
-
-/// Milliseconds since 1970.
-pub(super) fn now() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
 }

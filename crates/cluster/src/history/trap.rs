@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use super::{Event, EventKind};
 use dsau_base::rcconf::{RcFile, UnknownLines};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 
 /// dsauClusterMIB
 const MIB: &str = ".1.3.6.1.4.1.8072.9999.9999.1";
@@ -75,7 +75,7 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
     let destinations = setting(DESTINATIONS);
     let engine = Some(setting(ENGINE_ID)).filter(|id| !id.is_empty());
     let engine = engine.unwrap_or_else(|| engine_id(&event.origin));
-    let clock = engine_clock(super::store::now());
+    let clock = engine_clock(clock::milliseconds().unsigned_abs());
     let credentials = paths.at(CREDENTIALS);
     for destination in destinations.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {
         let mut command = Command::new("snmptrap");

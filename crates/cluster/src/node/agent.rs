@@ -7,7 +7,7 @@ use std::net::{IpAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -24,7 +24,7 @@ use crate::history::{History, Recorder};
 use crate::node::protocol::HALTED_MEANWHILE;
 use crate::unit::guard;
 use crate::{package, plan};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock, lock};
 
 /// How long a command waits for another one that changes the configuration of this node.
 const LOCK: Duration = Duration::from_secs(30);
@@ -172,18 +172,8 @@ impl NodeAgent {
             return Ok(());
         }
         let file = super::lock_file::open(&self.paths, "cmclconfig.lock")?;
-        let end = Instant::now() + LOCK;
-        loop {
-            match file.try_lock() {
-                Ok(()) => break,
-                Err(fs::TryLockError::WouldBlock) if Instant::now() < end => {
-                    std::thread::sleep(Duration::from_millis(100));
-                }
-                Err(fs::TryLockError::WouldBlock) => {
-                    return Err("another command is changing the configuration".to_string());
-                }
-                Err(fs::TryLockError::Error(error)) => return Err(format!("cannot lock the configuration: {error}")),
-            }
+        if !lock::exclusive_within(&file, LOCK).map_err(|error| format!("cannot lock the configuration: {error}"))? {
+            return Err("another command is changing the configuration".to_string());
         }
         self.lock = Some(file);
         Change::recover(&self.paths)
@@ -292,6 +282,10 @@ impl NodeAgent {
     }
 
     /// Tells csync_dispatcher of a member that came or went.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the dispatcher limits each of its steps, and rolls back if one fails"
+    )]
     fn dispatch(&self, event: MemberEvent, host: &str) -> Result<(), String> {
         let program = self.paths.at("/opt/dsau/bin/csync_dispatcher");
         let output = Command::new(&program)
@@ -308,12 +302,11 @@ impl NodeAgent {
     }
 
     fn probe(&self) -> NodeInfo {
-        let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         NodeInfo {
             protocol: VERSION,
             version: env!("CARGO_PKG_VERSION").to_string(),
             hostname: this_node(),
-            clock: clock.map_or(0, |since| since.as_secs() as i64),
+            clock: clock::seconds(),
             skew: 0,
             missing: (daemons::missing(&self.paths).into_iter().map(String::from))
                 .chain(daemons::outdated_corosync(&self.paths))

@@ -12,6 +12,7 @@ use bstr::ByteSlice;
 
 use super::protocol::{MAX_LINE, Reply, Request};
 use dsau_base::hosts::Host;
+use dsau_base::sys::child;
 use dsau_fanout::ssh::{Cause, Ssh, SshFailure, explain};
 
 /// The agent on another node.
@@ -128,7 +129,9 @@ impl Connection {
     /// The cause behind a connection that broke.
     fn explain(&mut self, heard: Option<Vec<u8>>) -> ConnectionError {
         self.requests = None;
-        let status = self.child.wait().ok().and_then(|status| status.code());
+        let status = child::wait_or_kill(&mut self.child, child::QUERY_TIMEOUT)
+            .ok()
+            .and_then(|status| status.code());
         let said = self
             .said
             .take()
@@ -163,15 +166,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         // The end of its input tells the agent to finish; it releases its lock then.
         self.requests = None;
-        let deadline = Instant::now() + FAREWELL;
-        while !matches!(self.child.try_wait(), Ok(Some(_)) | Err(_)) {
-            if Instant::now() >= deadline {
-                let _ = self.child.kill();
-                let _ = self.child.wait();
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        let _ = child::wait_or_kill(&mut self.child, FAREWELL);
     }
 }
 

@@ -16,8 +16,8 @@ use crate::engine::{Engine, LocalRunner, attributes};
 use crate::model::Node;
 use crate::unit::NODE_UNIT;
 pub(super) use crate::unit::has_systemd as systemd;
-use dsau_base::sys::Paths;
-use dsau_base::sys::replace;
+use dsau_base::sys::{Paths, child, wait};
+use dsau_base::sys::{lock, replace};
 
 /// How long the daemons of a node may take to answer after they were started. On a machine whose processors or disks are overloaded,
 /// those of Pacemaker wait for each other for minutes.
@@ -89,14 +89,7 @@ pub(super) fn runs(name: &str) -> bool {
 }
 
 pub(super) fn wait_until(timeout: Duration, done: impl Fn() -> bool) -> bool {
-    let end = Instant::now() + timeout;
-    while !done() {
-        if Instant::now() >= end {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    true
+    wait::until(timeout, Duration::from_millis(50), done)
 }
 
 /// Waits until a daemon that was started answers. False: it has ended, or takes too long.
@@ -116,6 +109,10 @@ fn wait_for_answer(daemon: &str, deadline: Instant, answers: impl Fn() -> bool) 
 }
 
 /// Runs a program that starts or stops a daemon, and gives its messages if it fails.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a stop lasts as long as the halt of all packages; each request has a limit"
+)]
 pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
     let output = Command::new(program)
         .args(args)
@@ -133,10 +130,10 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<(), String> {
 }
 
 fn unit_state(unit: &str) -> String {
-    let output = Command::new("systemctl")
-        .args(["is-active", unit])
-        .stdin(Stdio::null())
-        .output();
+    let output = child::output(
+        Command::new("systemctl").args(["is-active", unit]),
+        child::QUERY_TIMEOUT,
+    );
     output.map_or_else(
         |_| String::new(),
         |output| String::from_utf8_lossy(&output.stdout).trim().to_string(),
@@ -186,8 +183,7 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
     }
     // One start at a time: that of the boot and a typed one would both find a daemon missing, and start it twice.
     let lock = super::lock_file::open(paths, "start.lock")?;
-    lock.lock()
-        .map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
+    lock::exclusive(&lock).map_err(|error| format!("cannot acquire the node's startup lock: {error}"))?;
     boot_units::take_over(paths)?;
     let state = runs("pacemakerd").then(|| Engine::new(&LocalRunner).state().ok());
     if state.flatten().is_some_and(|state| state.waits_with_other_nodes(nodes)) {
@@ -248,6 +244,7 @@ pub(super) fn start(paths: &Paths, nodes: &[Node], cib: &str) -> Result<(), Stri
 }
 
 /// Pacemaker does not go to the background by itself.
+#[expect(clippy::disallowed_methods, reason = "setsid exits as soon as it has forked")]
 fn start_pacemaker() -> io::Result<()> {
     for directory in ["/run/crm", "/run/resource-agents", "/var/log/pacemaker"] {
         fs::create_dir_all(directory)?;

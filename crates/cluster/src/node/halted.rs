@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use crate::engine::{EngineState, attributes};
-use dsau_base::sys::Paths;
 use dsau_base::sys::replace;
+use dsau_base::sys::{Paths, clock};
 
 /// The names of nodes, and when that was known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,13 +57,12 @@ impl HaltedNodes {
     /// The halted nodes of a running cluster; with `all`, because the whole cluster is being halted, all nodes. A node that has just lost
     /// its connection is not halted: it is still expected to be up.
     pub fn now(state: &EngineState, all: bool) -> HaltedNodes {
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let halted = state
             .nodes
             .iter()
             .filter(|node| !node.unclean && (all || !(node.online || node.expected_up)));
         HaltedNodes {
-            as_of: since.map_or(1, |since| since.as_secs()),
+            as_of: clock::seconds().max(1).unsigned_abs(),
             nodes: halted.map(|node| node.name.clone()).collect(),
         }
     }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use super::protocol::ConfigKind;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, child};
 
 /// Votes are left out, because they change at run time.
 fn is_compared(key: &str) -> bool {
@@ -29,7 +29,7 @@ fn differs(conf: &str, cmap: &str) -> bool {
 /// False if Corosync does not answer.
 pub(crate) fn is_outdated(paths: &Paths) -> bool {
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths));
-    let cmap = Command::new("corosync-cmapctl").stdin(Stdio::null()).output();
+    let cmap = child::output(&mut Command::new("corosync-cmapctl"), child::QUERY_TIMEOUT);
     match (conf, cmap) {
         (Ok(conf), Ok(cmap)) => cmap.status.success() && differs(&conf, &String::from_utf8_lossy(&cmap.stdout)),
         _ => false,
@@ -43,7 +43,7 @@ pub(crate) fn has_longer_timeout(paths: &Paths) -> bool {
         .lines()
         .find_map(|line| line.trim().strip_prefix("token: ")?.parse::<u64>().ok());
     let mut command = Command::new("corosync-cmapctl");
-    let output = command.args(["-g", "totem.token"]).stdin(Stdio::null()).output().ok();
+    let output = child::output(command.args(["-g", "totem.token"]), child::QUERY_TIMEOUT).ok();
     let loaded = output.and_then(|output| {
         String::from_utf8(output.stdout)
             .ok()?

@@ -1,14 +1,14 @@
 //! The connection of this node to the quorum server: corosync-qdevice(8).
 
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::daemons::{STOP, run, runs, systemd, wait_until};
 use super::loaded_conf;
 use super::protocol::ConfigKind;
 use crate::engine::{Engine, LocalRunner, Votes};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, child};
 
 /// The name of its process, of which the kernel keeps 15 characters.
 pub(super) const DAEMON: &str = "corosync-qdevic";
@@ -29,10 +29,7 @@ pub(crate) fn follow_quorum_server(paths: &Paths) -> Result<(), String> {
     let conf = fs::read_to_string(ConfigKind::Corosync.path(paths)).unwrap_or_default();
     let server = quorum_server(&conf);
     if runs(DAEMON) {
-        let said = Command::new("corosync-qdevice-tool")
-            .arg("-s")
-            .stdin(Stdio::null())
-            .output();
+        let said = child::output(Command::new("corosync-qdevice-tool").arg("-s"), child::QUERY_TIMEOUT);
         let said = said.map_or_else(
             |_| String::new(),
             |said| String::from_utf8_lossy(&said.stdout).into_owned(),

@@ -4,11 +4,11 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use crate::configuration::Configuration;
 use crate::model::{AccessHost, AccessRole, AccessRule};
-use dsau_base::sys::{Paths, replace};
+use dsau_base::sys::{Paths, child, replace};
 
 /// Where sudo reads more rules. It passes over names with a dot.
 const RULES: &str = "/etc/sudoers.d/dsau-cluster";
@@ -95,13 +95,8 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
     replace(&staged, text.as_bytes(), 0o440)?;
     fs::set_permissions(&staged, fs::Permissions::from_mode(0o440))?;
     let mut check = Command::new("visudo");
-    check
-        .args(["-c", "-q", "-f"])
-        .arg(&staged)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    if check.status()?.success() {
+    check.args(["-c", "-q", "-f"]).arg(&staged);
+    if child::output(&mut check, child::QUERY_TIMEOUT)?.status.success() {
         fs::rename(&staged, path)
     } else {
         let _ = fs::remove_file(&staged);

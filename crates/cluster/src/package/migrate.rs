@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use crate::files::{self, Problem};
 use crate::model::{FileSystem, IpSubnet, Modules, PackageConfig, Service, ServiceCommand, Subnet};
+use dsau_base::sys::child;
 
 const RUN: &str = "customer_defined_run_cmds";
 const HALT: &str = "customer_defined_halt_cmds";
@@ -181,7 +182,7 @@ impl Head<'_> {
         bash.args(["--norc", "-eur", "-c", &program])
             .env_clear()
             .env("PATH", "/nonexistent");
-        let output = bash.stdin(Stdio::null()).output()?;
+        let output = child::output(&mut bash, child::QUERY_TIMEOUT)?;
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
             let first = said.lines().next().unwrap_or_default();

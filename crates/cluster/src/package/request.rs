@@ -1,6 +1,6 @@
 //! What cm commands ask a node to do with a package.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use super::{ServiceError, send, settings, storage};
 use crate::files;
 use crate::model::PackageConfig;
 use crate::node::this_node;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, wait};
 
 /// Less than the time limit of the request.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
@@ -130,12 +130,10 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
         NodeRequest::Inspect { file, node } => validate::inspect(paths, &read(file)?.config, node)?,
         NodeRequest::AwaitChange { package } => {
             let config = applied(package)?;
-            let (wanted, end) = (files::module_environment(&config), Instant::now() + CHANGE_TIMEOUT);
-            while running(&config).is_some_and(|running| running.attempted != wanted) {
-                if Instant::now() >= end {
-                    return Err(RequestError::Pending(package.clone()));
-                }
-                std::thread::sleep(Duration::from_millis(100));
+            let wanted = files::module_environment(&config);
+            let is_attempted = || running(&config).is_none_or(|running| running.attempted == wanted);
+            if !wait::until(CHANGE_TIMEOUT, Duration::from_millis(100), is_attempted) {
+                return Err(RequestError::Pending(package.clone()));
             }
         }
         NodeRequest::ChangeResult { package } => {

@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
@@ -19,13 +19,10 @@ use super::log::PackageLog;
 use super::parameters::Parameters;
 use super::running::ENVIRONMENT;
 use dsau_base::sys::session::{self, ProcessId};
-use dsau_base::sys::{Paths, environment};
+use dsau_base::sys::{Paths, child, environment};
 
 /// From SIGTERM to SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
-
-/// The longest pause between two looks at a running script.
-const POLL: Duration = Duration::from_millis(50);
 
 /// The interpreters for a script without a first line `#!`.
 const SHELLS: [&str; 2] = ["/bin/bash", "/bin/sh"];
@@ -131,41 +128,23 @@ pub(super) fn run(
         && let Err(error) = started(id)
     {
         session::kill_group(id);
-        child.wait()?;
+        child::kill(&mut child)?;
         return Err(error);
     }
-    let deadline = timeout.map(|limit| Instant::now() + limit);
-    let mut pause = Duration::from_millis(1);
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(status.code().map_or(ScriptEnd::Killed, ScriptEnd::Exited));
-        }
-        let end = match deadline {
-            _ if cancelled.load(Ordering::SeqCst) => ScriptEnd::Cancelled,
-            Some(deadline) if Instant::now() >= deadline => ScriptEnd::TimedOut,
-            _ => {
-                std::thread::sleep(pause);
-                pause = (pause * 2).min(POLL);
-                continue;
-            }
-        };
-        kill(&mut child)?;
-        return Ok(end);
-    }
-}
-
-fn kill(child: &mut Child) -> io::Result<()> {
-    let Some(id) = session::identify(child.id()) else {
-        return child.wait().map(drop);
+    let is_cancelled = || cancelled.load(Ordering::SeqCst);
+    let end = match child::wait_while(&mut child, timeout.unwrap_or(Duration::MAX), || !is_cancelled())? {
+        Some(status) => return Ok(status.code().map_or(ScriptEnd::Killed, ScriptEnd::Exited)),
+        None if is_cancelled() => ScriptEnd::Cancelled,
+        None => ScriptEnd::TimedOut,
     };
-    let _ = killpg(Pid::from_raw(id.pid), Signal::SIGTERM);
-    let deadline = Instant::now() + GRACE;
-    while child.try_wait()?.is_none() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(10));
+    if let Some(id) = session::identify(child.id()) {
+        let _ = killpg(Pid::from_raw(id.pid), Signal::SIGTERM);
+        child::wait(&mut child, GRACE)?;
+        // Children that ignored SIGTERM may be left although the script has gone.
+        session::kill_group(id);
     }
-    // Children that ignored SIGTERM may be left although the script has gone.
-    session::kill_group(id);
-    child.wait().map(drop)
+    child::kill(&mut child)?;
+    Ok(end)
 }
 
 /// What Serviceguard sets for a control script. The script itself sources `${SGCONFFILE:=/etc/cmcluster.conf}` and sets

@@ -16,6 +16,7 @@ use super::limits::Limits;
 use super::log::PackageLog;
 use super::protocol::{ServiceState, ServiceStatus};
 use dsau_base::sys::session::{self, ProcessId};
+use dsau_base::sys::{child, wait};
 
 /// A service that ended sooner is started again only after this time: one that cannot run must not use up a processor.
 const MIN_UPTIME: Duration = Duration::from_secs(1);
@@ -100,14 +101,11 @@ struct Service {
 
 /// Has the keepers kill their services. Without its keeper, a process that forks meanwhile would get away.
 fn kill_all(keepers: &[ProcessId]) {
-    let deadline = Instant::now() + KILL_TIMEOUT;
     for keeper in keepers.iter().filter(|keeper| session::is_alive(**keeper)) {
         let _ = kill(Pid::from_raw(keeper.pid), keeper::KILL);
     }
+    wait::until(KILL_TIMEOUT, POLL, || !keepers.iter().copied().any(session::is_alive));
     for keeper in keepers {
-        while session::is_alive(*keeper) && Instant::now() < deadline {
-            std::thread::sleep(POLL);
-        }
         session::kill_group(*keeper);
     }
 }
@@ -213,7 +211,7 @@ impl Services {
         // The keeper may have been killed.
         session::identify(child.id()).map(session::kill_group);
         let mut table = self.lock();
-        let status = child.wait().ok()?;
+        let status = child::kill(child).ok()?;
         let service = table.services.get_mut(name)?;
         service.group = None;
         if service.halting {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::running::{ENVIRONMENT, RUNNING};
 use dsau_base::sys::session::ProcessId;
-use dsau_base::sys::{Paths, replace};
+use dsau_base::sys::{Paths, lock, replace};
 
 /// The file that says why the package has failed.
 pub(super) const FAILURE: &str = "failure";
@@ -90,18 +90,14 @@ impl StateDir {
     /// Makes the directory and keeps other starts and stops of this package waiting until the file is dropped.
     pub fn lock(&self) -> io::Result<File> {
         let file = self.lock_file()?;
-        file.lock()?;
+        lock::exclusive(&file)?;
         Ok(file)
     }
 
     /// As [`StateDir::lock`]; none if the package is being started, halted or changed.
     pub(super) fn try_lock(&self) -> io::Result<Option<File>> {
         let file = self.lock_file()?;
-        match file.try_lock() {
-            Ok(()) => Ok(Some(file)),
-            Err(fs::TryLockError::WouldBlock) => Ok(None),
-            Err(fs::TryLockError::Error(error)) => Err(error),
-        }
+        Ok(lock::try_exclusive(&file)?.then_some(file))
     }
 
     fn lock_file(&self) -> io::Result<File> {

@@ -55,6 +55,7 @@ pub(super) fn start(state: &StateDir, log: &PackageLog) -> io::Result<ProcessId>
 }
 
 /// The guard: starts the supervisor, which inherits the socket as standard input, and waits for it.
+#[expect(clippy::disallowed_methods, reason = "the supervisor runs as long as its package")]
 pub fn guard(parameters: &Parameters, paths: &Paths) -> io::Result<()> {
     let mut command = program(SUPERVISOR);
     session::signal_on_parent_exit(&mut command, Signal::SIGTERM);

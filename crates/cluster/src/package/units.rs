@@ -13,7 +13,7 @@ use crate::configuration::Configuration;
 use crate::model::{FileSystem, PackageConfig, Part, ServiceCommand};
 use crate::unit::guard::{self, Owner};
 use crate::unit::{self, SystemctlError, Unit, systemctl};
-use dsau_base::sys::{Paths, replace};
+use dsau_base::sys::{Paths, lock, replace};
 
 /// Lists the guarded units once the guards are in force, so that a lost drop-in is noticed without asking systemd.
 const STAMP: &str = "/run/dsau/guarded-units";
@@ -125,7 +125,7 @@ pub fn guard_units(
     }
     guard::permit(&paths.at(STAMP).with_extension("lock"))?;
     let lock = fs::File::open(paths.at(STAMP).with_extension("lock"))?;
-    lock.lock()?;
+    lock::exclusive(&lock)?;
     guard::revoke(&paths.at(STAMP))?;
     let (mut drop_ins, mut strays, mut is_complete) = (BTreeMap::new(), Vec::new(), true);
     for (package, parts) in &packages {

@@ -1,7 +1,7 @@
 //! Ends the processes that keep a file system busy, also if others keep taking their place.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use super::log::PackageLog;
 use super::mounts;
 use dsau_base::sys::procfs::Stat;
+use dsau_base::sys::wait;
 
 /// How long killed processes may take to end, and the least time of a round that finds none.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -62,10 +63,9 @@ impl<'a> Users<'a> {
             let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
         }
         self.killed.extend(&users);
-        let end = Instant::now() + PAUSE;
-        while users.iter().any(|pid| mounts::uses(*pid, self.point)) && Instant::now() < end {
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        wait::until(PAUSE, Duration::from_millis(5), || {
+            !users.iter().any(|pid| mounts::uses(*pid, self.point))
+        });
     }
 }
 

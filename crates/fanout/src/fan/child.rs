@@ -25,7 +25,7 @@ use super::sink::Stream;
 use crate::ssh::multiplex::master::{ControlMaster, PendingConnection, acknowledge};
 use crate::ssh::multiplex::session::{Session, SessionEnd};
 use crate::ssh::{Launch, MuxTarget};
-use dsau_base::sys::{self, parent_exit};
+use dsau_base::sys::{self, child, parent_exit};
 
 /// How much of ssh's own messages is kept, in bytes: the last ones.
 const SSH_LOG_LIMIT: usize = 8 * 1024;
@@ -433,8 +433,8 @@ impl Drop for Child {
         if self.exit(true).is_none() {
             self.signal(Signal::SIGKILL);
             let _ = match &mut self.step {
-                Step::Process(process) => process.wait(),
-                Step::LoggingIn(master) => master.process.wait(),
+                Step::Process(process) => child::kill(process),
+                Step::LoggingIn(master) => child::kill(&mut master.process),
                 Step::Connecting(_) | Step::Session(_) => return,
             };
         }

@@ -7,6 +7,7 @@ use super::interactive_settings::InteractiveSettings;
 use super::multiplex::{Login, MultiplexOptions, MuxTarget};
 use super::user_config;
 use dsau_base::hosts::Host;
+use dsau_base::sys::child;
 
 /// How ssh is called. [`Ssh::launch`] makes the command line for a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +65,7 @@ pub fn program(variable: &str, name: &str) -> PathBuf {
 
 /// The version of an OpenSSH client: `(9, 2)`.
 pub fn version(program: &std::path::Path) -> Option<(u32, u32)> {
-    let told = std::process::Command::new(program).arg("-V").output().ok()?;
+    let told = child::output(std::process::Command::new(program).arg("-V"), child::QUERY_TIMEOUT).ok()?;
     let text = String::from_utf8_lossy(&told.stderr).into_owned();
     let (_, rest) = text.split_once("OpenSSH_")?;
     let (major, rest) = rest.split_once('.')?;

@@ -18,6 +18,7 @@ use super::{Shared, sequence, sleep};
 use crate::Error;
 use crate::export::Parser;
 use crate::store::{HostEntry, State, Writer};
+use dsau_base::sys::child;
 
 /// The user on each host whose only command is `clog_source`.
 const LOGIN: &str = "clog";
@@ -59,8 +60,7 @@ struct Ssh(Child);
 
 impl Drop for Ssh {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = child::kill(&mut self.0);
     }
 }
 

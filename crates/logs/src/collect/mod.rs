@@ -18,6 +18,7 @@ use crate::Error;
 use crate::settings::Settings;
 use crate::store::{HostEntry, Store, expiry};
 use connection::Connection;
+use dsau_base::sys::wait;
 
 pub(crate) use ingest::DAY_SECONDS;
 
@@ -160,10 +161,5 @@ impl Warning {
 
 /// Sleeps, but not beyond a stop.
 fn sleep(duration: Duration, stop: &AtomicBool) {
-    let end = Instant::now() + duration;
-    while !stop.load(Ordering::Relaxed)
-        && let Some(left) = end.checked_duration_since(Instant::now())
-    {
-        thread::sleep(left.min(Duration::from_millis(250)));
-    }
+    wait::until(duration, Duration::from_millis(250), || stop.load(Ordering::Relaxed));
 }

@@ -2,7 +2,7 @@
 
 use dsau_base::hosts::{Host, ListError};
 use dsau_fanout::ssh::known_hosts::PublicKey;
-use dsau_wizard::{Question, yes};
+use dsau_setup::dialog::{Question, yes};
 
 use super::{Server, SetupError, Storage, Wizard, host, is_plain, valid_directory};
 use crate::settings::Settings;

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use dsau_base::diag::Exit;
 use dsau_fanout::ssh::Cause;
-use dsau_wizard::{DialogError, RemoteError};
+use dsau_setup::dialog::DialogError;
+use dsau_setup::remote::RemoteError;
 
 use crate::Error;
 

@@ -7,7 +7,8 @@ use dsau_base::hosts::{Host, short_name};
 use dsau_base::text::same_host;
 use dsau_fanout::ssh;
 use dsau_fanout::ssh::known_hosts::{HostConfig, PublicKey};
-use dsau_wizard::{RemoteError, ScriptCall, ScriptOutput, run_with_input};
+use dsau_setup::process::run_with_input;
+use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput};
 
 use super::{HostError, SetupError, Wizard};
 use crate::store::HostEntry;

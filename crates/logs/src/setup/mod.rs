@@ -23,7 +23,8 @@ use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_fanout::ssh::Cause;
 use dsau_fanout::ssh::known_hosts::PublicKey;
-use dsau_wizard::{Dialog, RemoteError, ScriptRunner};
+use dsau_setup::dialog::Dialog;
+use dsau_setup::remote::{RemoteError, ScriptRunner};
 use jiff::Timestamp;
 
 use crate::Error;

@@ -2,8 +2,8 @@
 
 use std::fs::{self, File};
 
-use dsau_base::sys::DeferredSignals;
-use dsau_wizard::Backups;
+use dsau_base::sys::{DeferredSignals, lock};
+use dsau_setup::backup::Backups;
 
 use super::{SetupError, Wizard};
 use crate::Error;
@@ -28,7 +28,7 @@ impl Wizard<'_> {
                 .create(true)
                 .mode(0o600)
                 .open(dir.join("wizard.lock"))?;
-            file.lock().map(|()| file)
+            lock::exclusive(&file).map(|()| file)
         };
         let lock = lock().map_err(Error::io("lock", &dir))?;
         if self.backups().unfinished() {

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use bstr::ByteSlice;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, child};
 
 use crate::export::{Field, Parser};
 
@@ -98,7 +98,6 @@ impl Journal {
 
 impl Drop for Journal {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = child::kill(&mut self.child);
     }
 }

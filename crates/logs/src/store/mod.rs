@@ -12,7 +12,7 @@ mod hosts;
 mod state;
 mod writer;
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,6 +24,7 @@ use nix::unistd::{Group, User};
 
 use crate::Error;
 use crate::error::optional;
+use dsau_base::sys::lock;
 
 pub use hosts::{HostEntry, is_valid_name};
 pub use state::{Gap, OWN_LOG, Position, State};
@@ -120,19 +121,12 @@ impl Store {
         let file = File::options().append(true).create(true).open(&path);
         let file = file.map_err(Error::io("open", &path))?;
         // `is_collecting` holds the lock for a moment.
-        for _ in 0..20 {
-            match file.try_lock() {
-                Ok(()) => return Ok(file),
-                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(50)),
-                Err(TryLockError::Error(error)) => return Err(Error::io("lock", &path)(error)),
-            }
-        }
-        Err(Error::Locked(self.dir.clone()))
+        let is_taken = lock::exclusive_within(&file, Duration::from_secs(1)).map_err(Error::io("lock", &path))?;
+        is_taken.then_some(file).ok_or_else(|| Error::Locked(self.dir.clone()))
     }
 
     pub fn is_collecting(&self) -> bool {
-        let lock = File::open(self.config("lock"));
-        lock.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        File::open(self.config("lock")).and_then(lock::is_held).unwrap_or(false)
     }
 
     /// As root: creates the directories of the listed hosts and gives the collector what it needs. Its user ID can differ between
@@ -141,6 +135,10 @@ impl Store {
         self.prepare_for(&self.hosts()?)
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the time of chown depends on the number of stored files"
+    )]
     pub(crate) fn prepare_for(&self, hosts: &[HostEntry]) -> Result<User, Error> {
         let user = User::from_name(USER).ok().flatten().ok_or(Error::NoUser(USER))?;
         let readers = Group::from_name(READERS).ok().flatten();

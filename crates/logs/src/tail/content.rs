@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use dsau_base::digest::{Blake3, hex};
+use dsau_base::sys::child;
 use serde::{Deserialize, Serialize};
 
 /// Bytes at the start of a file, and before the offset, that identify it.
@@ -76,7 +77,7 @@ struct Unpacker(Child);
 impl Read for Unpacker {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.0.stdout.as_mut().map_or(Ok(0), |pipe| pipe.read(buffer))?;
-        if length == 0 && !buffer.is_empty() && !self.0.wait()?.success() {
+        if length == 0 && !buffer.is_empty() && !child::wait_or_kill(&mut self.0, child::QUERY_TIMEOUT)?.success() {
             return Err(io::Error::other("decompression failed"));
         }
         Ok(length)
@@ -85,8 +86,7 @@ impl Read for Unpacker {
 
 impl Drop for Unpacker {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = child::kill(&mut self.0);
     }
 }
 

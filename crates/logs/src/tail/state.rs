@@ -168,6 +168,10 @@ fn write(path: &Path, value: &impl Serialize) -> Result<Vec<u8>, Error> {
 }
 
 /// Version 0.3.0 wrote the lines to the journal, which is ahead of the state if that version was killed.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it searches the whole journal, and without its answer lines would be sent twice"
+)]
 fn journal_offset(id: &str) -> Option<u64> {
     let mut command = Command::new("journalctl");
     command.args(["-q", "-n1", "-oexport", "--output-fields=CLOG_OFFSET", "_UID=0"]);

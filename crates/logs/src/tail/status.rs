@@ -1,11 +1,11 @@
 //! How clog_tail tells the readers of the spool that it runs, what it follows and what it cannot collect.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, lock};
 
 use crate::Error;
 use crate::report::Report;
@@ -29,7 +29,7 @@ impl StatusFile {
         let lock = || {
             spool::create_dir(&dir)?;
             let lock = File::open(&dir)?;
-            lock.lock().map(|()| lock)
+            lock::exclusive(&lock).map(|()| lock)
         };
         Ok(StatusFile {
             _lock: lock().map_err(Error::io("lock", &dir))?,
@@ -67,7 +67,7 @@ pub fn read(paths: &Paths) -> Report {
     let path = dir.join("status");
     let mut report = fs::read(&path).map(|bytes| Report::parse(&bytes)).unwrap_or_default();
     let age = fs::metadata(&path).and_then(|file| file.modified());
-    let problem = match is_locked(&dir) {
+    let problem = match File::open(&dir).and_then(lock::is_held) {
         Ok(true) if age.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE) => return report,
         Ok(true) => "clog_tail is not responding".to_string(),
         Err(error) if error.kind() != io::ErrorKind::NotFound => super::logs::unreadable(&dir, &error),
@@ -76,12 +76,4 @@ pub fn read(paths: &Paths) -> Report {
     report.text_logs.clear();
     report.problems.insert(0, problem);
     report
-}
-
-fn is_locked(dir: &Path) -> io::Result<bool> {
-    match File::open(dir)?.try_lock_shared() {
-        Ok(()) => Ok(false),
-        Err(TryLockError::WouldBlock) => Ok(true),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
 }

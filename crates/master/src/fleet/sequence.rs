@@ -13,6 +13,7 @@ use bstr::ByteSlice;
 
 use super::Archive;
 use crate::attempts;
+use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
 
@@ -43,7 +44,7 @@ pub(super) fn next(own: &Path, other: Option<&Path>, now: i64) -> io::Result<i64
     let floor = other.and_then(last_in).unwrap_or_default();
     Store::open(own)?;
     let file = Dir::open(own)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
-    file.lock()?;
+    lock::exclusive(&file)?;
     let last = read(&file).map_or_else(
         || [own].into_iter().chain(other).map(highest).max(),
         |last| Some(last.floor()),
@@ -72,7 +73,7 @@ struct Counter {
 impl Counter {
     fn of(dir: &Path) -> Option<Counter> {
         let file = File::open(dir.join(FILE)).ok()?;
-        file.lock_shared().ok()?;
+        lock::shared(&file).ok()?;
         read(&file)
     }
 

@@ -13,6 +13,7 @@ use super::diff::diff;
 use super::restore::{keep_site, restore};
 use super::tree::{MASTER_ONLY, MEMBERS, TreeState};
 use crate::groups::outline_in;
+use dsau_base::sys::lock;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
 
@@ -86,7 +87,7 @@ impl PushLog {
     pub(crate) fn open(records: &Path, tree: &Path) -> io::Result<PushLog> {
         let store = Store::open(&records.join("pushes"))?;
         let lock = Dir::open(store.dir())?.open_or_create(b"lock".as_bstr(), 0o600)?;
-        lock.lock()?;
+        lock::exclusive(&lock)?;
         let contents = Contents::of(store.dir());
         Ok(PushLog {
             store,

@@ -330,7 +330,13 @@ impl TreeState {
     pub fn id(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         for (key, object) in &self.objects {
-            hasher.update(format!("{key}\0{:?}\0{}\0{}\0", object.kind, object.digest, object.target).as_bytes());
+            // Stored IDs depend on these words.
+            let kind = match object.kind {
+                ObjectKind::File => "File",
+                ObjectKind::Dir => "Dir",
+                ObjectKind::Link => "Link",
+            };
+            hasher.update(format!("{key}\0{kind}\0{}\0{}\0", object.digest, object.target).as_bytes());
             for number in object.permissions().unwrap_or_default() {
                 hasher.update(&number.to_be_bytes());
             }

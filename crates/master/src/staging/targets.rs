@@ -1,7 +1,7 @@
 //! The file `targets`: which revision each host gets, and how the master recognizes it. Its existence switches staging on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use super::stack::Target;
 use super::stopped::Stopped;
 use crate::Master;
 use crate::records::TARGETS;
+use dsau_base::sys::lock;
 use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::Revision;
 use dsau_transfer::state::Store;
@@ -180,5 +181,5 @@ impl Targets {
 /// Whether a rollout or preview is running.
 pub(super) fn is_active(master: &Master) -> bool {
     let file = File::open(master.records().join(ACTIVE_LOCK));
-    file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    file.and_then(lock::is_held).unwrap_or(false)
 }

@@ -12,6 +12,7 @@ use super::{CANDIDATE, GOLDEN, PREVIEW, PRIVATE, Plan, StagingError, VALUES};
 use crate::pushes::{AMENDED, Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
+use dsau_base::sys::lock;
 use dsau_transfer::fsx::{Dir, Revision};
 use dsau_transfer::state::{Store, key_of};
 
@@ -217,7 +218,7 @@ impl<'a> Staging<'a> {
             Store::open(self.master.records())?.remove(PREVIEW)?;
         }
         let file = Dir::open(self.master.records())?.open_or_create(ACTIVE_LOCK.as_bytes().as_bstr(), 0o600)?;
-        file.lock()?;
+        lock::exclusive(&file)?;
         self.active = Some(file);
         Ok(())
     }

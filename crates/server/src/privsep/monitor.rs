@@ -15,7 +15,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use nix::sys::time::{TimeVal, TimeValLike};
 
 use super::message::{ControlMessage, MAX_CONTROL, NETWORK_PROCESS_ARG, StartParameters, decode_level, encode_count};
-use dsau_base::sys::fd_passing;
+use dsau_base::sys::{child, fd_passing};
 use dsau_transfer::keys::PublicKey;
 
 /// Messages handled in one call, so that signals and the policy are looked at during a flood too.
@@ -233,12 +233,7 @@ impl NetworkProcess {
         // The process ends when its control socket is closed. kill(2) only makes it faster, and may be forbidden.
         drop(running.control);
         let _ = running.child.kill();
-        let until = Instant::now() + EXIT_TIMEOUT;
-        let mut status = running.child.try_wait();
-        while matches!(status, Ok(None)) && Instant::now() < until {
-            std::thread::sleep(Duration::from_millis(5));
-            status = running.child.try_wait();
-        }
+        let status = child::wait(&mut running.child, EXIT_TIMEOUT);
         let how = match (error, &status) {
             (Some(error), _) => error.to_string(),
             (None, Ok(Some(status))) => status.to_string(),

@@ -6,12 +6,13 @@
 use std::fs::File;
 use std::hash::{BuildHasher, Hasher};
 use std::io;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::LARGE;
 use dsau_base::sys::at::{self, Dir, Meta};
+use dsau_base::sys::{clock, lock};
 
 const PREFIX: &str = ".dsau-new.";
 const PART: &str = ".dsau-part.";
@@ -62,7 +63,7 @@ pub(super) fn create_part(dir: &Dir, name: &BStr) -> io::Result<(BString, File)>
 pub(super) fn create_named(dir: &Dir, name: &BStr) -> io::Result<File> {
     let file = dir.create_new(name, 0o600)?;
     // Without locks on the file system, process number and age decide.
-    let _ = at::try_lock(&file);
+    let _ = lock::try_exclusive(&file);
     Ok(file)
 }
 
@@ -133,14 +134,13 @@ pub fn sweep(dir: &Dir) -> io::Result<usize> {
 }
 
 fn older(meta: &Meta, than: Duration) -> bool {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let age = i128::try_from(now.as_nanos()).unwrap_or(0) - meta.mtime();
+    let age = clock::now() - meta.mtime();
     age > i128::try_from(than.as_nanos()).unwrap_or(i128::MAX)
 }
 
 /// Whether nobody writes to it. Only files have locks; for links age and process number decide.
 fn is_free(dir: &Dir, name: &BString, meta: &Meta) -> bool {
-    let lock = || dir.read(name.as_ref()).and_then(|file| at::try_lock(&file));
+    let lock = || dir.read(name.as_ref()).and_then(|file| lock::try_exclusive(&file));
     !meta.is_file() || lock().unwrap_or(true)
 }
 
@@ -211,6 +211,7 @@ pub(super) fn keep_best_part(dir: &Dir, temp: &BStr) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::SystemTime;
     use std::fs;
     use std::os::unix::fs::FileExt;
 
@@ -258,7 +259,7 @@ mod tests {
         let dir = Dir::open(top.path()).unwrap();
         let name = format!("{PREFIX}4194305-0123456789abcdef");
         let file = dir.create_new(name.as_bytes().as_bstr(), 0o600).unwrap();
-        assert!(at::try_lock(&file).unwrap());
+        assert!(lock::try_exclusive(&file).unwrap());
         assert_eq!(sweep(&dir).unwrap(), 0);
         drop(file);
         assert_eq!(sweep(&dir).unwrap(), 1);

@@ -8,21 +8,14 @@ use std::path::Path;
 use bstr::ByteSlice;
 
 use crate::fsx::Dir;
-use dsau_base::sys::at;
+use dsau_base::sys::lock;
 
 const FILE: &str = "agent.lock";
 
 /// Released when dropped.
 #[derive(Debug)]
 pub struct AgentLock {
-    file: File,
-}
-
-impl Drop for AgentLock {
-    /// Closing the file is not enough: a forked child shares the lock until it calls exec.
-    fn drop(&mut self) {
-        let _ = self.file.unlock();
-    }
+    _file: lock::LockGuard,
 }
 
 /// The process that holds the lock.
@@ -38,13 +31,15 @@ impl AgentLock {
     /// Takes the lock, or returns its holder. `now` is in seconds since the epoch.
     pub fn take(dir: &Path, now: i64) -> io::Result<Result<AgentLock, LockHolder>> {
         let mut file = Dir::open(dir)?.open_or_create(FILE.as_bytes().as_bstr(), 0o600)?;
-        if !at::try_lock(&file)? {
+        if !lock::try_exclusive(&file)? {
             return Ok(Err(read_holder(&mut file, now)?));
         }
         file.set_len(0)?;
         file.rewind()?;
         writeln!(file, "{} {now}", std::process::id())?;
-        Ok(Ok(AgentLock { file }))
+        Ok(Ok(AgentLock {
+            _file: lock::LockGuard(file),
+        }))
     }
 
     /// Returns the holder without taking the lock, which could make an agent fail that starts just then.
@@ -105,7 +100,7 @@ mod tests {
         );
         assert_eq!(AgentLock::holder(top.path()).unwrap(), Some(holder));
         // As in a child between fork and exec.
-        let _inherited = first.file.try_clone().unwrap();
+        let _inherited = first._file.0.try_clone().unwrap();
         drop(first);
         assert!(AgentLock::take(top.path(), 250).unwrap().is_ok());
     }

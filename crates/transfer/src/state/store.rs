@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::fsx::{Dir, Wanted, sweep, write_whole};
+use dsau_base::sys::lock;
 
 /// The largest state file; a larger one counts as damaged.
 const MAX_BYTES: u64 = 256 << 20;
@@ -119,7 +120,7 @@ impl Store {
         self.may_write()?;
         let dir = Dir::open(&self.dir)?;
         let lock = dir.open_or_create(format!("{name}.lock").as_bytes().as_bstr(), 0o600)?;
-        lock.lock()?;
+        lock::exclusive(&lock)?;
         Ok((dir, lock))
     }
 

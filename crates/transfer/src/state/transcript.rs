@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use bstr::ByteSlice;
 
 use super::Store;
+use dsau_base::sys::lock;
 
 const DIR: &str = "transcripts";
 const MARK_PREFIX: &str = "push-";
@@ -49,7 +50,7 @@ impl Transcript {
         for entry in fs::read_dir(Store::open(&state.join(DIR))?.dir())?.flatten() {
             let modified = entry.metadata().and_then(|meta| meta.modified());
             if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MAX_AGE))
-                && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+                && File::open(entry.path()).is_ok_and(|file| lock::try_exclusive(&file).unwrap_or(false))
             {
                 let _ = fs::remove_file(entry.path());
             }
@@ -60,7 +61,7 @@ impl Transcript {
             .create_new(true)
             .mode(0o600)
             .open(path_of(state, mark))?;
-        file.lock()?;
+        lock::exclusive(&file)?;
         let mark = mark.into();
         Ok(Some(Transcript { file, mark, size: 0 }))
     }
@@ -94,7 +95,7 @@ impl Transcript {
 
     /// Waits for the end of the agent, and passes on its lines. Returns its exit status; `None` if it was killed.
     pub fn replay(self, each: &mut dyn FnMut(&[u8])) -> io::Result<Option<i32>> {
-        self.file.lock_shared()?;
+        lock::shared(&self.file)?;
         let (mut text, end) = (Vec::new(), format!("{}=", self.mark));
         (&self.file).take(3 * MAX_OUTPUT as u64).read_to_end(&mut text)?;
         for line in text.lines() {

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::fd::AsRawFd;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bstr::BString;
 use nix::errno::Errno;
@@ -20,7 +20,7 @@ use crate::fsx::{Revision, SourceError};
 use crate::keys::{KeyError, KeyStore, Location, NamedKey, PublicKey};
 use crate::tls::{Deadline, Identity, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request, RunningPolicy};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, clock};
 
 /// Round trips above this mean a slow line, where compression is worth its work.
 const FAR: Duration = Duration::from_millis(2);
@@ -316,10 +316,7 @@ impl ConnectParams {
 
     /// Gives the features that both sides have.
     fn hello(&self, stream: &mut FrameStream) -> Result<u32, SourceError> {
-        let time = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map(|age| i64::try_from(age.as_secs()).unwrap_or(i64::MAX))
-            .unwrap_or(0);
+        let time = clock::seconds();
         let offered = if self.options.compress.wants(stream.out().round_trip()) {
             wire::FEATURES
         } else {

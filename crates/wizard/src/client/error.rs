@@ -3,7 +3,7 @@
 use dsau_base::rcconf::RcError;
 use dsau_fanout::ssh::{Cause, SshFailure};
 
-use crate::remote::RemoteError;
+use dsau_setup::remote::RemoteError;
 
 /// Why a step on a client failed.
 #[derive(Debug, thiserror::Error)]

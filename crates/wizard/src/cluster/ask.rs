@@ -6,7 +6,7 @@ use crate::WizardError;
 use crate::client::ClientError;
 use crate::menu::Wizard;
 use crate::names::{self, ResolvedHost};
-use crate::question::Question;
+use dsau_setup::dialog::Question;
 
 use super::error::ClusterError;
 use super::membership::{Cluster, PackageState};

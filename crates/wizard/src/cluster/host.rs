@@ -8,10 +8,8 @@ use std::process::Command;
 use ipnetwork::IpNetwork;
 
 use super::membership::PACKAGE;
-use crate::process::run_with_input;
 use crate::reach::{self, PushFailure};
-use crate::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
-use crate::{WizardError, local, scripts};
+use crate::{WizardError, local};
 use dsau_base::sys::Paths;
 use dsau_cluster::configuration::Configuration;
 use dsau_cluster::control::{DiskConflict, check_new_storage};
@@ -19,6 +17,8 @@ use dsau_cluster::engine::{Engine, EngineError, EngineState, LocalRunner};
 use dsau_cluster::node::MemberError;
 use dsau_cluster::package::address;
 use dsau_cluster::package::disks::Name;
+use dsau_setup::process::run_with_input;
+use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 
 /// This node, seen from the wizard.
 pub trait ClusterHost {
@@ -81,7 +81,7 @@ impl ClusterHost for SystemClusterHost {
 
     fn script(&self, paths: &Paths, call: &ScriptCall) -> Result<ScriptOutput, RemoteError> {
         let mut command = Command::new("/bin/sh");
-        command.args(["-c", scripts::LOCAL_WRAPPER, "sh", call.script]);
+        command.args(["-c", dsau_setup::remote::LOCAL_WRAPPER, "sh", call.script]);
         command.args(&call.args);
         let root = paths.at("/");
         if root != Path::new("/") {

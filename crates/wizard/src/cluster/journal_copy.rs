@@ -9,7 +9,6 @@ use std::path::PathBuf;
 
 use crate::WizardError;
 use crate::answers::Answers;
-use crate::backup::Backups;
 use crate::bundle;
 use crate::client::{self, RunState};
 use crate::journal::{self, Journal};
@@ -17,6 +16,7 @@ use crate::local;
 use crate::menu::Wizard;
 use crate::recover::Interrupted;
 use dsau_base::diag::Exit;
+use dsau_setup::backup::Backups;
 
 use super::error::ClusterError;
 use super::host::ThisNode;

@@ -3,8 +3,8 @@
 use crate::client::{self, ClientStep};
 use crate::fleet::{Fleet, Member};
 use crate::names::ResolvedHost;
-use crate::remote::ScriptRunner;
 use dsau_cluster::package::disks::Name;
+use dsau_setup::remote::ScriptRunner;
 
 use super::error::ClusterError;
 use super::settings::{PackageFiles, PackageSettings};

@@ -6,13 +6,13 @@ use std::io;
 use bstr::ByteSlice;
 
 use crate::WizardError;
-use crate::backup::SavedFile;
 use crate::client;
 use crate::files;
 use crate::local;
 use crate::menu::Wizard;
 use crate::recover::Interrupted;
 use crate::transaction::KEY_PREFIX;
+use dsau_setup::backup::SavedFile;
 
 use super::error::ClusterError;
 use super::membership::PackageState;

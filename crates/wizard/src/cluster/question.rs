@@ -1,6 +1,6 @@
 //! The questions about the package, with the manual's prompts. See share/doc/deviations.md for the defaults.
 
-use crate::question::Question;
+use dsau_setup::dialog::Question;
 
 pub const HA: Question = Question {
     prompt: "Will this master server be Highly Available (HA) [Y]:",

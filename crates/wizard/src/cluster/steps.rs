@@ -2,8 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::WizardError;
 use crate::client::{self, CONFIGURED, ClientError};
@@ -18,7 +17,7 @@ use crate::revert::{Revert, Versions, revert};
 use crate::staging;
 use crate::transaction::Run;
 use dsau_base::rcconf;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, wait};
 use dsau_master::Master;
 use dsau_transfer::keys::KeyStore;
 
@@ -383,14 +382,10 @@ fn reason(tool: &str, said: &str) -> String {
 
 /// Waits until the service of the package has linked the master's files.
 fn wait_until_served(paths: &Paths) -> Result<(), ClusterError> {
-    let end = Instant::now() + SERVED;
-    while fs::read_link(paths.master()).is_err() || !paths.master().join("inputs").is_dir() {
-        if Instant::now() > end {
-            return Err(ClusterError::NotServed);
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
+    let is_served = || fs::read_link(paths.master()).is_ok() && paths.master().join("inputs").is_dir();
+    wait::until(SERVED, Duration::from_millis(100), is_served)
+        .then_some(())
+        .ok_or(ClusterError::NotServed)
 }
 
 #[cfg(test)]

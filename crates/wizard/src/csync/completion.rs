@@ -6,10 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client;
-use crate::{NameService, SshRemote, SystemNameService};
+use crate::{NameService, SystemNameService};
 use dsau_base::digest::{hex, sha256};
 use dsau_base::sys::Paths;
 use dsau_cluster::engine::{Engine, LocalRunner};
+use dsau_setup::remote::SshRemote;
 use dsau_transfer::keys::KeyStore;
 
 /// Time between two looks at the members.
@@ -74,6 +75,10 @@ fn due(members: &mut BTreeMap<String, Member>, up: &[String], now: Instant) -> V
 }
 
 /// Whether a member has what it needs, if necessary from csync_dispatcher(1).
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the dispatcher limits each of its steps, and rolls back if one fails"
+)]
 fn complete(paths: &Paths, node: &str) -> bool {
     let Ok(own) = KeyStore::at(paths.ppkeys()).load_local() else {
         return false;

@@ -4,8 +4,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::files::private_dir;
 use dsau_base::sys;
+use dsau_setup::backup::private_dir;
 
 /// Makes the files of `to` those of `from`. Does nothing if `from` does not exist.
 pub(super) fn mirror(from: &Path, to: &Path) -> io::Result<()> {

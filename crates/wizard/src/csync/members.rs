@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use crate::ScriptRunner;
 use crate::client::{self, ClientError};
 use crate::files;
 use crate::local;
@@ -11,6 +10,7 @@ use crate::names::{self, NameService, ResolvedHost};
 use crate::staging;
 use crate::{self as wizard, WizardError};
 use dsau_base::sys::Paths;
+use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::{KeyStore, PublicKey};
 
 /// Why a member is not, or not wholly, configured.

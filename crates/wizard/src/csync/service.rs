@@ -19,7 +19,7 @@ use super::{completion, locations};
 use crate::files;
 use crate::local::{self, USER};
 use crate::{NameService, SystemNameService, WizardError};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, wait};
 use dsau_cluster::package::address;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
@@ -202,15 +202,10 @@ impl<'a> MasterService<'a> {
         let Ok(mount) = self.mount.canonicalize() else {
             return;
         };
-        let end = Instant::now() + RELEASE;
-        while local::uses("cfservd", &mount) {
-            if Instant::now() > end {
-                if let Err(error) = local::service(self.paths, "restart") {
-                    ::log::warn!("{error}");
-                }
-                return;
-            }
-            thread::sleep(Duration::from_millis(100));
+        if !wait::until(RELEASE, Duration::from_millis(100), || !local::uses("cfservd", &mount))
+            && let Err(error) = local::service(self.paths, "restart")
+        {
+            ::log::warn!("{error}");
         }
     }
 

@@ -10,8 +10,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::files::private_dir;
 use dsau_base::sys;
+use dsau_setup::backup::private_dir;
 
 /// The end of the name of a key that was removed.
 const REMOVED: &str = ".removed";

@@ -13,19 +13,6 @@ pub const AGENT_FAILED: i32 = 93;
 pub const OTHER_ARCHITECTURE: i32 = 94;
 pub const UP_TO_DATE: i32 = 95;
 
-/// The wrapper of a script on this host.
-pub const LOCAL_WRAPPER: &str = include_str!("locked.sh");
-/// What the other wrappers write first to standard error. A login shell can end with status 0 without running the command.
-pub const STARTED: &[u8] = b"dsau-step";
-/// The wrapper of a script on another host.
-pub const REMOTE_WRAPPER: &str = concat!(
-    include_str!("started.sh"),
-    include_str!("decode.sh"),
-    include_str!("locked.sh")
-);
-/// The wrapper of a script below sudo.
-pub const SUDO_WRAPPER: &str = concat!(include_str!("started.sh"), include_str!("locked.sh"));
-
 pub const INSPECT: &str = include_str!("inspect.sh");
 pub const INSTALL_PROGRAMS: &str = include_str!("install_programs.sh");
 pub const INSTALL_PACKAGE: &str = include_str!("install_package.sh");

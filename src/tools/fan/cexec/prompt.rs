@@ -6,7 +6,6 @@ use std::fs::DirBuilder;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -19,6 +18,7 @@ use crate::tools::fan::output::OutputFormat;
 use crate::tools::fan::targets::{SystemSources, Targets, unusable_list};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::hosts::{self, HostFilter, HostSet};
+use dsau_base::sys::child;
 use dsau_fanout::fan::Activity;
 use dsau_fanout::ssh;
 
@@ -205,6 +205,10 @@ impl Prompt<'_> {
         Ok(Next::Continue(0))
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the user has typed the command, and can interrupt it"
+    )]
     fn local(&mut self, command: &[u8]) -> Result<Next, Fail> {
         let argv = ssh::local(&[OsString::from_vec(command.to_vec())]).argv;
         let mut local = Command::new(&argv[0]);
@@ -216,10 +220,7 @@ impl Prompt<'_> {
         let status = local
             .status()
             .map_err(|e| Fail::new(Exit::Internal, format!("cannot start {}", argv[0].display())).because(e))?;
-        let code = match (status.code(), status.signal()) {
-            (Some(code), _) => u8::try_from(code).unwrap_or(255),
-            (None, signal) => 128u8.saturating_add(u8::try_from(signal.unwrap_or(127)).unwrap_or(127)),
-        };
+        let code = u8::try_from(child::code(status)).unwrap_or(255);
         if code != 0 {
             stderr_line(&format!("{}: here: {status}", self.invocation.prog));
         }

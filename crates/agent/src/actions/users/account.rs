@@ -1,9 +1,7 @@
 //! Changes of accounts and groups, with the tools of the shadow suite.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::Path;
-use std::process::Stdio;
 
 use bstr::{BString, ByteSlice};
 
@@ -12,6 +10,7 @@ use super::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
+use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
 
 /// A password field that matches no password. With the `!` of useradd(8), sshd without PAM would refuse keys as well.
@@ -313,20 +312,12 @@ impl User<'_, '_> {
         if let Some(root) = database::prefix(self.run.query.paths) {
             command.arg("--root").arg(root);
         }
-        command
-            .arg("--encrypted")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(UserError::file(path))?;
         let line = format!("{}:{lock}{hash}\n", self.job.object);
-        let written = child
-            .stdin
-            .take()
-            .map_or(Ok(()), |mut input| input.write_all(line.as_bytes()));
-        let output = child.wait_with_output().map_err(UserError::file(path))?;
+        let started = child::piped(command.arg("--encrypted")).spawn();
+        let output = started.and_then(|tool| child::communicate(tool, line.as_bytes(), child::QUERY_TIMEOUT, 1 << 16));
+        let output = output.map_err(UserError::file(path))?;
         if output.status.success() {
-            return written.map_err(UserError::file(path));
+            return Ok(());
         }
         Err(UserError::Tool {
             program: "chpasswd",

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::ops::ControlFlow;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use super::conf::CommandSource;
 use crate::hosts::ListError;
@@ -123,7 +123,7 @@ fn read_cache(dir: &Path, file: &Path, most: Duration) -> Option<Vec<u8>> {
     let flags = nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK;
     let open = OpenOptions::new().read(true).custom_flags(flags).open(file).ok()?;
     let meta = open.metadata().ok()?;
-    let age = SystemTime::now().duration_since(meta.modified().ok()?).ok()?;
+    let age = meta.modified().ok()?.elapsed().ok()?;
     if !meta.is_file() || !owned(&meta) || age >= most {
         return None;
     }
@@ -218,6 +218,7 @@ pub(super) fn cache_dir(paths: &crate::sys::Paths) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::SystemTime;
     use std::os::unix::fs::PermissionsExt;
 
     fn source(map: &str) -> CommandSource {

@@ -11,6 +11,7 @@ use super::{HostOutput, Input, Job, Spool, Trust, reason};
 use crate::ssh::known_hosts::HostConfig;
 use crate::ssh::{self, Launch};
 use dsau_base::hosts::Host;
+use dsau_base::sys::clock;
 
 pub(super) const SCRIPT: &str = include_str!("files.sh");
 
@@ -179,7 +180,7 @@ impl Trust<'_> {
     /// Makes a file by which the script recognises this home directory: a host may be this machine or share its home
     /// directory, and its files must not be undone twice.
     pub fn mark(&self) -> io::Result<HomeMarker> {
-        let token = format!("{}-{:x}", std::process::id(), now());
+        let token = format!("{}-{:x}", std::process::id(), clock::now());
         let file = self.home.join(".ssh/dsau").join(format!("busy.{token}"));
         if file.parent().is_some_and(Path::is_dir) {
             std::fs::write(&file, "")?
@@ -191,11 +192,6 @@ impl Trust<'_> {
             file: Some(file),
         })
     }
-}
-
-fn now() -> u128 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    since.map_or(0, |since| since.as_nanos())
 }
 
 /// Removes its file when dropped. See [`Trust::mark`].

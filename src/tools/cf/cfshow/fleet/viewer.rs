@@ -22,6 +22,7 @@ pub(super) fn can_read(master: &Master) -> bool {
     paths.work() == paths.at("/var/opt/dsau/cfengine") && !is_denied(&paths.state()) && !is_denied(master.records())
 }
 
+#[expect(clippy::disallowed_methods, reason = "a user cannot kill what sudo runs")]
 pub(super) fn overview(paths: &Paths) -> Result<Overview, Fail> {
     let program = paths.opt().join("sbin/cfshow");
     let sudo = |options: &[&str]| {

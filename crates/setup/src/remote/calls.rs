@@ -11,7 +11,6 @@ use dsau_fanout::ssh::{self, Cause, SshFailure};
 
 use super::{RemoteError, ScriptCall, ScriptOutput, sudo};
 use crate::process::{MAX_OUTPUT, STEP_TIMEOUT};
-use crate::scripts;
 
 /// A script call and its connection.
 pub(super) struct SshCall<'a> {
@@ -113,7 +112,7 @@ fn jobs(calls: &[SshCall<'_>]) -> io::Result<Vec<Job>> {
 pub(super) fn remote_command(call: &ScriptCall) -> Vec<OsString> {
     let mut words = vec![call.script.as_bytes()];
     words.extend(call.args.iter().map(String::as_bytes));
-    ssh::multiline_script(scripts::REMOTE_WRAPPER, &words)
+    ssh::multiline_script(super::REMOTE_WRAPPER, &words)
 }
 
 fn into_result(state: State, mut output: ScriptOutput) -> Result<ScriptOutput, RemoteError> {
@@ -154,7 +153,7 @@ impl Sink for OutputCollector<'_> {
     }
 
     fn line(&mut self, job: usize, _: &Host, stream: Stream, line: &[u8]) {
-        if !self.started[job] && matches!(stream, Stream::Err) && line.ends_with(scripts::STARTED) {
+        if !self.started[job] && matches!(stream, Stream::Err) && line.ends_with(super::STARTED) {
             self.started[job] = true;
             return;
         }

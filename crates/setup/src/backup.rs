@@ -6,10 +6,9 @@
 use std::fs;
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use super::files::private_dir;
 use dsau_base::sys;
 
 /// The list of files in a backup.
@@ -248,9 +247,20 @@ fn list(dir: &Path) -> io::Result<Vec<BackupEntry>> {
 }
 
 /// Whether this is the name of an earlier backup.
-pub(super) fn is_version(name: &str) -> bool {
+pub fn is_version(name: &str) -> bool {
     name.strip_prefix("v_")
         .is_some_and(|rest| !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_digit() || b == b'_'))
+}
+
+/// Creates a directory with mode 0700, and its parents.
+pub fn private_dir(dir: &Path) -> io::Result<()> {
+    if let Some(parent) = dir.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    match fs::DirBuilder::new().mode(0o700).create(dir) {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
+        other => other,
+    }
 }
 
 #[cfg(test)]

@@ -21,6 +21,19 @@ use calls::{SshCall, fan_out};
 pub use sudo::PasswordPrompt;
 use sudo::Sudo;
 
+/// The wrapper of a script on this host.
+pub const LOCAL_WRAPPER: &str = include_str!("remote/locked.sh");
+/// What the other wrappers write first to standard error. A login shell can end with status 0 without running the command.
+const STARTED: &[u8] = b"dsau-step";
+/// The wrapper of a script on another host.
+const REMOTE_WRAPPER: &str = concat!(
+    include_str!("remote/started.sh"),
+    include_str!("remote/decode.sh"),
+    include_str!("remote/locked.sh")
+);
+/// The wrapper of a script below sudo.
+const SUDO_WRAPPER: &str = concat!(include_str!("remote/started.sh"), include_str!("remote/locked.sh"));
+
 /// Hosts served at once. Each may have its own input, which is an open file.
 const MAX_PARALLEL_INPUTS: usize = 400;
 
@@ -331,6 +344,7 @@ impl ScriptRunner for SshRemote {
         self.csshsetup.is_some()
     }
 
+    #[expect(clippy::disallowed_methods, reason = "it asks on the terminal")]
     fn set_up_logins(&self, hosts: &[String]) {
         let Some(program) = &self.csshsetup else { return };
         // It reports each host itself, and the next step shows which of them work.

@@ -2,11 +2,30 @@
 
 use std::io::{self, BufRead, Write};
 
-use super::question::Question;
-use super::text;
-
+/// Columns of a screen.
+pub const WIDTH: usize = 80;
+const PAUSE: &str = "Press \"Enter\" to continue...";
 /// The longest answer in bytes.
 const MAX_ANSWER: u64 = 4096;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Question {
+    /// Without the blank after it.
+    pub prompt: &'static str,
+    /// Used for an empty answer.
+    pub default: &'static str,
+    /// Shown for the answer `?`.
+    pub help: &'static str,
+}
+
+/// Parses y, yes, n or no.
+pub fn yes(answer: &str) -> Option<bool> {
+    match answer.to_ascii_lowercase().as_str() {
+        "y" | "yes" => Some(true),
+        "n" | "no" => Some(false),
+        _ => None,
+    }
+}
 
 /// Why a dialog ended.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +42,7 @@ pub enum DialogError {
 pub trait Dialog {
     /// Shows a text folded at 80 columns, and a line break.
     fn say(&mut self, text: &str) -> Result<(), DialogError> {
-        self.line(&text::fold(text))
+        self.line(&fold(text))
     }
 
     /// Shows a line without folding, for tables and JSON.
@@ -86,14 +105,14 @@ impl Dialog for TextDialog<'_> {
             write!(self.output, "{} ", question.prompt)?;
             match self.read()?.as_str() {
                 "" => return Ok(question.default.to_string()),
-                "?" => writeln!(self.output, "{}\n", text::fold(question.help))?,
+                "?" => writeln!(self.output, "{}\n", fold(question.help))?,
                 answer => return Ok(answer.to_string()),
             }
         }
     }
 
     fn pause(&mut self) -> Result<(), DialogError> {
-        write!(self.output, "\n{}", text::PAUSE)?;
+        write!(self.output, "\n{}", PAUSE)?;
         self.read()?;
         writeln!(self.output)?;
         Ok(())
@@ -131,10 +150,52 @@ impl Dialog for ReplayDialog<'_> {
     }
 }
 
+/// Folds lines at 80 columns and keeps their indent.
+pub fn fold(text: &str) -> String {
+    let mut out = String::with_capacity(text.len() + 16);
+    for (n, line) in text.split('\n').enumerate() {
+        if n > 0 {
+            out.push('\n');
+        }
+        fold_line(line, &mut out);
+    }
+    out
+}
+
+fn fold_line(line: &str, out: &mut String) {
+    if line.chars().count() <= WIDTH {
+        out.push_str(line);
+        return;
+    }
+    let indent = &line[..line.len() - line.trim_start().len()];
+    let mut column = 0;
+    for word in line.split_whitespace() {
+        let width = word.chars().count();
+        if column > 0 && column + 1 + width > WIDTH {
+            out.push('\n');
+            column = 0;
+        }
+        if column == 0 {
+            out.push_str(indent);
+            column = indent.chars().count();
+        } else {
+            out.push(' ');
+            column += 1;
+        }
+        out.push_str(word);
+        column += width;
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::question;
     use super::*;
+
+    const QUESTION: Question = Question {
+        prompt: "Continue? [N]:",
+        default: "N",
+        help: "Answer y to continue.",
+    };
 
     fn talk(input: &str, act: impl FnOnce(&mut TextDialog<'_>)) -> String {
         let mut output = Vec::new();
@@ -146,19 +207,15 @@ mod tests {
     #[test]
     fn empty_answer_is_default_and_question_mark_helps() {
         let shown = talk("?\n\n", |dialog| {
-            assert_eq!(dialog.ask(&question::CLIENTS).unwrap(), "N");
+            assert_eq!(dialog.ask(&QUESTION).unwrap(), "N");
         });
-        assert_eq!(shown.matches("Would you like to manage clients? [N]: ").count(), 2);
-        assert!(
-            shown.contains("fully qualified") || shown.contains("Answer y"),
-            "{shown}"
-        );
+        assert_eq!(shown, "Continue? [N]: Answer y to continue.\n\nContinue? [N]: ");
     }
 
     #[test]
     fn end_of_input_is_not_an_answer() {
         talk("", |dialog| {
-            assert!(matches!(dialog.ask(&question::CHOICE), Err(DialogError::EndOfInput)));
+            assert!(matches!(dialog.ask(&QUESTION), Err(DialogError::EndOfInput)));
         });
     }
 
@@ -166,7 +223,7 @@ mod tests {
     fn endless_line_is_cut() {
         let long = "x".repeat(100_000);
         talk(&long, |dialog| {
-            assert_eq!(dialog.ask(&question::CHOICE).unwrap().len() as u64, MAX_ANSWER);
+            assert_eq!(dialog.ask(&QUESTION).unwrap().len() as u64, MAX_ANSWER);
         });
     }
 }

@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use std::io;
 
 use super::{RemoteError, ScriptCall, ScriptOutput};
-use crate::scripts;
 use dsau_fanout::fan::{CommandWrapper, OnDisconnect, Spool};
 
 /// The last line of [`CommandWrapper`] if sudo has not let the script start.
@@ -43,7 +42,7 @@ impl Sudo {
 /// Writes password, script and arguments, which the script's own input follows. Returns the command for the user's login shell.
 pub(super) fn begin(call: &ScriptCall, password: &[u8], input: &mut Spool) -> io::Result<Vec<OsString>> {
     let wrapper = CommandWrapper {
-        script: Some(scripts::SUDO_WRAPPER.into()),
+        script: Some(super::SUDO_WRAPPER.into()),
         // The user's home may be closed to root.
         dir: Some("/".into()),
         sudo: Some(password.to_vec()),

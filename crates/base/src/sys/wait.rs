@@ -1,0 +1,40 @@
+//! Polls for a condition, with a time limit.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+/// Calls `is_done` at this interval until it is true. False: the limit has passed. The last call begins at the limit or after it.
+pub fn until(limit: Duration, interval: Duration, mut is_done: impl FnMut() -> bool) -> bool {
+    try_until(limit, interval, || Ok::<_, Infallible>(is_done())) == Ok(true)
+}
+
+/// As [`until`]; an error ends the wait.
+pub fn try_until<E>(
+    limit: Duration,
+    interval: Duration,
+    mut is_done: impl FnMut() -> Result<bool, E>,
+) -> Result<bool, E> {
+    let start = Instant::now();
+    loop {
+        let is_last = start.elapsed() >= limit;
+        let result = is_done()?;
+        if result || is_last {
+            return Ok(result);
+        }
+        std::thread::sleep(interval.min(limit.saturating_sub(start.elapsed())));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn condition_is_checked_once_more_after_the_limit() {
+        let (limit, start) = (Duration::from_millis(20), Instant::now());
+        assert!(until(limit, Duration::from_secs(600), || start.elapsed() >= limit));
+        assert!(until(Duration::ZERO, limit, || true));
+        assert!(!until(limit, Duration::from_millis(1), || false));
+        assert_eq!(try_until(Duration::MAX, limit, || Err(7)), Err(7));
+    }
+}
