@@ -73,3 +73,36 @@ fn host_listed_by_address_owns_the_directory_of_its_name() {
     );
     lab.ok("client2", "cfagent -K -f /root/get.cf; test ! -e /root/got");
 }
+
+#[test]
+fn groups_follow_the_names_of_a_host_listed_by_address() {
+    let Some(lab) = Lab::trusted(2) else { return };
+    lab.ok(
+        "master",
+        "ssh-keyscan -t ed25519 10.78.1.2 >>/root/.ssh/known_hosts; cp /etc/hosts /root",
+    );
+    let rename = |name: &str| {
+        lab.ok(
+            "master",
+            &format!("echo 10.78.1.2 {name} | cat /root/hosts - >/etc/hosts"),
+        )
+    };
+    rename("client1");
+    lab.ok("master", "csync_wizard --enable files --enable staging 10.78.1.2");
+    let group = "classes: any:: web = ( HostRange(client,1-9) )";
+    lab.ok(
+        "master",
+        &format!("echo '{group}' >>{INPUTS}/cf.main; cfrun --exit-status"),
+    );
+    golden(&lab, "600", "web/etc/key", "old");
+    lab.ok("master", "cfrun --exit-status @web");
+    assert_eq!(lab.read("client1", "/etc/key"), "old\n");
+
+    rename("db1");
+    golden(&lab, "600", "web/etc/key", "new");
+    lab.ok(
+        "master",
+        "cfrun; cfshow --directories | grep '^web ' | grep -v 10.78.1.2",
+    );
+    lab.ok("client1", "cfagent -K -q; ! grep new /etc/key");
+}

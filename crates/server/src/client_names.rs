@@ -24,7 +24,7 @@ impl ClientNames {
         }
         // The look-up may take seconds: other clients must not wait for it.
         drop(cache);
-        let names = dsau_transfer::dns::names_of(address, timeout);
+        let names = dsau_transfer::dns::names_of(address, timeout).confirmed;
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= MAX_ADDRESSES {
             cache.clear();

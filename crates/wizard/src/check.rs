@@ -384,6 +384,7 @@ impl ClientHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     fn here() -> MasterState {
         let policy = [("cf.main", "aa", 300), ("update.conf", "bb", 90_000)];

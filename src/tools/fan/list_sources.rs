@@ -37,7 +37,7 @@ fn policy_group(paths: &Paths, name: &str) -> Option<Result<Vec<String>, ListErr
     let own = SystemNameService.own().filter(|_| paths.wizard_answers().exists());
     let own = own.filter(|own| !hosts.iter().any(|host| spelled_alike(host, own)));
     hosts.extend(own);
-    Some(groups.members(name, &hosts).map_err(ListError::new))
+    Some(dsau_master::staging::group_members(paths, &groups, name, &hosts).map_err(ListError::new))
 }
 
 /// The groups that host lists can name.

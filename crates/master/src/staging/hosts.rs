@@ -16,14 +16,15 @@ use super::targets::Targets;
 use super::view::{class_name, host_classes};
 use super::{Staging, StagingError};
 use crate::Master;
-use crate::groups::addresses_of;
+use crate::groups::{Groups, Undecidable, addresses_of};
 use crate::pushes::{Contents, TreeState};
 use access::{is_address_class, network_key};
 use dsau_base::hosts::CfrunHosts;
+use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
-use dsau_transfer::keys::KeyStore;
+use dsau_transfer::keys::{KeyStore, Location, NamedKey};
 use names::{is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
@@ -39,6 +40,9 @@ pub(super) struct Identity {
     /// The other names of the addresses, forward-confirmed. `None` until they are looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aliases: Option<Vec<String>>,
+    /// The aliases that it has had before. It can get them back.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_aliases: BTreeSet<String>,
 }
 
 /// Removed hosts that are remembered.
@@ -54,7 +58,8 @@ pub(super) struct FormerHost {
 
 impl Targets {
     /// See [`Staging::register`].
-    pub(super) fn register_hosts(&mut self, store: &KeyStore, managed: &[&str], called: &[&str]) {
+    pub(super) fn register_hosts(&mut self, paths: &Paths, managed: &[&str], called: &[&str]) {
+        let store = KeyStore::at(paths.ppkeys());
         let normalized = |names: &[&str]| -> BTreeSet<String> {
             names
                 .iter()
@@ -99,8 +104,14 @@ impl Targets {
                 None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
             };
             let known = identities.entry(name.clone()).or_default();
-            // The names of an address that a host may have left say nothing about it.
-            let keeps_aliases = named.is_some() && is_address(&name) && known.aliases.is_some() && known.keys == keys;
+            // The names of an address that a host has left say nothing about it.
+            let has_left = |named: &NamedKey| {
+                Location::read(paths, &named.name).is_some_and(|location| !addresses.contains(&location.address))
+            };
+            let keeps_aliases = is_address(&name)
+                && known.aliases.is_some()
+                && known.keys == keys
+                && named.as_ref().is_some_and(has_left);
             if let Some(named) = named.filter(|_| addresses.is_empty()) {
                 known.keys.clone_from(&keys);
                 addresses.extend(named.addresses.into_iter().filter(|_| known.addresses.is_empty()));
@@ -178,6 +189,23 @@ impl Targets {
     }
 }
 
+/// Those of `hosts` that have a class. With staging they are the hosts that are served its files.
+pub fn group_members(
+    paths: &Paths,
+    groups: &Groups,
+    class: &str,
+    hosts: &[impl AsRef<str>],
+) -> Result<Vec<String>, Undecidable> {
+    // Only root can read the targets.
+    let master = Master::find(paths).ok();
+    let targets = master.and_then(|master| Targets::read_stored(&master).ok()?);
+    let known = |name| {
+        let identity = targets.as_ref()?.identities.get(&*normalized_host_name(name))?;
+        Some(identity.host(name))
+    };
+    groups.members(class, hosts, known)
+}
+
 /// Whether a name of `cfrun.hosts` is that of this machine.
 fn is_own_name(name: &str, own: &HostFacts) -> bool {
     let is_own_address = own
@@ -208,8 +236,7 @@ pub(super) fn listed_hosts(master: &Master, targets: &Targets) -> Result<Vec<Str
 impl Staging<'_> {
     /// Makes `managed` the known hosts. Addresses, names and keys are looked up for new ones and for those in `called`.
     pub fn register(&mut self, managed: &[&str], called: &[&str]) {
-        let store = KeyStore::at(self.master.paths().ppkeys());
-        self.targets.register_hosts(&store, managed, called);
+        self.targets.register_hosts(self.master.paths(), managed, called);
     }
 
     /// Notes which directories of a tree are private.

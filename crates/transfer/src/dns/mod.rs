@@ -6,26 +6,38 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The confirmed names of an address, in lower case, without the final dot, sorted. Empty if there is none, nothing
-/// confirms it, or the timeout has passed. Callers must grant nothing to an unknown name.
+/// The result of a lookup.
+#[derive(Debug, Default)]
+pub struct Names {
+    /// In lower case, without the final dot, sorted.
+    pub confirmed: Vec<String>,
+    /// Every question was answered, so the address has no other name.
+    pub is_complete: bool,
+}
+
+/// The names of an address that could be confirmed within the timeout. Callers must grant nothing to an unknown name.
 ///
 /// /etc/hosts counts first and needs no server. Then the C library answers, as nsswitch.conf(5) says; with the feature
 /// `dns` the servers of resolv.conf(5) are asked beside it, because the library gives one name of an address only.
-pub fn names_of(address: IpAddr, timeout: Duration) -> Vec<String> {
+pub fn names_of(address: IpAddr, timeout: Duration) -> Names {
     let address = address.to_canonical();
     let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
-    let mut found = names_in(&String::from_utf8_lossy(&hosts), address);
-    if found.is_empty() {
-        found = lookup(address, timeout);
-    }
-    let mut names: Vec<String> = found
-        .into_iter()
+    let found = Names {
+        confirmed: names_in(&String::from_utf8_lossy(&hosts), address),
+        is_complete: true,
+    };
+    let found = if found.confirmed.is_empty() {
+        lookup(address, timeout)
+    } else {
+        found
+    };
+    let mut confirmed: Vec<String> = (found.confirmed.iter())
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
         .filter(|name| !name.is_empty() && name.len() <= 255 && name.parse::<IpAddr>().is_err())
         .collect();
-    names.sort();
-    names.dedup();
-    names
+    confirmed.sort();
+    confirmed.dedup();
+    Names { confirmed, ..found }
 }
 
 /// All names that a hosts(5) file has for an address.
@@ -41,23 +53,20 @@ fn names_in(hosts: &str, address: IpAddr) -> Vec<String> {
     names
 }
 
-#[cfg(not(feature = "dns"))]
-fn lookup(address: IpAddr, timeout: Duration) -> Vec<String> {
-    system::ask(address)
-        .and_then(|answer| answer.wait(timeout))
-        .unwrap_or_default()
-}
-
-#[cfg(feature = "dns")]
-fn lookup(address: IpAddr, timeout: Duration) -> Vec<String> {
+fn lookup(address: IpAddr, timeout: Duration) -> Names {
     let start = std::time::Instant::now();
-    let answer = system::ask(address);
-    let names = servers::confirmed(address, timeout);
-    if !names.is_empty() {
-        return names;
-    }
-    let left = timeout.saturating_sub(start.elapsed());
-    answer.and_then(|answer| answer.wait(left)).unwrap_or_default()
+    let call = system::ask(address);
+    let is_denied = match servers::confirmed(address, timeout) {
+        Some(names) if !names.confirmed.is_empty() => return names,
+        names => names.map(|names| names.is_complete),
+    };
+    let answer = call.and_then(|call| call.wait(timeout.saturating_sub(start.elapsed())));
+    // The C library does not say whether it has no name or no answer.
+    let is_complete = answer
+        .as_ref()
+        .is_some_and(|names| is_denied.unwrap_or(!names.is_empty()));
+    let confirmed = answer.unwrap_or_default();
+    Names { confirmed, is_complete }
 }
 
 /// The TCP port of a service in /etc/services.
@@ -73,43 +82,46 @@ fn port_in(services: &str, name: &str) -> Option<u16> {
     })
 }
 
+#[cfg(not(feature = "dns"))]
+mod servers {
+    pub fn confirmed(_: std::net::IpAddr, _: std::time::Duration) -> Option<super::Names> {
+        None
+    }
+}
+
 #[cfg(feature = "dns")]
 mod servers {
     use std::net::IpAddr;
     use std::time::Duration;
 
+    use super::Names;
     use hickory_resolver::TokioResolver;
     use hickory_resolver::proto::rr::{Name, RData};
 
     /// Names of one address that are checked.
     const MAX_NAMES: usize = 16;
 
-    pub fn confirmed(address: IpAddr, timeout: Duration) -> Vec<String> {
+    /// `None` if no name server can be asked.
+    pub fn confirmed(address: IpAddr, timeout: Duration) -> Option<Names> {
         // A resolver for each question: changes of /etc/hosts and resolv.conf are seen at once, and no runtime stays
         // behind.
-        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-            return Vec::new();
-        };
-        runtime.block_on(async {
-            tokio::time::timeout(timeout, ask(address, timeout))
-                .await
-                .unwrap_or_default()
-        })
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .ok()?;
+        let asked = runtime.block_on(async { tokio::time::timeout(timeout, ask(address, timeout)).await });
+        asked.unwrap_or_else(|_| Some(Names::default()))
     }
 
-    async fn ask(address: IpAddr, timeout: Duration) -> Vec<String> {
-        let Ok(mut builder) = TokioResolver::builder_tokio() else {
-            return Vec::new();
-        };
+    async fn ask(address: IpAddr, timeout: Duration) -> Option<Names> {
+        let mut builder = TokioResolver::builder_tokio().ok()?;
         builder.options_mut().timeout = timeout / 2;
         builder.options_mut().attempts = 1;
-        let Ok(resolver) = builder.build() else {
-            return Vec::new();
-        };
-        let Ok(reverse) = resolver.reverse_lookup(Name::from(address)).await else {
-            return Vec::new();
-        };
-        let mut names = Vec::new();
+        let resolver = builder.build().ok()?;
+        let mut names = Names::default();
+        let reverse = resolver.reverse_lookup(Name::from(address)).await;
+        names.is_complete = reverse.as_ref().err().is_none_or(|error| error.is_no_records_found());
+        let Ok(reverse) = reverse else { return Some(names) };
         for record in reverse.answers().iter().take(MAX_NAMES) {
             let RData::PTR(name) = &record.data else {
                 continue;
@@ -118,14 +130,15 @@ mod servers {
             // Without the final dot the search list of resolv.conf would be tried.
             let mut full = name.0.clone();
             full.set_fqdn(true);
-            let Ok(forward) = resolver.lookup_ip(full).await else {
-                continue;
-            };
-            if forward.iter().any(|found| found.to_canonical() == address) {
-                names.push(text);
+            match resolver.lookup_ip(full).await {
+                Ok(forward) if forward.iter().any(|found| found.to_canonical() == address) => {
+                    names.confirmed.push(text)
+                }
+                Ok(_) => {}
+                Err(error) => names.is_complete &= error.is_no_records_found(),
             }
         }
-        names
+        Some(names)
     }
 }
 
@@ -186,7 +199,7 @@ mod tests {
                 let mut words = line.split_whitespace();
                 words.next() == Some("127.0.0.1") && words.any(|name| name == "localhost")
             });
-        let names = names_of("127.0.0.1".parse().unwrap(), Duration::from_secs(5));
+        let names = names_of("127.0.0.1".parse().unwrap(), Duration::from_secs(5)).confirmed;
         assert_eq!(names.iter().any(|name| name == "localhost"), said, "{names:?}");
     }
 
@@ -223,7 +236,7 @@ mod tests {
                 )
                 .unwrap();
             }
-            names_of("192.0.2.9".parse().unwrap(), Duration::from_secs(1))
+            names_of("192.0.2.9".parse().unwrap(), Duration::from_secs(1)).confirmed
         };
         let names = std::thread::scope(|scope| scope.spawn(ask).join().unwrap());
         assert_eq!(names, ["web9.example.com"]);
@@ -241,7 +254,11 @@ mod tests {
     fn unnamed_address_ends_within_timeout() {
         let start = std::time::Instant::now();
         // 192.0.2.0/24 is for documentation and has no names (RFC 5737).
-        assert!(names_of("192.0.2.77".parse().unwrap(), Duration::from_millis(600)).is_empty());
+        assert!(
+            names_of("192.0.2.77".parse().unwrap(), Duration::from_millis(600))
+                .confirmed
+                .is_empty()
+        );
         assert!(start.elapsed() < Duration::from_secs(5));
     }
 }

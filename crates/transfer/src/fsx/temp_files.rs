@@ -211,9 +211,9 @@ pub(super) fn keep_best_part(dir: &Dir, temp: &BStr) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::SystemTime;
     use std::fs;
     use std::os::unix::fs::FileExt;
+    use std::time::SystemTime;
 
     #[test]
     fn only_files_of_dead_runs_are_removed() {

@@ -120,7 +120,7 @@ pub fn keep_members(hosts: &mut Vec<&CfrunHost>, classes: &[BString], paths: &Pa
     let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
     let mut members = HashSet::new();
     for class in classes {
-        let found = groups.members(&class.to_str_lossy(), &names);
+        let found = dsau_master::staging::group_members(paths, &groups, &class.to_str_lossy(), &names);
         members.extend(found.map_err(|error| {
             Fail::usage(error.to_string()).hint("with staging, name the hosts or a group of host names")
         })?);

@@ -7,12 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::Identity;
+use crate::groups::LOOKUP_TIME;
 use crate::staging::view::{class_name, host_classes};
 use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
-/// How long a push waits for name servers that answer about no host.
-const LOOKUP_TIME: Duration = Duration::from_secs(3);
 const LOOKUP_THREADS: usize = 16;
 
 pub(in crate::staging) fn is_address(name: &str) -> bool {
@@ -111,9 +110,11 @@ pub(super) fn update_aliases(
         )
     };
     while_answering(pending.collect(), LOOKUP_TIME, |(name, identity)| {
-        let found: BTreeSet<String> = identity.addresses.iter().copied().flat_map(names_of).collect();
+        let found: Vec<dns::Names> = identity.addresses.iter().copied().map(names_of).collect();
+        let is_complete = found.iter().all(|names| names.is_complete);
+        let found: BTreeSet<String> = found.into_iter().flat_map(|names| names.confirmed).collect();
         let has_names = !found.is_empty();
-        adopt(name, identity, found, private);
+        adopt(name, identity, found, is_complete, private);
         has_names
     });
     let listed: BTreeSet<String> = identities.keys().flat_map(|name| host_classes(name)).collect();
@@ -130,20 +131,31 @@ pub(super) fn update_aliases(
     }
 }
 
-/// Makes the confirmed names of its addresses the aliases of a host.
-fn adopt(name: &str, identity: &mut Identity, mut found: BTreeSet<String>, private: &BTreeSet<String>) {
-    // A name server that is down does not take names away.
-    if found.is_empty() {
-        identity.aliases.get_or_insert_default();
-        return;
-    }
+/// Makes the confirmed names of its addresses the aliases of a host. It loses a name only by a complete answer, so that a slow or
+/// silent name server takes none away.
+fn adopt(
+    name: &str,
+    identity: &mut Identity,
+    mut found: BTreeSet<String>,
+    is_complete: bool,
+    private: &BTreeSet<String>,
+) {
     let had = own_directories(identity.host(name));
+    let old = BTreeSet::from_iter(identity.aliases.take().unwrap_or_default());
+    let is_first_name = is_address(name) && old.is_empty() && identity.former_aliases.is_empty();
     // A leftover record of a removed host must not give its files to the next host at that address.
     let is_inherited = |alias: &str| {
         let [full, short] = host_classes(alias);
-        !is_address(name) && !had.contains(&short) && (private.contains(&full) || private.contains(&short))
+        let was_own = had.contains(&short) || identity.former_aliases.contains(alias);
+        !is_first_name && !was_own && (private.contains(&full) || private.contains(&short))
     };
     found.retain(|alias| alias != name && !is_inherited(alias));
+    if is_complete {
+        identity.former_aliases.extend(old);
+    } else {
+        found.extend(old);
+    }
+    identity.former_aliases.retain(|alias| !found.contains(alias));
     identity.aliases = Some(found.into_iter().collect());
 }
 
@@ -172,9 +184,28 @@ mod tests {
     #[test]
     fn name_of_a_removed_host_is_not_inherited() {
         let (mut identity, private) = (Identity::default(), set(&["old", "new"]));
-        adopt("new", &mut identity, set(&["new.a.b", "old.a.b"]), &private);
-        adopt("new", &mut identity, set(&[]), &private);
+        adopt("new", &mut identity, set(&["new.a.b", "old.a.b"]), true, &private);
+        adopt("new", &mut identity, set(&[]), false, &private);
         assert_eq!(identity.aliases.unwrap(), ["new.a.b"]);
+    }
+
+    #[test]
+    fn only_a_complete_answer_takes_a_name_and_it_can_return() {
+        for host in ["web", "192.0.2.1"] {
+            let mut identity = Identity::default();
+            adopt(host, &mut identity, set(&["mail.a.b", "www.a.b"]), true, &set(&[]));
+            for (found, is_complete, expected) in [
+                ("www.a.b", false, "mail.a.b www.a.b"),
+                ("", false, "mail.a.b www.a.b"),
+                ("www.a.b", true, "www.a.b"),
+                ("", true, ""),
+                ("db.a.b mail.a.b", true, "mail.a.b"),
+            ] {
+                let found = found.split_whitespace().map(String::from).collect();
+                adopt(host, &mut identity, found, is_complete, &set(&["db", "mail", "www"]));
+                assert_eq!(identity.aliases.as_ref().unwrap().join(" "), expected, "{host}");
+            }
+        }
     }
 
     #[test]

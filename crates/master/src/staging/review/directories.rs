@@ -15,7 +15,6 @@ use crate::staging::hosts::listed_hosts;
 use crate::staging::view::class_name;
 use crate::staging::{StagingError, Targets};
 use dsau_policy::{KnownHost, Outline};
-use dsau_transfer::keys::KeyStore;
 
 /// What the name of a directory stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -53,7 +52,7 @@ impl Master {
         let mut targets = Targets::read(self)?.unwrap_or_default();
         let names = listed_hosts(self, &targets)?;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        targets.register_hosts(&KeyStore::at(self.paths().ppkeys()), &names, &names);
+        targets.register_hosts(self.paths(), &names, &names);
         let unreadable = |source| StagingError::Read {
             path: self.tree().into(),
             source,
