@@ -239,7 +239,12 @@ fn take_steps(
     begin: &mut dyn FnMut(Status),
     done: &mut Vec<Step>,
 ) -> Result<Activated, Failure> {
-    let steps = plan(spec, status, change);
+    let mut steps = plan(spec, status, change);
+    // The socket of Debian's rsyslog refers to it by its alias.
+    let enables_first = steps == [Step::Start, Step::Enable] && manager.has_alias();
+    if enables_first {
+        steps.reverse();
+    }
     let mut dependents = Ok(());
     // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
     if has_new_files || (change.is_some() && status.is_up) {
@@ -277,6 +282,9 @@ fn take_steps(
         }
         if step.loads() {
             remember(manager, result.as_ref().map_or(Finding::Failed, |()| Finding::Loaded));
+        }
+        if enables_first && step.loads() && result.is_err() && manager.perform(Step::Disable).is_ok() {
+            done.retain(|step| *step != Step::Enable);
         }
         result?;
     }

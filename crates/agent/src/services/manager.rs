@@ -121,6 +121,11 @@ pub trait Manager {
         false
     }
 
+    /// Whether enabling the service gives it a second name, which its start may need.
+    fn has_alias(&self) -> bool {
+        false
+    }
+
     /// Whether the last [`Manager::status`] found that a condition of the unit has prevented its start.
     fn is_skipped(&self) -> bool {
         false

@@ -197,6 +197,27 @@ impl Systemd {
         })
     }
 
+    /// Also disables the socket, which would start the service again. systemctl removes the link to a unit file outside of its search
+    /// path too, and so the unit itself; that link is restored.
+    fn disable(&self) -> Result<(), Failed> {
+        let units = || self.family.socket.iter().chain([&self.family.main]);
+        let paths = units().map(|unit| self.unit_dir.join(unit.id()));
+        let mut links = Vec::from_iter(paths.filter_map(|path| Some((path.read_link().ok()?, path))));
+        let result = self.systemctl("disable", units());
+        links.retain(|(_, path)| !path.is_symlink());
+        for (target, path) in &links {
+            std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
+                exit: Exit::NotStarted(format!("cannot restore {}: {error}", path.display())),
+                output: Vec::new(),
+            })?;
+        }
+        if links.is_empty() {
+            result
+        } else {
+            result.and(self.daemon_reload())
+        }
+    }
+
     /// Asks for the links on the disk: the property `UnitFileState` changes only with a daemon-reload.
     fn is_enabled(&self) -> Option<bool> {
         let unit = self.family.leader();
@@ -217,18 +238,11 @@ impl Systemd {
 
     /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
     fn has_only_alias(&self, unit: &Unit) -> bool {
-        let asks_for_link = || {
-            let text = std::fs::read_to_string(unit.text("FragmentPath")).unwrap_or_default();
-            text.lines().any(|line| {
-                line.strip_prefix("WantedBy=")
-                    .is_some_and(|units| !units.trim().is_empty())
-            })
-        };
         let has_link = || {
             let mut dirs = self.unit_dir.read_dir().into_iter().flatten().flatten();
             dirs.any(|dir| dir.path().join(unit.id()).is_symlink())
         };
-        unit.names(&["Names"]).len() > 1 && asks_for_link() && !has_link()
+        unit.names(&["Names"]).len() > 1 && unit.has_install_setting("WantedBy") && !has_link()
     }
 
     /// systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
@@ -343,8 +357,7 @@ impl Manager for Systemd {
                         .filter(|unit| !unit.is_masked() || !unit.is_stopped()),
                 )
                 .and_then(|()| self.check_path_units()),
-            // The socket would start the service again.
-            (Step::Disable, _) => self.systemctl("disable", family.socket.iter().chain([&family.main])),
+            (Step::Disable, _) => self.disable(),
         };
         // Also after a failure: a second try no longer knows which parts were retired.
         let tended = self.tend_other_parts();
@@ -397,6 +410,10 @@ impl Manager for Systemd {
     fn has_failed(&self) -> bool {
         let mut units = self.workers().chain([self.family.leader()]);
         units.any(|unit| unit.state() == State::Failed) || self.family.leader().is_skipped()
+    }
+
+    fn has_alias(&self) -> bool {
+        self.family.leader().has_install_setting("Alias")
     }
 
     fn is_skipped(&self) -> bool {

@@ -8,7 +8,8 @@ use std::time::Duration;
 pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState,UnitFileState,Job,InvocationID,\
     CanReload,ReloadResult,NeedDaemonReload,RefuseManualStart,RefuseManualStop,\
     FragmentPath,SourcePath,DropInPaths,EnvironmentFiles,RuntimeDirectory,\
-    Type,RemainAfterExit,PIDFile,GuessMainPID,MainPID,NRestarts,Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
+    Type,RemainAfterExit,PIDFile,GuessMainPID,MainPID,NRestarts,FileDescriptorStoreMax,\
+    Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,RequiredBy,BoundBy";
@@ -187,6 +188,16 @@ impl Unit {
 
     pub fn is_enabled(&self) -> bool {
         self.text("UnitFileState") == "enabled"
+    }
+
+    /// Whether its files have a setting of the section `[Install]`, for which systemd has no properties.
+    pub fn has_install_setting(&self, name: &str) -> bool {
+        let has_value = |line: &str| {
+            let setting = line.split_once('=');
+            setting.is_some_and(|(key, value)| key.trim() == name && !value.trim().is_empty())
+        };
+        let has_setting = |path: &String| std::fs::read_to_string(path).is_ok_and(|text| text.lines().any(has_value));
+        self.names(&["FragmentPath", "DropInPaths"]).iter().any(has_setting)
     }
 
     pub fn is_clustered(&self) -> bool {

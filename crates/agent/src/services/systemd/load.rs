@@ -1,13 +1,16 @@
 //! The steps in which the units of a service read their files: start, restart and reload.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use super::Systemd;
 use crate::check::{Exit, Failed};
 use crate::services::family;
+use crate::services::history::monotonic_now;
 use crate::services::manager::{Manager, Step};
 use crate::services::unit::{Kind, State, Unit};
+use dsau_base::sys::clock;
 
 /// The wait between two looks at the jobs of a group.
 const JOB_INTERVAL: Duration = Duration::from_millis(100);
@@ -25,10 +28,14 @@ impl Systemd {
         } else if service.is_clustered() && service.is_active() {
             return self.systemctl("restart", [service]);
         }
-        if !socket.is_active() || step == Step::Restart && (self.is_sshd() || has_new_units) {
-            // systemd refuses to start a socket whose service is running.
-            self.systemctl("stop", Some(service).filter(|service| !service.is_stopped()))?;
-            self.start("restart", socket)?;
+        // A stop would close the descriptors that systemd keeps for the service, such as the streams of journald.
+        let keeps_descriptors = !matches!(service.text("FileDescriptorStoreMax"), "" | "0");
+        let is_affected = self.is_sshd() || has_new_units && (!keeps_descriptors || self.has_changed(socket));
+        if !socket.is_active() || step == Step::Restart && is_affected {
+            self.restart_trigger(
+                socket,
+                &Vec::from_iter(Some(service).filter(|unit| unit.exists() || !unit.is_stopped())),
+            )?;
         }
         // Only a start shows whether a service that has failed works again.
         if service.state() == State::Inactive || service.id().is_empty() {
@@ -37,14 +44,38 @@ impl Systemd {
         self.start("restart", service)
     }
 
-    /// Restarts a socket or path with the daemons that it has started. systemd refuses to start a socket whose service is running.
+    /// Whether the unit files that were read again have changed an active socket.
+    fn has_changed(&self, socket: &Unit) -> bool {
+        let Some(old) = self.before_reload.as_ref().filter(|_| socket.is_active()) else {
+            return false;
+        };
+        // The rule of another service may have had the files read already.
+        let uptime = monotonic_now().saturating_sub(socket.active_since().unwrap_or_default());
+        let is_newer = |path: &String| {
+            std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
+        };
+        old.flag("NeedDaemonReload")
+            || old.values("Listen") != socket.values("Listen")
+            || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
+    }
+
+    /// Leaves the daemons stopped: systemd refuses to start a socket whose service is running.
+    fn restart_trigger(&self, trigger: &Unit, daemons: &[&Unit]) -> Result<(), Failed> {
+        let restart = |first: Option<&Unit>| {
+            self.systemctl("stop", first.into_iter().chain(daemons.iter().copied()))?;
+            self.start("restart", trigger)
+        };
+        // As long as the socket listens, a client can start the service again.
+        restart(None).or_else(|_| restart(Some(trigger)))
+    }
+
+    /// Restarts a socket or path with the daemons that it has started.
     fn restart_with(&self, trigger: &Unit, daemons: &[&Unit]) -> Result<(), Failed> {
         if daemons.iter().any(|daemon| daemon.is_clustered()) {
             // The cluster would take a pause between stop and start for a failure.
             return self.systemctl("restart", std::iter::once(trigger).chain(daemons.iter().copied()));
         }
-        self.systemctl("stop", daemons.iter().copied())?;
-        self.start("restart", trigger)?;
+        self.restart_trigger(trigger, daemons)?;
         daemons.iter().try_for_each(|daemon| self.start("start", daemon))
     }
 
@@ -61,11 +92,7 @@ impl Systemd {
     pub(super) fn load(&mut self, step: Step) -> Result<(), Failed> {
         let main = &self.family.main;
         let invocations: BTreeSet<String> = self.needed_parts().map(|part| part.invocation().into()).collect();
-        let has_changed = |socket: &&Unit| {
-            let differs = |old: &Unit| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen");
-            socket.is_active() && self.before_reload.as_ref().is_some_and(differs)
-        };
-        if let Some(socket) = self.family.socket.as_ref().filter(has_changed) {
+        if let Some(socket) = self.family.socket.as_ref().filter(|socket| self.has_changed(socket)) {
             self.restart_with(socket, &[main])?;
         } else {
             // The start of the group would sit out the delay of their automatic restart.
