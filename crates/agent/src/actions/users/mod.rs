@@ -45,6 +45,7 @@ use bstr::{BString, ByteSlice};
 use crate::action::Promises;
 use crate::event::ChangeKind;
 use crate::report::RuleSwitches;
+use crate::services::key_of_name;
 use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
 use authorized_keys::Keys;
 use database::{Account, Database};
@@ -171,11 +172,15 @@ pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
     Some(format!("user {}: {}", names.first()?, UserError::Key { place, why }))
 }
 
-/// Records the settings that sshd has read, before a rule changes its files.
+/// Records the settings that sshd has read, before a rule changes its files. A later account rule needs that too if the service
+/// reverts a change, which leaves files that are newer than the daemon.
 pub fn note_sshd(run: &mut Run<'_>) {
+    let is_sshd = |rule: &Rc<Rule>| rule.promiser.to_str().ok().and_then(key_of_name) == Some("sshd");
     if !run.query.rules(Section::Users).is_empty() {
         let lists = sshd::Sshd::new(run).revocations();
         managed_files::note_revocations(run, lists);
+    } else if run.query.rules(Section::Services).iter().any(is_sshd) {
+        sshd::Sshd::new(run);
     }
 }
 
