@@ -120,6 +120,7 @@ impl Hosts {
             port: PORT,
             connect: PATIENCE,
             timeout: PATIENCE,
+            patience: PATIENCE,
             bind: Some(address(host)),
             ..Options::default()
         };
