@@ -155,7 +155,7 @@ fn each_template_asks_for_the_tokens_of_the_manual_and_no_others() {
     }
 }
 
-/// The lines that an administrator edits by hand (share/doc/manual.md).
+/// The lines that an administrator edits by hand (share/doc/without-wizard.md).
 #[test]
 fn the_lines_of_the_manual_stand_in_the_templates() {
     let rule = "domain = ( ExecResult(/bin/sh -c ${dblquote}nslookup `hostname`| awk ${quote}/Name:/ {print $2}${quote} \

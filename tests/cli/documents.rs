@@ -333,7 +333,14 @@ fn commands(text: &str) -> Vec<String> {
 fn every_option_that_a_document_gives_one_of_our_tools_exists() {
     let mut wrong = Vec::new();
     let mut seen = 0;
-    for name in ["quickstart.md", "manual.md", "migration.md", "troubleshooting.md"] {
+    for name in [
+        "quickstart.md",
+        "cookbook.md",
+        "concepts.md",
+        "without-wizard.md",
+        "migration.md",
+        "troubleshooting.md",
+    ] {
         for command in commands(&document(name)) {
             let mut tool = None;
             for word in command.split_whitespace() {

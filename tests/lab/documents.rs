@@ -1,4 +1,4 @@
-//! The quick start and the manual setup, typed line by line on real hosts.
+//! The quick start, the cookbook and the manual setup, typed line by line on real hosts.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,24 @@ use support::lab::Lab;
 
 /// The commands of a document and their hosts.
 fn typed(name: &str) -> Vec<(String, String)> {
-    let path = support::project().join("share/doc").join(name);
-    let text = std::fs::read_to_string(path).unwrap();
-    let lines = text.lines().filter_map(|line| line.split_once("# "));
-    lines
-        .filter(|(host, _)| ["master", "client1"].contains(host))
-        .map(|(host, command)| (host.to_string(), command.to_string()))
-        .collect()
+    commands_in(&std::fs::read_to_string(support::project().join("share/doc").join(name)).unwrap())
+}
+
+/// A command that ends in `<<'END'` includes its here-document.
+fn commands_in(text: &str) -> Vec<(String, String)> {
+    let (mut lines, mut commands) = (text.lines(), Vec::new());
+    while let Some(line) = lines.next() {
+        let Some((host @ ("master" | "client1"), command)) = line.split_once("# ") else {
+            continue;
+        };
+        let mut command = command.to_string();
+        if line.ends_with("<<'END'") {
+            let body: Vec<&str> = lines.by_ref().take_while(|line| *line != "END").collect();
+            command += &format!("\n{}\nEND", body.join("\n"));
+        }
+        commands.push((host.to_string(), command));
+    }
+    commands
 }
 
 /// Runs lines that must succeed, unless they end in `# fails: MESSAGE`. A `cd` applies to the lines after it.
@@ -60,8 +71,46 @@ fn quickstart_works_as_written() {
 }
 
 #[test]
+fn cookbook_works_as_written() {
+    testkit::needs!("age");
+    let Some(lab) = Lab::trusted(4) else { return };
+    // On a terminal the wizard sets up the logins, under both names.
+    lab.ok(
+        "master",
+        "ssh-keyscan client{1,2,3}.lab.example.com >>/root/.ssh/known_hosts",
+    );
+    let banner = |host: &str, role: &str| format!("ssh-keyscan -t ed25519 {host} 2>&1 | grep ' {role}$'");
+    let has_good_sshd = format!(
+        "{} && {} && cexec -w client[1-3] 'sshd -T | grep -x maxauthtries.4'",
+        banner("client1", "web"),
+        banner("client3", "general")
+    );
+    // For each section: a line that holds on the master afterwards.
+    let results = [
+        "cfshow --fleet",
+        "cexec -w client[1-3] grep Sunday /etc/motd",
+        "ssh client2 grep web /etc/motd && ssh client3 grep Sunday /etc/motd",
+        &has_good_sshd,
+        &has_good_sshd,
+        "ssh client3 grep Sunday /etc/motd",
+        "ssh -i /root/deploy deploy@client1 true && ! ssh client3 id deploy",
+        "ssh client1 grep s3cret /etc/db.password && ssh client3 test ! -e /etc/db.password",
+        "ssh client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
+    ];
+    let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
+    let sections: Vec<&str> = text.split("\n## ").skip(1).collect();
+    assert_eq!(sections.len(), results.len());
+    let start = commands_in(sections[0]);
+    for (number, (section, result)) in sections.iter().zip(results).enumerate() {
+        let place = start.last().filter(|_| number > 0).cloned();
+        type_in(&lab, &Vec::from_iter(place.into_iter().chain(commands_in(section))));
+        lab.ok("master", result);
+    }
+}
+
+#[test]
 fn manual_setup_works_as_written() {
-    let lines: Vec<(String, String)> = typed("manual.md")
+    let lines: Vec<(String, String)> = typed("without-wizard.md")
         .into_iter()
         .map(|(host, line)| {
             let line = line.replace("example.com", support::lab::DOMAIN);
@@ -85,7 +134,7 @@ fn manual_setup_works_as_written() {
         lab.read("client1", "/var/spool/cron/crontabs/root")
             .contains("cfexecd -F\n")
     );
-    // The wizard takes over the site and keeps policies and keys (manual.md, With the wizard).
+    // The wizard takes over the site and keeps policies and keys (without-wizard.md, With the wizard).
     let state = "cd /var/opt/dsau && cat cfengine/ppkeys/localhost.pub cfengine_master/inputs/cf.main | sha256sum";
     let before = lab.ok("master", state);
     way_in(&lab, "master", &format!("client1.{}", support::lab::DOMAIN));

@@ -1,4 +1,4 @@
-//! The standalone master and its clients, set up by hand as in share/doc/manual.md.
+//! The standalone master and its clients, set up by hand as in share/doc/without-wizard.md.
 
 use support::lab::{Lab, Ran};
 

@@ -1,8 +1,8 @@
-//! share/doc/service.md, typed on three machines with systemd: nginx with cmdeploypkg, a modular package, and power cuts.
+//! share/doc/cluster-service.md, typed on three machines with systemd: nginx with cmdeploypkg, a modular package, and power cuts.
 
 use support::lab::Lab;
 
-const GUIDE: &str = include_str!("../../share/doc/service.md");
+const GUIDE: &str = include_str!("../../share/doc/cluster-service.md");
 
 /// The text of a section, with the names of the lab.
 fn section(title: &str) -> String {
