@@ -106,3 +106,41 @@ fn groups_follow_the_names_of_a_host_listed_by_address() {
     );
     lab.ok("client1", "cfagent -K -q; ! grep new /etc/key");
 }
+
+#[test]
+fn other_name_returns_with_its_host_and_excludes_the_next() {
+    let Some(lab) = Lab::trusted(3) else { return };
+    let push = |change: &str| lab.ok("master", &format!("{change}; cfrun >&2; cfshow --directories"));
+    let name = |n: u8| {
+        format!(
+            "echo 10.78.1.{} client{n}.lab.example.com client{n} mail | cat /root/hosts - >/etc/hosts",
+            n + 1
+        )
+    };
+    let fetches = |host: &str, directory: &str| {
+        let rule = format!("{FILES}/{directory}/etc/key dest=/root/got server=master.lab.example.com");
+        lab.write(
+            host,
+            "/root/get.cf",
+            format!("control: actionsequence = ( copy ) copy: {rule}"),
+        );
+        lab.sh(host, "rm -f /root/got; cfagent -K -f /root/get.cf; test -e /root/got")
+            .code
+            == 0
+    };
+    lab.ok("master", &format!("cp /etc/hosts /root; {}", name(1)));
+    lab.ok("master", "csync_wizard --enable files --enable staging client1 client2");
+    golden(&lab, "600", "mail/etc/key", "mail");
+    golden(&lab, "600", "inner/etc/key", "inner");
+    push(&format!(
+        "echo 'classes: any:: inner = ( any -mail )' >>{INPUTS}/cf.main"
+    ));
+    push(&format!("sed -i 's/^client1/#&/' {INPUTS}/cfrun.hosts"));
+    let listing = push(&format!("sed -i 's/^#client1/client1/' {INPUTS}/cfrun.hosts"));
+    assert!(fetches("client1", "mail") && !fetches("client1", "inner"), "{listing}");
+    assert!(fetches("client2", "inner"), "{listing}");
+
+    let listing = push(&name(2));
+    assert!(!fetches("client1", "mail") && !fetches("client2", "mail"), "{listing}");
+    assert!(!fetches("client2", "inner"), "{listing}");
+}

@@ -1,6 +1,7 @@
 //! How the master recognizes its hosts, and which directories belong to them.
 
 pub(super) mod access;
+pub(super) mod group_members;
 pub(super) mod names;
 mod server_policy;
 
@@ -16,7 +17,7 @@ use super::targets::Targets;
 use super::view::{class_name, host_classes};
 use super::{Staging, StagingError};
 use crate::Master;
-use crate::groups::{Groups, Undecidable, addresses_of};
+use crate::groups::addresses_of;
 use crate::pushes::{Contents, TreeState};
 use access::{is_address_class, network_key};
 use dsau_base::hosts::CfrunHosts;
@@ -43,6 +44,9 @@ pub(super) struct Identity {
     /// The aliases that it has had before. It can get them back.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_aliases: BTreeSet<String>,
+    /// Confirmed names whose directory has belonged to another host. They give it nothing, but can exclude it from a group.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub withheld: BTreeSet<String>,
 }
 
 /// Removed hosts that are remembered.
@@ -54,6 +58,9 @@ const MAX_FORMER: usize = 256;
 pub(super) struct FormerHost {
     pub name: String,
     keys: BTreeSet<String>,
+    /// Its aliases, and those that it had before.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    aliases: BTreeSet<String>,
 }
 
 impl Targets {
@@ -83,6 +90,12 @@ impl Targets {
             former.push(FormerHost {
                 name,
                 keys: identity.keys,
+                aliases: identity
+                    .aliases
+                    .into_iter()
+                    .flatten()
+                    .chain(identity.former_aliases)
+                    .collect(),
             });
         }
         let added: Vec<String> = managed
@@ -124,6 +137,16 @@ impl Targets {
                 stale.insert(name);
             }
             (known.addresses, known.keys) = (addresses, keys);
+        }
+        for name in &added {
+            let Some(new) = identities.get_mut(name) else { continue };
+            let is_same =
+                |host: &&FormerHost| !host.keys.is_disjoint(&new.keys) || host.name == *name && !is_address(name);
+            let names = former
+                .iter()
+                .filter(is_same)
+                .flat_map(|host| host.aliases.iter().chain([&host.name]));
+            new.former_aliases = names.cloned().collect();
         }
         update_aliases(identities, &stale, private);
         added.iter().for_each(|name| self.follow_rename(name));
@@ -187,23 +210,6 @@ impl Targets {
             }
         }
     }
-}
-
-/// Those of `hosts` that have a class. With staging they are the hosts that are served its files.
-pub fn group_members(
-    paths: &Paths,
-    groups: &Groups,
-    class: &str,
-    hosts: &[impl AsRef<str>],
-) -> Result<Vec<String>, Undecidable> {
-    // Only root can read the targets.
-    let master = Master::find(paths).ok();
-    let targets = master.and_then(|master| Targets::read_stored(&master).ok()?);
-    let known = |name| {
-        let identity = targets.as_ref()?.identities.get(&*normalized_host_name(name))?;
-        Some(identity.host(name))
-    };
-    groups.members(class, hosts, known)
 }
 
 /// Whether a name of `cfrun.hosts` is that of this machine.

@@ -39,7 +39,7 @@ use std::path::PathBuf;
 use bstr::BString;
 
 pub use catalog::{Assignment, Catalog, Client};
-pub use hosts::group_members;
+pub use hosts::group_members::{Undecidable, group_members};
 pub use local::LocalRevision;
 pub use plan::Plan;
 pub use review::{PrivateFiles, Review, Warning};

@@ -64,6 +64,13 @@ pub fn select<'a>(words: &[String], list: &'a CfrunHosts, file: &Path, paths: &P
         let named = named(&text, &selection.hosts, &mut source).map_err(|error| unusable_list(None, &error))?;
         source.report_notes("cfrun");
         keep_named(&mut selection, &named, file);
+        if named.iter().next().is_none() {
+            stderr_line(&format!("cfrun: warning: {text} has no hosts"));
+        } else if let Some(class) = selection.classes.first() {
+            stderr_line(&format!(
+                "cfrun: warning: only hosts can evaluate @{class}, so it selects among {text} and adds no host"
+            ));
+        }
     }
     Ok(selection)
 }

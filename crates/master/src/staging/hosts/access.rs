@@ -68,6 +68,25 @@ impl<'a> Site<'a> {
             .then_some(Membership::No)
     }
 
+    /// The aliases of a host together with its withheld names; `None` if it has none of those.
+    fn all_aliases(&self, host: KnownHost<'_>) -> Option<Vec<String>> {
+        let withheld = &self.targets.identities.get(host.name)?.withheld;
+        (!withheld.is_empty()).then(|| host.aliases.iter().chain(withheld).cloned().collect())
+    }
+
+    pub fn has_class(&self, host: KnownHost<'_>, class: &BStr) -> Membership {
+        let other = |class: &BStr| self.address_class(class);
+        let with = |aliases: &[String]| {
+            self.outline
+                .classes_with(KnownHost { aliases, ..host }, &other)
+                .has(class)
+        };
+        match self.all_aliases(host).map(|aliases| with(&aliases)) {
+            Some(Membership::No) => Membership::No,
+            _ => with(host.aliases),
+        }
+    }
+
     pub fn access(&self, host: KnownHost<'_>) -> Access {
         let other = |class: &BStr| self.address_class(class);
         let classes = self.outline.classes_with(host, &other);
@@ -76,6 +95,14 @@ impl<'a> Site<'a> {
             // A file that the host may never read does not add it to a group that the other files define.
             for (group, membership) in classes.memberships().possible() {
                 if membership == Membership::Unknown && certain.group(group) == Some(Membership::No) {
+                    groups.set(group, Membership::No);
+                }
+            }
+        }
+        if let Some(aliases) = &self.all_aliases(host) {
+            let with_all = self.outline.classes_with(KnownHost { aliases, ..host }, &other);
+            for (group, _) in classes.memberships().possible() {
+                if with_all.group(group) == Some(Membership::No) {
                     groups.set(group, Membership::No);
                 }
             }

@@ -7,11 +7,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::Identity;
-use crate::groups::LOOKUP_TIME;
 use crate::staging::view::{class_name, host_classes};
 use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
+/// How long the master waits for name servers that answer about no host.
+pub(super) const LOOKUP_TIME: Duration = Duration::from_secs(3);
 const LOOKUP_THREADS: usize = 16;
 
 pub(in crate::staging) fn is_address(name: &str) -> bool {
@@ -140,16 +141,23 @@ fn adopt(
     is_complete: bool,
     private: &BTreeSet<String>,
 ) {
-    let had = own_directories(identity.host(name));
+    let mut had = own_directories(identity.host(name));
+    had.extend(identity.former_aliases.iter().flat_map(|alias| host_classes(alias)));
     let old = BTreeSet::from_iter(identity.aliases.take().unwrap_or_default());
-    let is_first_name = is_address(name) && old.is_empty() && identity.former_aliases.is_empty();
     // A leftover record of a removed host must not give its files to the next host at that address.
-    let is_inherited = |alias: &str| {
+    let is_inherited = |alias: &&String| {
         let [full, short] = host_classes(alias);
-        let was_own = had.contains(&short) || identity.former_aliases.contains(alias);
-        !is_first_name && !was_own && (private.contains(&full) || private.contains(&short))
+        !had.contains(&short) && (private.contains(&full) || private.contains(&short))
     };
-    found.retain(|alias| alias != name && !is_inherited(alias));
+    let withheld: BTreeSet<String> = found.iter().filter(is_inherited).cloned().collect();
+    for alias in withheld.difference(&identity.withheld) {
+        ::log::warn!(
+            "{name} now has the name {alias}, which was another host's; it gets neither that directory nor groups by it"
+        );
+    }
+    found.retain(|alias| alias != name && !withheld.contains(alias));
+    identity.withheld.retain(|_| !is_complete);
+    identity.withheld.extend(withheld);
     if is_complete {
         identity.former_aliases.extend(old);
     } else {
@@ -187,6 +195,10 @@ mod tests {
         adopt("new", &mut identity, set(&["new.a.b", "old.a.b"]), true, &private);
         adopt("new", &mut identity, set(&[]), false, &private);
         assert_eq!(identity.aliases.unwrap(), ["new.a.b"]);
+        assert_eq!(identity.withheld, set(&["old.a.b"]));
+        let mut identity = Identity::default();
+        adopt("192.0.2.1", &mut identity, set(&["old.a.b"]), true, &private);
+        assert!(identity.aliases.unwrap().is_empty());
     }
 
     #[test]
