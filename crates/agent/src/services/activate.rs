@@ -239,12 +239,7 @@ fn take_steps(
     begin: &mut dyn FnMut(Status),
     done: &mut Vec<Step>,
 ) -> Result<Activated, Failure> {
-    let mut steps = plan(spec, status, change);
-    // The socket of Debian's rsyslog refers to it by its alias.
-    let enables_first = steps == [Step::Start, Step::Enable] && manager.has_alias();
-    if enables_first {
-        steps.reverse();
-    }
+    let steps = plan(spec, status, change);
     let mut dependents = Ok(());
     // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
     if has_new_files || (change.is_some() && status.is_up) {
@@ -272,7 +267,15 @@ fn take_steps(
             Some(obstacle) => return Err(blocked(manager, step, obstacle, status)),
             None => {}
         }
+        // The socket of Debian's rsyslog refers to it by its alias. The step `Enable` reports a failure.
+        let needs_alias = step == Step::Start && steps.contains(&Step::Enable) && manager.has_alias();
+        if needs_alias {
+            let _ = manager.perform(Step::Enable);
+        }
         let (step, result) = perform_or_restart(spec, manager, step, status, probation);
+        if needs_alias && result.is_err() {
+            let _ = manager.perform(Step::Disable);
+        }
         // After a failed health check it has loaded its files all the same.
         if matches!(result, Ok(()) | Err(Failure::Health(_))) {
             done.push(step);
@@ -282,9 +285,6 @@ fn take_steps(
         }
         if step.loads() {
             remember(manager, result.as_ref().map_or(Finding::Failed, |()| Finding::Loaded));
-        }
-        if enables_first && step.loads() && result.is_err() && manager.perform(Step::Disable).is_ok() {
-            done.retain(|step| *step != Step::Enable);
         }
         result?;
     }

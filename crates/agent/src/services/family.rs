@@ -128,20 +128,29 @@ impl Family {
         self.triggered.iter().filter(is_started)
     }
 
+    pub fn sockets(&self) -> impl Iterator<Item = &Unit> {
+        self.socket.iter().chain(&self.other_sockets)
+    }
+
     /// The units that must be stopped for the service to stay stopped, the sockets first.
     pub fn stoppable(&self) -> impl Iterator<Item = &Unit> {
-        let sockets = self.socket.iter().chain(&self.other_sockets);
-        let units = sockets.chain([&self.main]).chain(&self.parts);
+        let units = self.sockets().chain([&self.main]).chain(&self.parts);
         units.filter(|unit| !unit.id().is_empty())
     }
 
     /// The socket, if it starts the service on demand. A service that is enabled itself is expected to run. A socket that is
-    /// not enabled proves nothing by being active if the service starts it.
+    /// not enabled proves nothing by being active if the service starts it. A stopped service that cannot be enabled needs its socket.
     pub fn activating_socket(&self) -> Option<&Unit> {
         let service = &self.main;
         let is_used = |socket: &&Unit| {
             let is_dependency = service.pulls_in(socket) && service.text("UnitFileState") == "disabled";
-            socket.is_enabled() || !service.exists() || socket.state() != State::Inactive && !is_dependency
+            let is_only_way = service.text("UnitFileState") == "static"
+                && service.is_stopped()
+                && socket.text("UnitFileState") == "disabled";
+            socket.is_enabled()
+                || !service.exists()
+                || is_only_way
+                || socket.state() != State::Inactive && !is_dependency
         };
         self.socket.as_ref().filter(is_used).filter(|_| !service.is_enabled())
     }
@@ -216,6 +225,16 @@ mod tests {
             ("UnitFileState=static,Requires=a.socket", "ActiveState=active", true),
             ("UnitFileState=disabled", "ActiveState=active", true),
             ("UnitFileState=disabled", "ActiveState=inactive", false),
+            (
+                "UnitFileState=static,ActiveState=inactive",
+                "UnitFileState=disabled,ActiveState=inactive",
+                true,
+            ),
+            (
+                "UnitFileState=static,ActiveState=active",
+                "UnitFileState=disabled,ActiveState=inactive",
+                false,
+            ),
             ("UnitFileState=enabled", "UnitFileState=enabled", false),
         ] {
             let family = Family {

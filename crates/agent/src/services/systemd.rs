@@ -3,6 +3,7 @@
 mod load;
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,8 +30,8 @@ pub struct Systemd {
     history_dir: PathBuf,
     /// Where `systemctl enable` creates links.
     unit_dir: PathBuf,
-    /// The socket as it was before the unit files were read again; `None` if they were not.
-    before_reload: Option<Unit>,
+    /// The sockets as they were before the unit files were read again; `None` if they were not.
+    before_reload: Option<Vec<Unit>>,
     /// The daemons that were restarted with their trigger.
     restarted: BTreeSet<String>,
     /// The parts that were needed before the last step, without those that only the history names.
@@ -197,13 +198,19 @@ impl Systemd {
         })
     }
 
-    /// Also disables the socket, which would start the service again. systemctl removes the link to a unit file outside of its search
-    /// path too, and so the unit itself; that link is restored.
+    /// Also disables the socket, which would start the service again. systemctl also removes links without which the rule would no
+    /// longer find its unit: those to unit files outside of the search path, and aliases. They are restored.
     fn disable(&self) -> Result<(), Failed> {
-        let units = || self.family.socket.iter().chain([&self.family.main]);
-        let paths = units().map(|unit| self.unit_dir.join(unit.id()));
-        let mut links = Vec::from_iter(paths.filter_map(|path| Some((path.read_link().ok()?, path))));
-        let result = self.systemctl("disable", units());
+        let main = &self.family.main;
+        let is_named = |name: &OsStr| self.candidates.iter().any(|candidate| name == candidate.as_str());
+        // Without `WantedBy=` the alias is what starts it at boot.
+        let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
+        let entries = self.unit_dir.read_dir().into_iter().flatten().flatten();
+        let mut links = Vec::from_iter(entries.filter_map(|entry| {
+            let (name, target) = (entry.file_name(), entry.path().read_link().ok()?);
+            (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
+        }));
+        let result = self.systemctl("disable", self.family.socket.iter().chain([main]));
         links.retain(|(_, path)| !path.is_symlink());
         for (target, path) in &links {
             std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
@@ -454,7 +461,7 @@ impl Manager for Systemd {
     }
 
     fn reload_units(&mut self) -> Result<(), Failed> {
-        self.before_reload = Some(self.family.socket.clone().unwrap_or_default());
+        self.before_reload = Some(self.family.sockets().cloned().collect());
         let wanted = self.family.wanted_parts();
         // The new unit may have no process.
         self.history.has_forked_daemon &= !self.family.main.flag("NeedDaemonReload");

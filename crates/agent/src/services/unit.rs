@@ -200,6 +200,11 @@ impl Unit {
         self.names(&["FragmentPath", "DropInPaths"]).iter().any(has_setting)
     }
 
+    /// Whether systemd keeps descriptors for it across a restart, such as the streams of journald. A stop closes them.
+    pub fn stores_descriptors(&self) -> bool {
+        !matches!(self.text("FileDescriptorStoreMax"), "" | "0")
+    }
+
     pub fn is_clustered(&self) -> bool {
         self.text("DropInPaths").contains(dsau_base::sys::PACKAGE_DROP_IN)
     }

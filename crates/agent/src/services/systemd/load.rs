@@ -23,19 +23,22 @@ impl Systemd {
             // Ubuntu generates the addresses of the socket from sshd_config.
             self.daemon_reload()?;
         }
-        if service.is_clustered() && service.is_active() && has_new_units {
-            return self.restart_with(socket, &[service]);
-        } else if service.is_clustered() && service.is_active() {
-            return self.systemctl("restart", [service]);
+        let mut sockets = self.changed_sockets();
+        let is_affected = self.is_sshd() || has_new_units && !service.stores_descriptors();
+        let is_listed = sockets.iter().any(|changed| changed.id() == socket.id());
+        if service.is_clustered() && service.is_active() {
+            sockets.extend(Some(socket).filter(|_| has_new_units && !is_listed));
+            return self.restart_with(&sockets, &[service]);
         }
-        // A stop would close the descriptors that systemd keeps for the service, such as the streams of journald.
-        let keeps_descriptors = !matches!(service.text("FileDescriptorStoreMax"), "" | "0");
-        let is_affected = self.is_sshd() || has_new_units && (!keeps_descriptors || self.has_changed(socket));
-        if !socket.is_active() || step == Step::Restart && is_affected {
-            self.restart_trigger(
-                socket,
-                &Vec::from_iter(Some(service).filter(|unit| unit.exists() || !unit.is_stopped())),
-            )?;
+        if !is_listed && (!socket.is_active() || step == Step::Restart && is_affected) {
+            sockets.push(socket);
+        }
+        if service.stores_descriptors() && service.is_active() {
+            return self.restart_with(&sockets, &[service]);
+        }
+        let daemon = Some(service).filter(|unit| unit.exists() || !unit.is_stopped());
+        if !sockets.is_empty() {
+            self.restart_triggers(&sockets, daemon.as_slice())?;
         }
         // Only a start shows whether a service that has failed works again.
         if service.state() == State::Inactive || service.id().is_empty() {
@@ -44,38 +47,45 @@ impl Systemd {
         self.start("restart", service)
     }
 
-    /// Whether the unit files that were read again have changed an active socket.
-    fn has_changed(&self, socket: &Unit) -> bool {
-        let Some(old) = self.before_reload.as_ref().filter(|_| socket.is_active()) else {
-            return false;
+    /// The active sockets that have changed with the unit files that were read again.
+    fn changed_sockets(&self) -> Vec<&Unit> {
+        let Some(before) = &self.before_reload else {
+            return Vec::new();
         };
-        // The rule of another service may have had the files read already.
-        let uptime = monotonic_now().saturating_sub(socket.active_since().unwrap_or_default());
-        let is_newer = |path: &String| {
-            std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
+        let has_changed = |socket: &&Unit| {
+            let old = before.iter().find(|old| old.id() == socket.id());
+            // The rule of another service may have had the files read already.
+            let uptime = monotonic_now().saturating_sub(socket.active_since().unwrap_or_default());
+            let is_newer = |path: &String| {
+                std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
+            };
+            old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"))
+                || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
         };
-        old.flag("NeedDaemonReload")
-            || old.values("Listen") != socket.values("Listen")
-            || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
+        let active = self.family.sockets().filter(|socket| socket.is_active());
+        active.filter(has_changed).collect()
     }
 
     /// Leaves the daemons stopped: systemd refuses to start a socket whose service is running.
-    fn restart_trigger(&self, trigger: &Unit, daemons: &[&Unit]) -> Result<(), Failed> {
-        let restart = |first: Option<&Unit>| {
-            self.systemctl("stop", first.into_iter().chain(daemons.iter().copied()))?;
-            self.start("restart", trigger)
+    fn restart_triggers(&self, triggers: &[&Unit], daemons: &[&Unit]) -> Result<(), Failed> {
+        let restart = |first: &[&Unit]| {
+            self.systemctl("stop", first.iter().chain(daemons).copied())?;
+            triggers.iter().try_for_each(|trigger| self.start("restart", trigger))
         };
-        // As long as the socket listens, a client can start the service again.
-        restart(None).or_else(|_| restart(Some(trigger)))
+        // As long as a socket listens, a client can start the service again.
+        restart(&[]).or_else(|_| restart(triggers))
     }
 
-    /// Restarts a socket or path with the daemons that it has started.
-    fn restart_with(&self, trigger: &Unit, daemons: &[&Unit]) -> Result<(), Failed> {
-        if daemons.iter().any(|daemon| daemon.is_clustered()) {
-            // The cluster would take a pause between stop and start for a failure.
-            return self.systemctl("restart", std::iter::once(trigger).chain(daemons.iter().copied()));
+    /// Restarts sockets or paths with the daemons that they have started.
+    fn restart_with(&self, triggers: &[&Unit], daemons: &[&Unit]) -> Result<(), Failed> {
+        // The cluster would take a pause between stop and start for a failure.
+        if daemons
+            .iter()
+            .any(|daemon| daemon.is_clustered() || daemon.stores_descriptors() && daemon.is_active())
+        {
+            return self.systemctl("restart", triggers.iter().chain(daemons).copied());
         }
-        self.restart_trigger(trigger, daemons)?;
+        self.restart_triggers(triggers, daemons)?;
         daemons.iter().try_for_each(|daemon| self.start("start", daemon))
     }
 
@@ -83,17 +93,18 @@ impl Systemd {
         let trigger = &self.family.main;
         let is_affected = |_: &&Unit| step == Step::Restart || trigger.is_socket();
         let daemons: Vec<&Unit> = self.family.triggered_daemons().filter(is_affected).collect();
-        let result = self.restart_with(trigger, &daemons);
+        let result = self.restart_with(&[trigger], &daemons);
         self.restarted = daemons.iter().map(|daemon| daemon.id().into()).collect();
         result
     }
 
-    /// Starts or restarts a service, its socket if that has changed, and its parts.
+    /// Starts or restarts a service, those of its sockets that have changed, and its parts.
     pub(super) fn load(&mut self, step: Step) -> Result<(), Failed> {
         let main = &self.family.main;
         let invocations: BTreeSet<String> = self.needed_parts().map(|part| part.invocation().into()).collect();
-        if let Some(socket) = self.family.socket.as_ref().filter(|socket| self.has_changed(socket)) {
-            self.restart_with(socket, &[main])?;
+        let sockets = self.changed_sockets();
+        if !sockets.is_empty() {
+            self.restart_with(&sockets, &[main])?;
         } else {
             // The start of the group would sit out the delay of their automatic restart.
             let waiting = self.needed_parts().filter(|part| part.state() == State::Restarting);
