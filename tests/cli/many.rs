@@ -35,6 +35,7 @@ impl Fleet {
         let ssh = Ssh {
             program: Fleet::program(dir.path()),
             multiplex: Some(MultiplexOptions {
+                is_exclusive: false,
                 dir: sockets,
                 seconds: 60,
                 environment: Vec::new(),

@@ -104,8 +104,13 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(Fail::new(Exit::Failed, "only root can configure cfengine"));
     }
     // If connections cannot be kept open, each step opens its own.
+    let keep = MultiplexOptions::prepare(&paths, KEEP, false).ok();
+    let keep = keep.map(|keep| MultiplexOptions {
+        is_exclusive: true,
+        ..keep
+    });
     let csshsetup = io::stdin().is_terminal().then(|| paths.opt().join("bin/csshsetup"));
-    let remote = SshRemote::new(MultiplexOptions::prepare(&paths, KEEP, false).ok(), progress())
+    let remote = SshRemote::new(keep, progress())
         .with_csshsetup(csshsetup)
         .with_password_prompt(Box::new(password_prompt::for_sudo));
     let mut out = Out::stdout();

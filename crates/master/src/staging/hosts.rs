@@ -23,8 +23,8 @@ use access::{is_address_class, network_key};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
-use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
+use dsau_policy::{KnownHost, Outline};
 use dsau_transfer::keys::{KeyStore, Location, NamedKey};
 use names::{is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
 
@@ -58,9 +58,9 @@ const MAX_FORMER: usize = 256;
 pub(super) struct FormerHost {
     pub name: String,
     keys: BTreeSet<String>,
-    /// Its aliases, and those that it had before.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    aliases: BTreeSet<String>,
+    /// As it was at the removal.
+    #[serde(default)]
+    last: Identity,
 }
 
 impl Targets {
@@ -89,13 +89,8 @@ impl Targets {
             former.retain(|host| host.name != name);
             former.push(FormerHost {
                 name,
-                keys: identity.keys,
-                aliases: identity
-                    .aliases
-                    .into_iter()
-                    .flatten()
-                    .chain(identity.former_aliases)
-                    .collect(),
+                keys: identity.keys.clone(),
+                last: identity,
             });
         }
         let added: Vec<String> = managed
@@ -142,11 +137,17 @@ impl Targets {
             let Some(new) = identities.get_mut(name) else { continue };
             let is_same =
                 |host: &&FormerHost| !host.keys.is_disjoint(&new.keys) || host.name == *name && !is_address(name);
-            let names = former
-                .iter()
-                .filter(is_same)
-                .flat_map(|host| host.aliases.iter().chain([&host.name]));
-            new.former_aliases = names.cloned().collect();
+            let Some(host) = former.iter().rfind(is_same) else {
+                continue;
+            };
+            new.former_aliases.clone_from(&host.last.former_aliases);
+            new.former_aliases
+                .extend(Some(host.name.clone()).filter(|old| old != name));
+            new.withheld.clone_from(&host.last.withheld);
+            if !new.addresses.is_empty() {
+                new.aliases.clone_from(&host.last.aliases);
+            }
+            new.former_aliases.extend(host.last.aliases.iter().flatten().cloned());
         }
         update_aliases(identities, &stale, private);
         added.iter().for_each(|name| self.follow_rename(name));
@@ -171,6 +172,15 @@ impl Targets {
             if let Some(target) = self.hosts.remove(&old) {
                 self.hosts.insert(name.into(), target);
             }
+        }
+    }
+
+    /// A host that is known, or that was removed and may have been listed again since the last push.
+    fn last_known_host<'a>(&'a self, name: &'a str) -> KnownHost<'a> {
+        let former = self.former.iter().find(|host| host.name == name);
+        match former.filter(|_| !self.identities.contains_key(name)) {
+            Some(host) => host.last.host(name),
+            None => self.known_host(name),
         }
     }
 

@@ -32,6 +32,8 @@ pub struct MultiplexOptions {
     pub environment: Vec<BString>,
     /// Tells which hosts can be connected to without ssh; none: ssh makes every connection.
     pub user_config: Option<Arc<UserConfig>>,
+    /// No connection of another process is used: its host name may have moved to another machine since.
+    pub is_exclusive: bool,
 }
 
 /// How to run one command on one host over a shared connection.
@@ -121,6 +123,7 @@ impl MultiplexOptions {
         Ok(MultiplexOptions {
             dir,
             seconds: seconds.max(1),
+            is_exclusive: false,
             environment: environment(&config.send),
             user_config: config.custom_multiplexing.is_none().then(|| Arc::new(config)),
         })
@@ -134,7 +137,7 @@ impl MultiplexOptions {
         if text.is_empty() || request.len() > protocol::REQUEST_LIMIT {
             return None;
         }
-        let socket = self.dir.join(socket_name(login));
+        let socket = self.dir.join(socket_name(login, self.is_exclusive));
         let mut options = Vec::new();
         let mut option = |key: &str, value: &OsStr| {
             let mut text = OsString::from(key);
@@ -179,7 +182,7 @@ impl MultiplexOptions {
 }
 
 /// A digest of what makes a connection a different one: program, host, port, user, agent and options.
-fn socket_name(login: &Login<'_>) -> String {
+fn socket_name(login: &Login<'_>, is_exclusive: bool) -> String {
     let mut text = Vec::new();
     let mut add = |bytes: &[u8]| {
         text.extend_from_slice(&bytes.len().to_be_bytes());
@@ -193,6 +196,9 @@ fn socket_name(login: &Login<'_>) -> String {
     add(std::env::var_os("SSH_AUTH_SOCK").unwrap_or_default().as_bytes());
     for option in login.options {
         add(option.as_bytes());
+    }
+    if is_exclusive {
+        add(&std::process::id().to_be_bytes());
     }
     let mut name = hex(&sha256(&text));
     name.truncate(NAME_LENGTH);

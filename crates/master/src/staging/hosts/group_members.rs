@@ -35,7 +35,7 @@ pub fn group_members(
     let (mut members, mut is_answering) = (Vec::new(), true);
     for host in hosts.iter().map(AsRef::as_ref) {
         let name = normalized_host_name(host);
-        let known = targets.known_host(&name);
+        let known = targets.last_known_host(&name);
         let (mut aliases, mut addresses) = (known.aliases.to_vec(), known.addresses.to_vec());
         if site.outline.uses_addresses() {
             let current = addresses_of(host);

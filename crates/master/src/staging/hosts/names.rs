@@ -127,6 +127,7 @@ pub(super) fn update_aliases(
                 // The directory of its full name must not become public.
                 let [full, _] = host_classes(&alias);
                 private.extend(Some(full).filter(is_free));
+                identity.withheld.insert(alias);
             }
         }
     }
@@ -232,5 +233,6 @@ mod tests {
         update_aliases(&mut identities, &set(&[]), &mut private);
         assert_eq!(private, set(&["db_a_b"]));
         assert_eq!(identities["web"].aliases.as_deref().unwrap(), ["www.a.b"]);
+        assert_eq!(identities["web"].withheld, set(&["db.a.b"]));
     }
 }
