@@ -294,6 +294,12 @@ fn take_steps(
         let enabled = manager.perform(Step::Enable);
         enabled.map_err(|failed| Failure::Step(Step::Enable, failed))?;
     }
+    // systemd 252 can lose track of a running unit that gets an alias.
+    if steps == [Step::Enable] && status.is_up && !manager.status().map_err(Failure::Status)?.is_up {
+        let text = "systemd no longer lists it as active; its process may still be running";
+        let (exit, output) = (Exit::Status(1), vec![text.to_string()]);
+        return Err(Failure::Step(Step::Enable, Failed { exit, output }));
+    }
     let has_loaded = steps.iter().any(|step| step.loads());
     let is_left_running = !has_loaded && spec.running && status.is_up;
     if is_left_running {

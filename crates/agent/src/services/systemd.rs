@@ -214,8 +214,8 @@ impl Systemd {
         links.retain(|(_, path)| !path.is_symlink());
         for (target, path) in &links {
             std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
-                exit: Exit::NotStarted(format!("cannot restore {}: {error}", path.display())),
-                output: Vec::new(),
+                exit: Exit::Status(1),
+                output: vec![format!("cannot restore {}: {error}", path.display())],
             })?;
         }
         if links.is_empty() {

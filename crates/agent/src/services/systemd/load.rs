@@ -47,7 +47,7 @@ impl Systemd {
         self.start("restart", service)
     }
 
-    /// The active sockets that have changed with the unit files that were read again.
+    /// The active and failed sockets that have changed with the unit files that were read again.
     fn changed_sockets(&self) -> Vec<&Unit> {
         let Some(before) = &self.before_reload else {
             return Vec::new();
@@ -55,15 +55,20 @@ impl Systemd {
         let has_changed = |socket: &&Unit| {
             let old = before.iter().find(|old| old.id() == socket.id());
             // The rule of another service may have had the files read already.
-            let uptime = monotonic_now().saturating_sub(socket.active_since().unwrap_or_default());
+            let since = if socket.is_active() {
+                socket.active_since()
+            } else {
+                socket.changed_at()
+            };
+            let uptime = monotonic_now().saturating_sub(since.unwrap_or_default());
             let is_newer = |path: &String| {
                 std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
             };
             old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"))
                 || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
         };
-        let active = self.family.sockets().filter(|socket| socket.is_active());
-        active.filter(has_changed).collect()
+        let is_used = |socket: &&Unit| socket.is_active() || socket.state() == State::Failed;
+        self.family.sockets().filter(is_used).filter(has_changed).collect()
     }
 
     /// Leaves the daemons stopped: systemd refuses to start a socket whose service is running.
@@ -78,15 +83,24 @@ impl Systemd {
 
     /// Restarts sockets or paths with the daemons that they have started.
     fn restart_with(&self, triggers: &[&Unit], daemons: &[&Unit]) -> Result<(), Failed> {
-        // The cluster would take a pause between stop and start for a failure.
+        let restart_all = || self.systemctl("restart", triggers.iter().chain(daemons).copied());
+        if daemons.iter().any(|daemon| daemon.is_clustered()) {
+            // The cluster would take a pause between stop and start for a failure.
+            return restart_all();
+        }
         if daemons
             .iter()
-            .any(|daemon| daemon.is_clustered() || daemon.stores_descriptors() && daemon.is_active())
+            .any(|daemon| daemon.stores_descriptors() && daemon.is_active())
         {
-            return self.systemctl("restart", triggers.iter().chain(daemons).copied());
+            // A socket that the daemon does not require is refused at first, and starts with its next restart.
+            return restart_all().or_else(|_| {
+                daemons.iter().try_for_each(|daemon| self.start("restart", daemon))?;
+                self.systemctl("start", triggers.iter().copied())
+            });
         }
-        self.restart_triggers(triggers, daemons)?;
-        daemons.iter().try_for_each(|daemon| self.start("start", daemon))
+        // The daemons do not stay down because of a socket.
+        let restarted = self.restart_triggers(triggers, daemons);
+        restarted.and(daemons.iter().try_for_each(|daemon| self.start("start", daemon)))
     }
 
     pub(super) fn load_trigger(&mut self, step: Step) -> Result<(), Failed> {
