@@ -23,9 +23,9 @@ use access::{is_address_class, network_key};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
+use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
-use dsau_policy::{KnownHost, Outline};
-use dsau_transfer::keys::{KeyStore, Location, NamedKey};
+use dsau_transfer::keys::{KeyStore, Location};
 use names::{is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
@@ -112,26 +112,23 @@ impl Targets {
                 None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
             };
             let known = identities.entry(name.clone()).or_default();
-            // The names of an address that a host has left say nothing about it.
-            let has_left = |named: &NamedKey| {
-                Location::read(paths, &named.name).is_some_and(|location| !addresses.contains(&location.address))
-            };
-            let keeps_aliases = is_address(&name)
-                && known.aliases.is_some()
-                && known.keys == keys
-                && named.as_ref().is_some_and(has_left);
-            if let Some(named) = named.filter(|_| addresses.is_empty()) {
+            let is_resolved = !addresses.is_empty();
+            if let Some(named) = named.as_ref().filter(|_| !is_resolved) {
                 known.keys.clone_from(&keys);
-                addresses.extend(named.addresses.into_iter().filter(|_| known.addresses.is_empty()));
+                addresses.extend(named.addresses.iter().filter(|_| known.addresses.is_empty()));
             }
+            let is_same_machine = known.aliases.is_some() && known.keys == keys;
             // A name server that is down does not make a host a stranger.
-            if addresses.is_empty() {
-                continue;
+            if !addresses.is_empty() {
+                (known.addresses, known.keys) = (addresses, keys);
             }
-            if !keeps_aliases {
+            // The names of an address that a host has left say nothing about it.
+            let location = named.and_then(|named| Location::read(paths, &named.name));
+            let has_left = location.is_some_and(|location| !known.addresses.contains(&location.address));
+            let keeps_aliases = has_left && is_same_machine && (is_address(&name) || !is_resolved);
+            if !keeps_aliases && !known.addresses.is_empty() {
                 stale.insert(name);
             }
-            (known.addresses, known.keys) = (addresses, keys);
         }
         for name in &added {
             let Some(new) = identities.get_mut(name) else { continue };
@@ -143,11 +140,14 @@ impl Targets {
             new.former_aliases.clone_from(&host.last.former_aliases);
             new.former_aliases
                 .extend(Some(host.name.clone()).filter(|old| old != name));
+            new.former_aliases.extend(host.last.aliases.iter().flatten().cloned());
             new.withheld.clone_from(&host.last.withheld);
-            if !new.addresses.is_empty() {
+            if host.keys.is_disjoint(&new.keys) {
+                // Another machine gets the names only if they are confirmed for it.
+                new.withheld.extend(host.last.aliases.iter().flatten().cloned());
+            } else if !new.addresses.is_empty() {
                 new.aliases.clone_from(&host.last.aliases);
             }
-            new.former_aliases.extend(host.last.aliases.iter().flatten().cloned());
         }
         update_aliases(identities, &stale, private);
         added.iter().for_each(|name| self.follow_rename(name));
@@ -172,15 +172,6 @@ impl Targets {
             if let Some(target) = self.hosts.remove(&old) {
                 self.hosts.insert(name.into(), target);
             }
-        }
-    }
-
-    /// A host that is known, or that was removed and may have been listed again since the last push.
-    fn last_known_host<'a>(&'a self, name: &'a str) -> KnownHost<'a> {
-        let former = self.former.iter().find(|host| host.name == name);
-        match former.filter(|_| !self.identities.contains_key(name)) {
-            Some(host) => host.last.host(name),
-            None => self.known_host(name),
         }
     }
 

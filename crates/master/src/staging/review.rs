@@ -53,6 +53,8 @@ pub enum Warning {
     ClientClass { class: BString, file: BString },
     /// It lies directly in a directory whose name is that of no host and no class.
     Unowned(BString),
+    /// Its directory has the short name of several listed hosts.
+    Namesakes(BString),
 }
 
 impl fmt::Display for Warning {
@@ -78,6 +80,10 @@ impl fmt::Display for Warning {
             Warning::Unowned(file) => write!(
                 f,
                 "{file} is private, but is served to every host: its directory belongs to no host or group"
+            ),
+            Warning::Namesakes(file) => write!(
+                f,
+                "{file} is served to several hosts that have this short name; use a full name, or define a group"
             ),
             Warning::Published { from, to } => {
                 write!(f, "{to} has the same content as {from}, and is served to every host")

@@ -1,9 +1,7 @@
 //! Chooses the hosts of a class for commands, by the rules with which the server chooses their files.
 
-use std::time::Duration;
-
 use super::access::Site;
-use super::names::LOOKUP_TIME;
+use super::names::{LOOKUP_TIME, is_address};
 use crate::Master;
 use crate::groups::{Groups, addresses_of};
 use crate::staging::Targets;
@@ -35,7 +33,7 @@ pub fn group_members(
     let (mut members, mut is_answering) = (Vec::new(), true);
     for host in hosts.iter().map(AsRef::as_ref) {
         let name = normalized_host_name(host);
-        let known = targets.last_known_host(&name);
+        let known = targets.known_host(&name);
         let (mut aliases, mut addresses) = (known.aliases.to_vec(), known.addresses.to_vec());
         if site.outline.uses_addresses() {
             let current = addresses_of(host);
@@ -45,9 +43,15 @@ pub fn group_members(
                 ::log::warn!("{host} does not resolve, so it is in no group of addresses");
             }
         }
-        if let (Ok(address), []) = (host.parse(), known.addresses) {
-            let names = dns::names_of(address, if is_answering { LOOKUP_TIME } else { Duration::ZERO });
-            (aliases, is_answering) = (names.confirmed, is_answering && names.is_complete);
+        // With staging, a push looks up the names of a new host before it serves any file.
+        if known.addresses.is_empty() && (is_address(host) || !targets.identities.is_empty()) && is_answering {
+            for names in addresses_of(host)
+                .into_iter()
+                .map(|address| dns::names_of(address, LOOKUP_TIME))
+            {
+                is_answering &= names.is_complete;
+                aliases.extend(names.confirmed);
+            }
         }
         let known = KnownHost {
             name: if known.addresses.is_empty() { host } else { &name },

@@ -157,7 +157,7 @@ fn adopt(
         );
     }
     found.retain(|alias| alias != name && !withheld.contains(alias));
-    identity.withheld.retain(|_| !is_complete);
+    identity.withheld.retain(|alias| !is_complete && !found.contains(alias));
     identity.withheld.extend(withheld);
     if is_complete {
         identity.former_aliases.extend(old);

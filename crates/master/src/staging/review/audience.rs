@@ -14,7 +14,7 @@ use crate::staging::frozen::{below, private_files, top_names, value_classes};
 use crate::staging::hosts::MACHINE_DIRECTORIES;
 use crate::staging::hosts::access::{Access, Site, is_address_class, network_key};
 use crate::staging::hosts::names::{is_in_domain_or_network, is_nameless, own_directories};
-use crate::staging::view::class_name;
+use crate::staging::view::{class_name, host_classes};
 use dsau_policy::{KnownHost, Membership, Outline, canonify};
 
 /// What the master concludes about one directory.
@@ -49,6 +49,8 @@ pub(super) struct Privacy<'a> {
     inputs: &'a Inputs<'a>,
     /// The directories of all hosts, as class names in lower case.
     host_directories: BTreeSet<String>,
+    /// The short names that several listed hosts have.
+    shared_names: BTreeSet<String>,
     access: OnceCell<Vec<(KnownHost<'a>, Access)>>,
     open_groups: OnceCell<BTreeMap<String, Cause>>,
     vague_groups: OnceCell<BTreeMap<BString, &'a str>>,
@@ -57,8 +59,15 @@ pub(super) struct Privacy<'a> {
 impl<'a> Privacy<'a> {
     /// `inputs` has read the policy of `site`.
     pub fn new(tree: &'a TreeState, site: Site<'a>, inputs: &'a Inputs<'a>) -> Self {
+        let mut seen = BTreeSet::new();
+        let short_names = site
+            .targets
+            .known_hosts()
+            .map(|host| host_classes(host.name))
+            .map(|[_, short]| short);
         Privacy {
             tree,
+            shared_names: short_names.filter(|name| !seen.insert(name.clone())).collect(),
             host_directories: site.targets.known_hosts().flat_map(own_directories).collect(),
             site,
             inputs,
@@ -121,6 +130,11 @@ impl<'a> Privacy<'a> {
             let checked = match owner {
                 _ if class.starts_with(b".") => return None,
                 Owner::Removed => Ok(Some(Warning::AbandonedValues(file))),
+                Owner::Host
+                    if self.shared_names.contains(&class_name(&class)) && (!has_plain || !private.is_empty()) =>
+                {
+                    Ok(Some(Warning::Namesakes(file)))
+                }
                 // `doubt_about_secrets` covers these.
                 _ if !has_plain && owner != Owner::Host => return None,
                 Owner::Unknown if !private.is_empty() => Err(Cause::UnknownOwner(file)),
@@ -227,6 +241,9 @@ impl<'a> Privacy<'a> {
                     .first()
                     .filter(|_| self.vague_host(&class).is_some())
                     .map(client_class))
+            }
+            Owner::Host if self.shared_names.contains(&class_name(directory)) => {
+                Ok(files.first().cloned().map(Warning::Namesakes))
             }
             Owner::HardClass => Ok(files.first().map(client_class)),
             Owner::Unknown => self.check_unknown(directory, files),

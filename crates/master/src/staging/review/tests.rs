@@ -126,6 +126,21 @@ fn host_is_matched_in_every_spelling() {
 }
 
 #[test]
+fn short_name_of_two_hosts_is_reported() {
+    let fleet = Fleet::new();
+    fleet.secret("web/etc/key");
+    let master = &fleet.0.master;
+    let lock = PushLock::acquire(master, "test", &mut |_| true).unwrap();
+    let mut staging = Staging::open(master, &lock).unwrap().unwrap();
+    staging.targets.identities = ["web.a.example", "web.b.example"]
+        .map(|name| (name.into(), Identity::default()))
+        .into();
+    let frozen = staging.freeze().unwrap();
+    let warnings = staging.review(&frozen, &[]).unwrap().warnings;
+    assert_eq!(warnings, [Warning::Namesakes("master_files/web/etc/key".into())]);
+}
+
+#[test]
 fn removed_group_is_not_taken_for_a_domain() {
     let fleet = Fleet::new();
     fleet.secret("example/etc/key");
