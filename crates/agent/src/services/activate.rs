@@ -295,7 +295,13 @@ fn take_steps(
         enabled.map_err(|failed| Failure::Step(Step::Enable, failed))?;
     }
     // systemd 252 can lose track of a running unit that gets an alias.
-    if steps == [Step::Enable] && status.is_up && !manager.status().map_err(Failure::Status)?.is_up {
+    let has_enabled = steps.contains(&Step::Enable) || has_new_unit && spec.enabled && status.enabled == Some(true);
+    if has_enabled
+        && spec.running
+        && status.is_up
+        && manager.has_alias()
+        && !manager.status().map_err(Failure::Status)?.is_up
+    {
         let text = "systemd no longer lists it as active; its process may still be running";
         let (exit, output) = (Exit::Status(1), vec![text.to_string()]);
         return Err(Failure::Step(Step::Enable, Failed { exit, output }));

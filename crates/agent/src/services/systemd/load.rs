@@ -47,7 +47,7 @@ impl Systemd {
         self.start("restart", service)
     }
 
-    /// The active and failed sockets that have changed with the unit files that were read again.
+    /// The sockets in use that may have changed with the unit files that were read again.
     fn changed_sockets(&self) -> Vec<&Unit> {
         let Some(before) = &self.before_reload else {
             return Vec::new();
@@ -65,9 +65,10 @@ impl Systemd {
                 std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
             };
             old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"))
+                || self.has_removals && !self.family.main.stores_descriptors()
                 || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
         };
-        let is_used = |socket: &&Unit| socket.is_active() || socket.state() == State::Failed;
+        let is_used = |socket: &&Unit| socket.is_active() || socket.is_enabled() || socket.state() == State::Failed;
         self.family.sockets().filter(is_used).filter(has_changed).collect()
     }
 
