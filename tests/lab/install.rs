@@ -255,6 +255,11 @@ fn no_run_leaves_the_first_change_to_a_push() {
         "client1",
         "/sbin/init.d/cfexecd status && cfexecd -p | grep Min55 && test -z \"$(cfagent -KIq)\"",
     );
+    let programs = lab.ok(
+        "client1",
+        "strace -f -qq -e trace=execve cfagent -KIq 2>&1 | grep execve",
+    );
+    assert_eq!(programs.lines().count(), 1, "{programs}");
     lab.ok("client2", "echo mine >/etc/motd; mv /root/.ssh/authorized_keys /root");
     assert_eq!(lab.sh("master", "csync_wizard --no-run client2 127.0.0.1").code, 4);
     let list = format!("{WORK}/tmpdir/csync_wizard_retry.txt");

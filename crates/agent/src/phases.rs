@@ -252,6 +252,9 @@ impl<'a> AgentRun<'a> {
         let (host, hard) = (self.host, self.host.hard_class());
         let parts = self.parts()?;
         let mut context = facts::initial_context(host, &parts.now);
+        if dsau_base::sys::pid_file::is_running(&parts.paths.pid_file("cfexecd"), "cfexecd") {
+            context.define(facts::SCHEDULER_CLASS);
+        }
         if parts.options.no_hard_classes {
             for class in context.classes() {
                 context.undefine(class);

@@ -92,6 +92,16 @@ fn remove_if_same(path: &Path, found: &fs::Metadata) -> io::Result<()> {
     }
 }
 
+/// Whether the file names a process of this program that has this name. It takes no lock, which could make a start fail.
+pub fn is_running(path: &Path, name: &str) -> bool {
+    let pid = fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
+    let program = |process: &str| fs::metadata(format!("/proc/{process}/exe")).map(|file| (file.dev(), file.ino()));
+    pid.and_then(super::procfs::Stat::of).is_some_and(|process| {
+        process.name == name
+            && matches!((program(&process.pid.to_string()), program("self")), (Ok(its), Ok(own)) if its == own)
+    })
+}
+
 /// Whether the noted process lives and runs as the user of this one.
 fn is_own_process(pid: &str) -> bool {
     let Ok(pid) = pid.parse::<i32>() else {

@@ -164,9 +164,9 @@ fn with_descendants(table: &[Stat], root: impl Fn(&Stat) -> bool, except: i32) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
     use std::fs;
     use std::process::{Child, Stdio};
+    use std::time::Instant;
 
     fn session(line: &str) -> (Child, ProcessId) {
         let mut command = Command::new("/bin/sh");

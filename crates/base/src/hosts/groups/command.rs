@@ -218,8 +218,8 @@ pub(super) fn cache_dir(paths: &crate::sys::Paths) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::SystemTime;
     use std::os::unix::fs::PermissionsExt;
+    use std::time::SystemTime;
 
     fn source(map: &str) -> CommandSource {
         CommandSource {
