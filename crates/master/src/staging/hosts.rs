@@ -5,7 +5,7 @@ pub(super) mod group_members;
 pub(super) mod names;
 mod server_policy;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use bstr::ByteSlice;
@@ -98,7 +98,7 @@ impl Targets {
             .filter(|name| !identities.contains_key(*name))
             .cloned()
             .collect();
-        let mut stale = BTreeSet::new();
+        let mut stale = BTreeMap::new();
         let is_due =
             |name: &String| identities.get(name).is_none_or(|known| known.aliases.is_none()) || called.contains(name);
         let mut due = Vec::from_iter(managed.into_iter().filter(is_due).map(|name| (name, Vec::new(), None)));
@@ -120,6 +120,9 @@ impl Targets {
             let is_same_machine = known.aliases.is_some() && known.keys == keys;
             // A name server that is down does not make a host a stranger.
             if !addresses.is_empty() {
+                if !is_same_machine && addresses != known.addresses {
+                    known.doubt_aliases();
+                }
                 (known.addresses, known.keys) = (addresses, keys);
             }
             // The names of an address that a host has left say nothing about it.
@@ -127,7 +130,8 @@ impl Targets {
             let has_left = location.is_some_and(|location| !known.addresses.contains(&location.address));
             let keeps_aliases = has_left && is_same_machine && (is_address(&name) || !is_resolved);
             if !keeps_aliases && !known.addresses.is_empty() {
-                stale.insert(name);
+                // An address that the name no longer leads to may be another host's.
+                stale.insert(name, is_resolved || known.aliases.is_none());
             }
         }
         for name in &added {
@@ -140,13 +144,10 @@ impl Targets {
             new.former_aliases.clone_from(&host.last.former_aliases);
             new.former_aliases
                 .extend(Some(host.name.clone()).filter(|old| old != name));
-            new.former_aliases.extend(host.last.aliases.iter().flatten().cloned());
             new.withheld.clone_from(&host.last.withheld);
-            if host.keys.is_disjoint(&new.keys) {
-                // Another machine gets the names only if they are confirmed for it.
-                new.withheld.extend(host.last.aliases.iter().flatten().cloned());
-            } else if !new.addresses.is_empty() {
-                new.aliases.clone_from(&host.last.aliases);
+            new.aliases.clone_from(&host.last.aliases);
+            if host.keys.is_disjoint(&new.keys) || new.addresses.is_empty() {
+                new.doubt_aliases();
             }
         }
         update_aliases(identities, &stale, private);

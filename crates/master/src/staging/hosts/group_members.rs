@@ -1,14 +1,14 @@
 //! Chooses the hosts of a class for commands, by the rules with which the server chooses their files.
 
 use super::access::Site;
-use super::names::{LOOKUP_TIME, is_address};
+use super::listed_hosts;
+use super::names::is_address;
 use crate::Master;
 use crate::groups::{Groups, addresses_of};
 use crate::staging::Targets;
 use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
-use dsau_policy::{KnownHost, Membership};
-use dsau_transfer::dns;
+use dsau_policy::Membership;
 
 /// A class that depends on something that only the hosts know.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,38 +26,39 @@ pub fn group_members(
     class: &str,
     hosts: &[impl AsRef<str>],
 ) -> Result<Vec<String>, Undecidable> {
-    let master = Master::find(paths).ok();
-    let targets = master.and_then(|master| Targets::read_stored(&master).ok()?);
-    let (targets, names) = (targets.unwrap_or_default(), groups.names());
-    let site = Site::new(&groups.0, &names, &targets);
-    let (mut members, mut is_answering) = (Vec::new(), true);
-    for host in hosts.iter().map(AsRef::as_ref) {
+    let hosts = Vec::from_iter(hosts.iter().map(AsRef::as_ref));
+    let stored = Master::find(paths).ok().and_then(|master| {
+        let targets = Targets::read_stored(&master).ok()??;
+        Some((listed_hosts(&master, &targets).ok()?, targets))
+    });
+    let is_staged = stored.is_some();
+    let (listed, mut targets) = stored.unwrap_or_default();
+    // New hosts get their names as in a push. Without staging, only a host that is listed by an address needs any.
+    let named = hosts.iter().copied().filter(|host| is_staged || is_address(host));
+    targets.register_hosts(
+        paths,
+        &Vec::from_iter(named.chain(listed.iter().map(String::as_str))),
+        &[],
+    );
+    let (names, none) = (groups.names(), Targets::default());
+    let site = Site::new(&groups.0, &names, if is_staged { &targets } else { &none });
+    let mut members = Vec::new();
+    for host in hosts {
         let name = normalized_host_name(host);
-        let known = targets.known_host(&name);
-        let (mut aliases, mut addresses) = (known.aliases.to_vec(), known.addresses.to_vec());
+        let mut known = targets.known_host(&name);
+        let mut current = Vec::new();
         if site.outline.uses_addresses() {
-            let current = addresses_of(host);
-            if !current.is_empty() {
-                addresses = current;
-            } else if addresses.is_empty() {
+            current = addresses_of(host);
+            if current.is_empty() && known.addresses.is_empty() {
                 ::log::warn!("{host} does not resolve, so it is in no group of addresses");
             }
         }
-        // With staging, a push looks up the names of a new host before it serves any file.
-        if known.addresses.is_empty() && (is_address(host) || !targets.identities.is_empty()) && is_answering {
-            for names in addresses_of(host)
-                .into_iter()
-                .map(|address| dns::names_of(address, LOOKUP_TIME))
-            {
-                is_answering &= names.is_complete;
-                aliases.extend(names.confirmed);
-            }
+        if !current.is_empty() {
+            known.addresses = &current;
         }
-        let known = KnownHost {
-            name: if known.addresses.is_empty() { host } else { &name },
-            aliases: &aliases,
-            addresses: &addresses,
-        };
+        if !is_staged {
+            known.name = host;
+        }
         match site.has_class(known, class.into()) {
             Membership::Yes => members.push(host.to_string()),
             Membership::No => {}

@@ -12,7 +12,7 @@ use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
 /// How long the master waits for name servers that answer about no host.
-pub(super) const LOOKUP_TIME: Duration = Duration::from_secs(3);
+const LOOKUP_TIME: Duration = Duration::from_secs(3);
 const LOOKUP_THREADS: usize = 16;
 
 pub(in crate::staging) fn is_address(name: &str) -> bool {
@@ -20,6 +20,14 @@ pub(in crate::staging) fn is_address(name: &str) -> bool {
 }
 
 impl Identity {
+    /// For another machine under the same name: it gets the aliases back only once they are confirmed for it.
+    pub(super) fn doubt_aliases(&mut self) {
+        for alias in self.aliases.take().into_iter().flatten() {
+            self.withheld.insert(alias.clone());
+            self.former_aliases.insert(alias);
+        }
+    }
+
     pub(in crate::staging) fn host<'a>(&'a self, name: &'a str) -> KnownHost<'a> {
         KnownHost {
             name,
@@ -92,13 +100,14 @@ fn while_answering<T: Send>(hosts: Vec<T>, timeout: Duration, work: impl Fn(T) -
     });
 }
 
-/// Looks up the aliases of the hosts in `stale`, and drops all aliases that would give a host the directory of another one.
+/// Looks up the aliases of the hosts in `stale`, and drops all aliases that would give a host the directory of another one. A host
+/// for which `stale` is false can only lose names.
 pub(super) fn update_aliases(
     identities: &mut BTreeMap<String, Identity>,
-    stale: &BTreeSet<String>,
+    stale: &BTreeMap<String, bool>,
     private: &mut BTreeSet<String>,
 ) {
-    let pending = identities.iter_mut().filter(|(name, _)| stale.contains(*name));
+    let pending = identities.iter_mut().filter(|(name, _)| stale.contains_key(*name));
     // Only /etc/hosts has names for loopback addresses.
     let names_of = |address: IpAddr| {
         dns::names_of(
@@ -113,8 +122,11 @@ pub(super) fn update_aliases(
     while_answering(pending.collect(), LOOKUP_TIME, |(name, identity)| {
         let found: Vec<dns::Names> = identity.addresses.iter().copied().map(names_of).collect();
         let is_complete = found.iter().all(|names| names.is_complete);
-        let found: BTreeSet<String> = found.into_iter().flat_map(|names| names.confirmed).collect();
+        let mut found: BTreeSet<String> = found.into_iter().flat_map(|names| names.confirmed).collect();
         let has_names = !found.is_empty();
+        let is_known =
+            |alias: &String| identity.host(name).aliases.contains(alias) || identity.withheld.contains(alias);
+        found.retain(|alias| stale[name] || is_known(alias));
         adopt(name, identity, found, is_complete, private);
         has_names
     });
@@ -122,6 +134,10 @@ pub(super) fn update_aliases(
     for (name, identity) in identities {
         let own = host_classes(name);
         let is_free = |class: &String| own.contains(class) || !listed.contains(class);
+        // Once a name has been that of a listed host, it does not return.
+        identity
+            .former_aliases
+            .retain(|alias| host_classes(alias).iter().all(is_free));
         if let Some(aliases) = &mut identity.aliases {
             for alias in aliases.extract_if(.., |alias| !host_classes(alias).iter().all(is_free)) {
                 // The directory of its full name must not become public.
@@ -226,13 +242,15 @@ mod tests {
         let aliases = Some(vec!["db.a.b".to_string(), "www.a.b".to_string()]);
         let web = Identity {
             aliases,
+            former_aliases: set(&["db.c.d"]),
             ..Identity::default()
         };
         let mut identities = BTreeMap::from([("web".to_string(), web), ("db".to_string(), Identity::default())]);
         let mut private = set(&[]);
-        update_aliases(&mut identities, &set(&[]), &mut private);
+        update_aliases(&mut identities, &BTreeMap::new(), &mut private);
         assert_eq!(private, set(&["db_a_b"]));
         assert_eq!(identities["web"].aliases.as_deref().unwrap(), ["www.a.b"]);
+        assert!(identities["web"].former_aliases.is_empty());
         assert_eq!(identities["web"].withheld, set(&["db.a.b"]));
     }
 }
