@@ -60,6 +60,40 @@ pub fn monotonic_now() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from)
 }
 
+/// The sockets whose files had changed at a daemon-reload, with their invocation at that time. systemd forgets this with the reload,
+/// which may have been that of another service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StaleSockets(BTreeMap<String, String>);
+
+impl StaleSockets {
+    /// No service has this key.
+    const KEY: &str = "_sockets";
+
+    pub fn read(dir: &Path) -> StaleSockets {
+        Store::peek(&dir.join(Self::KEY)).ok().flatten().unwrap_or_default()
+    }
+
+    /// To be called before a daemon-reload.
+    pub fn note(dir: &Path, sockets: &[Unit]) -> io::Result<()> {
+        let is_stale = |socket: &&Unit| socket.flag("NeedDaemonReload") && (socket.is_active() || socket.is_enabled());
+        let stale = sockets.iter().filter(is_stale);
+        let stale = stale.map(|socket| (socket.id().to_string(), socket.invocation().to_string()));
+        Store::open(dir)?
+            .update(Self::KEY, |known: &mut StaleSockets| known.0.extend(stale))
+            .map(drop)
+    }
+
+    /// Whether it still runs with its old files.
+    pub fn has(&self, socket: &Unit) -> bool {
+        self.0.get(socket.id()).is_some_and(|old| old == socket.invocation())
+    }
+
+    /// Whether it was in use when its files changed.
+    pub fn had(&self, socket: &Unit) -> bool {
+        self.0.contains_key(socket.id())
+    }
+}
+
 impl Counter {
     pub fn of(unit: &Unit, now: Duration) -> Counter {
         Counter {

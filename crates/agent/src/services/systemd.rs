@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::family::{self, Family};
-use super::history::{Counter, History, Restarts, monotonic_now};
+use super::history::{Counter, History, Restarts, StaleSockets, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
@@ -94,6 +94,10 @@ impl Systemd {
     }
 
     fn daemon_reload(&self) -> Result<(), Failed> {
+        // Without the record, the times of the files still show most changes.
+        if let Ok(sockets) = family::show(&["*.socket".into()], self.timeout) {
+            let _ = StaleSockets::note(&self.history_dir, &sockets);
+        }
         family::systemctl("daemon-reload", &[], self.timeout).map(drop)
     }
 

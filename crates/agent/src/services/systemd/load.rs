@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Systemd;
 use crate::check::{Exit, Failed};
 use crate::services::family;
-use crate::services::history::monotonic_now;
+use crate::services::history::{StaleSockets, monotonic_now};
 use crate::services::manager::{Manager, Step};
 use crate::services::unit::{Kind, State, Unit};
 use dsau_base::sys::clock;
@@ -52,9 +52,10 @@ impl Systemd {
         let Some(before) = &self.before_reload else {
             return Vec::new();
         };
+        let stale = StaleSockets::read(&self.history_dir);
         let has_changed = |socket: &&Unit| {
             let old = before.iter().find(|old| old.id() == socket.id());
-            // The rule of another service may have had the files read already.
+            // A package or a command may have had the files read already.
             let since = if socket.is_active() {
                 socket.active_since()
             } else {
@@ -65,10 +66,12 @@ impl Systemd {
                 std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
             };
             old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"))
-                || self.has_removals && !self.family.main.stores_descriptors()
+                || stale.has(socket)
                 || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
         };
-        let is_used = |socket: &&Unit| socket.is_active() || socket.is_enabled() || socket.state() == State::Failed;
+        let is_used = |socket: &&Unit| {
+            socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && stale.had(socket)
+        };
         self.family.sockets().filter(is_used).filter(has_changed).collect()
     }
 
