@@ -1,5 +1,7 @@
 # make            what is shipped: the multi-call dsau and cfservd, for glibc 2.28 and later if micromamba is installed
+# make check      format, lints and the quick tests; needs no root, and installs nothing
 # make test       installs what it needs, then: format, lints, unit, tool, lab and manual page tests
+# make test-long  the long scenarios, for hours; ONLY='NAME...' selects some of tests/scenarios/list
 # make demo       sets up, changes and repairs four hosts, and shows every command
 # make demo-ha    a master that survives a power cut: three members of a cluster and two clients
 # make lab        the same four hosts, to try things on
@@ -36,7 +38,7 @@ SPELLINGS := pdsh pdcp rpdcp dshbak clush clubak nodeset cluset
 OPT := $(DESTDIR)/opt/dsau
 VAR := $(DESTDIR)/var/opt/dsau
 
-.PHONY: dist debug test test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
+.PHONY: dist debug check test test-long test-tools test-packages test-lab lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
 
 ifneq ($(filter-out 2.28 $(if $(CROSS),,system),$(GLIBC)),)
 $(error GLIBC must be 2.28 or, without CROSS, system)
@@ -83,6 +85,13 @@ test:
 	@sort -u $(DSAU_SKIP_LOG) | cut -f 2 | sort | uniq -c | awk '{ print; n += $$1 } END { print n + 0, "tests skipped" }'
 	@[ $$(id -u) = 0 ] || echo 'Run "make test" as root to install missing programs and to run all tests.'
 
+check: export DSAU_SKIP_LOG = $(abspath $(TARGET))/skipped.log
+check: lint
+	$(CARGO) test --locked --lib --test cases --test meta
+
+test-long:
+	@tests/scenarios/run $(ONLY)
+
 # Most tests wait more than they compute, those of the lab most of all.
 test-tools test-packages test-lab: export RUST_TEST_THREADS = $(shell expr $$(nproc) \* 3)
 
@@ -109,7 +118,7 @@ lab: lab-root
 	@echo 'a shell: tests/lab/lab sh master    the end: tests/lab/lab down'
 
 demo:
-	@tests/setup
+	@tests/setup demo
 	@$(MAKE) -s lab-root
 	@tests/lab/demo
 
