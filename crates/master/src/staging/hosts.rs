@@ -26,7 +26,7 @@ use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::{KeyStore, Location};
-use names::{is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
+use names::{forget_taken_names, is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
 pub(super) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
@@ -105,6 +105,7 @@ impl Targets {
         look_up(due.iter_mut(), |(name, addresses, named)| {
             (*addresses, *named) = (addresses_of(name), store.named(name));
         });
+        let resolved: BTreeSet<IpAddr> = due.iter().flat_map(|(_, addresses, _)| addresses.clone()).collect();
         for (name, mut addresses, named) in due {
             let at = |address: &IpAddr| store.trusted("root", *address).ok().flatten();
             let keys: BTreeSet<String> = match &named {
@@ -125,6 +126,10 @@ impl Targets {
                 }
                 (known.addresses, known.keys) = (addresses, keys);
             }
+            // Its old address is now that of another host.
+            known
+                .addresses
+                .retain(|address| is_resolved || !resolved.contains(address));
             // The names of an address that a host has left say nothing about it.
             let location = named.and_then(|named| Location::read(paths, &named.name));
             let has_left = location.is_some_and(|location| !known.addresses.contains(&location.address));
@@ -151,6 +156,7 @@ impl Targets {
             }
         }
         update_aliases(identities, &stale, private);
+        forget_taken_names(identities, former.iter_mut().map(|host| &mut host.last));
         added.iter().for_each(|name| self.follow_rename(name));
         self.former.drain(..self.former.len().saturating_sub(MAX_FORMER));
         let former = |name: &String| self.former.iter().any(|host| host.name == *name);

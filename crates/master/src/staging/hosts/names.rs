@@ -134,10 +134,6 @@ pub(super) fn update_aliases(
     for (name, identity) in identities {
         let own = host_classes(name);
         let is_free = |class: &String| own.contains(class) || !listed.contains(class);
-        // Once a name has been that of a listed host, it does not return.
-        identity
-            .former_aliases
-            .retain(|alias| host_classes(alias).iter().all(is_free));
         if let Some(aliases) = &mut identity.aliases {
             for alias in aliases.extract_if(.., |alias| !host_classes(alias).iter().all(is_free)) {
                 // The directory of its full name must not become public.
@@ -146,6 +142,28 @@ pub(super) fn update_aliases(
                 identity.withheld.insert(alias);
             }
         }
+    }
+}
+
+/// A name that another host has had does not return, neither to a listed host nor to a removed one.
+pub(super) fn forget_taken_names<'a>(
+    identities: &mut BTreeMap<String, Identity>,
+    removed: impl Iterator<Item = &'a mut Identity>,
+) {
+    let hosts = identities.iter().map(|(name, identity)| identity.host(name));
+    let taken: BTreeSet<String> = hosts.flat_map(names).flat_map(host_classes).collect();
+    let is_free = |alias: &String| host_classes(alias).iter().all(|class| !taken.contains(class));
+    for (name, identity) in identities {
+        // Its own first label is no sign of another host.
+        let own = own_directories(identity.host(name));
+        let is_free = |class: &String| own.contains(class) || !taken.contains(class);
+        identity
+            .former_aliases
+            .retain(|alias| host_classes(alias).iter().all(is_free));
+    }
+    for identity in removed {
+        identity.former_aliases.retain(is_free);
+        identity.aliases.iter_mut().for_each(|aliases| aliases.retain(is_free));
     }
 }
 
@@ -163,8 +181,8 @@ fn adopt(
     let old = BTreeSet::from_iter(identity.aliases.take().unwrap_or_default());
     // A leftover record of a removed host must not give its files to the next host at that address.
     let is_inherited = |alias: &&String| {
-        let [full, short] = host_classes(alias);
-        !had.contains(&short) && (private.contains(&full) || private.contains(&short))
+        let is_foreign = |class: &String| private.contains(class) && !had.contains(class);
+        host_classes(alias).iter().any(is_foreign)
     };
     let withheld: BTreeSet<String> = found.iter().filter(is_inherited).cloned().collect();
     for alias in withheld.difference(&identity.withheld) {
@@ -213,6 +231,8 @@ mod tests {
         adopt("new", &mut identity, set(&[]), false, &private);
         assert_eq!(identity.aliases.unwrap(), ["new.a.b"]);
         assert_eq!(identity.withheld, set(&["old.a.b"]));
+        adopt("new", &mut identity, set(&["new.c.d"]), true, &set(&["new_c_d"]));
+        assert_eq!(identity.withheld, set(&["new.c.d"]));
         let mut identity = Identity::default();
         adopt("192.0.2.1", &mut identity, set(&["old.a.b"]), true, &private);
         assert!(identity.aliases.unwrap().is_empty());
@@ -250,7 +270,9 @@ mod tests {
         update_aliases(&mut identities, &BTreeMap::new(), &mut private);
         assert_eq!(private, set(&["db_a_b"]));
         assert_eq!(identities["web"].aliases.as_deref().unwrap(), ["www.a.b"]);
-        assert!(identities["web"].former_aliases.is_empty());
+        let mut removed = identities["web"].clone();
+        forget_taken_names(&mut identities, [&mut removed].into_iter());
+        assert!(identities["web"].former_aliases.is_empty() && removed.aliases.unwrap().is_empty());
         assert_eq!(identities["web"].withheld, set(&["db.a.b"]));
     }
 }
