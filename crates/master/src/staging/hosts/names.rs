@@ -229,7 +229,7 @@ mod tests {
         let (mut identity, private) = (Identity::default(), set(&["old", "new"]));
         adopt("new", &mut identity, set(&["new.a.b", "old.a.b"]), true, &private);
         adopt("new", &mut identity, set(&[]), false, &private);
-        assert_eq!(identity.aliases.unwrap(), ["new.a.b"]);
+        assert_eq!(identity.aliases.as_deref().unwrap(), ["new.a.b"]);
         assert_eq!(identity.withheld, set(&["old.a.b"]));
         adopt("new", &mut identity, set(&["new.c.d"]), true, &set(&["new_c_d"]));
         assert_eq!(identity.withheld, set(&["new.c.d"]));
