@@ -1,6 +1,7 @@
 //! How the master recognizes its hosts, and which directories belong to them.
 
 pub(super) mod access;
+mod aliases;
 pub(super) mod group_members;
 pub(super) mod names;
 mod server_policy;
@@ -20,13 +21,14 @@ use crate::Master;
 use crate::groups::addresses_of;
 use crate::pushes::{Contents, TreeState};
 use access::{is_address_class, network_key};
+use aliases::Renewal;
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::{KeyStore, Location};
-use names::{forget_taken_names, is_address, is_in_domain_or_network, look_up, own_directories, update_aliases};
+use names::{is_address, is_in_domain_or_network, look_up, own_directories};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
 pub(super) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
@@ -41,9 +43,12 @@ pub(super) struct Identity {
     /// The other names of the addresses, forward-confirmed. `None` until they are looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aliases: Option<Vec<String>>,
-    /// The aliases that it has had before. It can get them back.
+    /// The names that it has had before. It can get them back, until another host gains one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_aliases: BTreeSet<String>,
+    /// The aliases that another host has gained since they were confirmed for this one. It cannot get them back.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub contested: BTreeSet<String>,
     /// Confirmed names whose directory has belonged to another host. They give it nothing, but can exclude it from a group.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub withheld: BTreeSet<String>,
@@ -66,7 +71,6 @@ pub(super) struct FormerHost {
 impl Targets {
     /// See [`Staging::register`].
     pub(super) fn register_hosts(&mut self, paths: &Paths, managed: &[&str], called: &[&str]) {
-        let store = KeyStore::at(paths.ppkeys());
         let normalized = |names: &[&str]| -> BTreeSet<String> {
             names
                 .iter()
@@ -74,34 +78,37 @@ impl Targets {
                 .collect()
         };
         let (managed, called) = (normalized(managed), normalized(called));
-        let Targets {
-            identities,
-            former,
-            private,
-            ..
-        } = self;
-        let removed: Vec<String> = identities
-            .keys()
-            .filter(|name| !managed.contains(*name))
-            .cloned()
-            .collect();
-        for (name, identity) in removed.iter().filter_map(|name| identities.remove_entry(name)) {
-            former.retain(|host| host.name != name);
-            former.push(FormerHost {
-                name,
-                keys: identity.keys.clone(),
-                last: identity,
-            });
+        self.retire_unlisted(&managed);
+        let known = |name: &String| self.identities.get(name);
+        let added = Vec::from_iter(managed.iter().filter(|name| known(name).is_none()).cloned());
+        let is_due = |name: &String| known(name).is_none_or(|known| known.aliases.is_none()) || called.contains(name);
+        let due = managed.into_iter().filter(is_due).collect();
+        let stale = self.resolve(paths, due);
+        self.assign_names(&added, &stale, &names::look_up_names);
+        added.iter().for_each(|name| self.follow_rename(name));
+        self.former.drain(..self.former.len().saturating_sub(MAX_FORMER));
+        let former = |name: &String| self.former.iter().any(|host| host.name == *name);
+        self.hosts
+            .retain(|name, _| self.identities.contains_key(name) || former(name));
+    }
+
+    fn retire_unlisted(&mut self, managed: &BTreeSet<String>) {
+        let is_listed = |(name, _): &(String, Identity)| managed.contains(name);
+        let (listed, removed): (BTreeMap<_, _>, _) =
+            std::mem::take(&mut self.identities).into_iter().partition(is_listed);
+        self.identities = listed;
+        for (name, mut last) in removed {
+            last.former_aliases.insert(name.clone());
+            self.former.retain(|host| host.name != name);
+            let keys = last.keys.clone();
+            self.former.push(FormerHost { name, keys, last });
         }
-        let added: Vec<String> = managed
-            .iter()
-            .filter(|name| !identities.contains_key(*name))
-            .cloned()
-            .collect();
-        let mut stale = BTreeMap::new();
-        let is_due =
-            |name: &String| identities.get(name).is_none_or(|known| known.aliases.is_none()) || called.contains(name);
-        let mut due = Vec::from_iter(managed.into_iter().filter(is_due).map(|name| (name, Vec::new(), None)));
+    }
+
+    /// Looks up the addresses and keys of hosts. Returns those whose other names are to be looked up.
+    fn resolve(&mut self, paths: &Paths, due: Vec<String>) -> BTreeMap<String, Renewal> {
+        let (store, mut stale) = (KeyStore::at(paths.ppkeys()), BTreeMap::new());
+        let mut due = Vec::from_iter(due.into_iter().map(|name| (name, Vec::new(), None)));
         look_up(due.iter_mut(), |(name, addresses, named)| {
             (*addresses, *named) = (addresses_of(name), store.named(name));
         });
@@ -112,7 +119,7 @@ impl Targets {
                 Some(named) => [named.key.fingerprint()].into(),
                 None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
             };
-            let known = identities.entry(name.clone()).or_default();
+            let known = self.identities.entry(name.clone()).or_default();
             let is_resolved = !addresses.is_empty();
             if let Some(named) = named.as_ref().filter(|_| !is_resolved) {
                 known.keys.clone_from(&keys);
@@ -136,32 +143,11 @@ impl Targets {
             let keeps_aliases = has_left && is_same_machine && (is_address(&name) || !is_resolved);
             if !keeps_aliases && !known.addresses.is_empty() {
                 // An address that the name no longer leads to may be another host's.
-                stale.insert(name, is_resolved || known.aliases.is_none());
+                let may_gain = is_resolved || known.aliases.is_none();
+                stale.insert(name, if may_gain { Renewal::Full } else { Renewal::Confirm });
             }
         }
-        for name in &added {
-            let Some(new) = identities.get_mut(name) else { continue };
-            let is_same =
-                |host: &&FormerHost| !host.keys.is_disjoint(&new.keys) || host.name == *name && !is_address(name);
-            let Some(host) = former.iter().rfind(is_same) else {
-                continue;
-            };
-            new.former_aliases.clone_from(&host.last.former_aliases);
-            new.former_aliases
-                .extend(Some(host.name.clone()).filter(|old| old != name));
-            new.withheld.clone_from(&host.last.withheld);
-            new.aliases.clone_from(&host.last.aliases);
-            if host.keys.is_disjoint(&new.keys) || new.addresses.is_empty() {
-                new.doubt_aliases();
-            }
-        }
-        update_aliases(identities, &stale, private);
-        forget_taken_names(identities, former.iter_mut().map(|host| &mut host.last));
-        added.iter().for_each(|name| self.follow_rename(name));
-        self.former.drain(..self.former.len().saturating_sub(MAX_FORMER));
-        let former = |name: &String| self.former.iter().any(|host| host.name == *name);
-        self.hosts
-            .retain(|name, _| self.identities.contains_key(name) || former(name));
+        stale
     }
 
     /// Gives a new name the target of the former host that had its key.
