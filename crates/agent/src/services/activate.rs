@@ -242,7 +242,7 @@ fn take_steps(
     let steps = plan(spec, status, change);
     let mut dependents = Ok(());
     // A service that is down with its old files has nothing to lose, and a validator must not keep it down.
-    if has_new_files || (change.is_some() && status.is_up) {
+    if has_new_files || (change.is_some() || status.is_outdated) && status.is_up {
         if !spec.validate.is_empty() {
             manager.prepare_validation();
         }

@@ -24,13 +24,16 @@ pub struct History {
     pub is_unproven: bool,
     /// Whether a oneshot has run with the current files; `None` if only systemd knows.
     pub has_run: Option<bool>,
-    /// The invocation that runs with old files, because it could not be restarted.
+    /// The invocation that runs with old files, because it could not be restarted, or with the descriptors of a stopped socket.
     pub outdated: Option<String>,
     /// The parts of a group that ran before a step which has not succeeded.
     pub parts: BTreeSet<String>,
     /// The units that need it, and that ran before a restart which has not succeeded.
     #[serde(default)]
     pub dependents: BTreeSet<String>,
+    /// The changed sockets of a restart which has not succeeded.
+    #[serde(default)]
+    pub sockets: BTreeSet<String>,
     /// See [`Unit::has_forked_daemon`].
     #[serde(default)]
     pub has_forked_daemon: bool,
@@ -58,40 +61,6 @@ pub struct Restarts {
 /// The clock of systemd's timestamps.
 pub fn monotonic_now() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from)
-}
-
-/// The sockets whose files had changed at a daemon-reload, with their invocation at that time. systemd forgets this with the reload,
-/// which may have been that of another service.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct StaleSockets(BTreeMap<String, String>);
-
-impl StaleSockets {
-    /// No service has this key.
-    const KEY: &str = "_sockets";
-
-    pub fn read(dir: &Path) -> StaleSockets {
-        Store::peek(&dir.join(Self::KEY)).ok().flatten().unwrap_or_default()
-    }
-
-    /// To be called before a daemon-reload.
-    pub fn note(dir: &Path, sockets: &[Unit]) -> io::Result<()> {
-        let is_stale = |socket: &&Unit| socket.flag("NeedDaemonReload") && (socket.is_active() || socket.is_enabled());
-        let stale = sockets.iter().filter(is_stale);
-        let stale = stale.map(|socket| (socket.id().to_string(), socket.invocation().to_string()));
-        Store::open(dir)?
-            .update(Self::KEY, |known: &mut StaleSockets| known.0.extend(stale))
-            .map(drop)
-    }
-
-    /// Whether it still runs with its old files.
-    pub fn has(&self, socket: &Unit) -> bool {
-        self.0.get(socket.id()).is_some_and(|old| old == socket.invocation())
-    }
-
-    /// Whether it was in use when its files changed.
-    pub fn had(&self, socket: &Unit) -> bool {
-        self.0.contains_key(socket.id())
-    }
 }
 
 impl Counter {

@@ -32,9 +32,7 @@ impl Sources {
                 names.extend(unit.names(&["Triggers"]));
             }
         }
-        let entries: BTreeSet<String> = names.iter().flat_map(|name| entries_of(name)).collect();
-        let dirs = UNIT_DIRS.map(|dir| paths.at(&format!("{dir}/systemd/system")));
-        let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
+        let mut units = unit_files(paths, names.iter().map(String::as_str));
         // A linked unit has its file elsewhere.
         let linked = family.all().filter(|unit| unit.exists() && !unit.is_masked());
         let linked = linked.map(|unit| PathBuf::from(unit.text("FragmentPath")));
@@ -42,7 +40,7 @@ impl Sources {
         let is_generated = systemd::is_booted(paths) && (!family.main.exists() || family.main.script().is_some());
         let scripts = spec.names().into_iter().filter(|_| is_generated);
         let scripts = scripts.map(|name| paths.at("/etc/init.d").join(name));
-        let units: Vec<PathBuf> = in_dirs.chain(scripts).collect();
+        units.extend(scripts);
         let environment: Vec<PathBuf> = family.all().flat_map(Unit::environment_files).collect();
         Sources {
             units: with_links(&units)
@@ -51,6 +49,14 @@ impl Sources {
             environment: with_future_links(&environment).collect(),
         }
     }
+}
+
+/// The unit files and drop-in directories that would define these units.
+pub fn unit_files<'a>(paths: &Paths, units: impl IntoIterator<Item = &'a str>) -> Vec<PathBuf> {
+    let entries: BTreeSet<String> = units.into_iter().flat_map(entries_of).collect();
+    let dirs = UNIT_DIRS.map(|dir| paths.at(&format!("{dir}/systemd/system")));
+    let in_dirs = dirs.iter().flat_map(|dir| entries.iter().map(|entry| dir.join(entry)));
+    in_dirs.collect()
 }
 
 /// The names in a directory of units that define this unit, by systemd.unit(5).

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::links::with_future_links;
-use super::sources::Sources;
+use super::links::{with_future_links, with_links};
+use super::sources::{Sources, unit_files};
 use crate::undo::Scope;
 use dsau_base::sys::Paths;
 
@@ -37,9 +37,9 @@ pub struct Spec {
     /// Not stored: a withdrawal restarts the service if any rule does.
     #[serde(skip)]
     pub onchange: PathRules,
-    /// The change of this run removes watched files.
+    /// The watched paths that have changed since it loaded its files.
     #[serde(skip)]
-    pub has_removals: bool,
+    pub changed: BTreeSet<PathBuf>,
     /// If a run changes several services: the parts that were down before its first step. The changes are to blame for others.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
@@ -104,6 +104,16 @@ impl Spec {
         self.names().into_iter().flat_map(both).collect()
     }
 
+    /// Whether the change removes watched files.
+    pub fn has_removals(&self) -> bool {
+        self.changed.iter().any(|path| !path.exists())
+    }
+
+    /// The key of the service that is usually behind the socket which this rule stops.
+    pub fn behind_stopped_socket(&self) -> Option<&str> {
+        key_of_name(self.name.strip_suffix(".socket").filter(|_| !self.running)?)
+    }
+
     /// The same state for each socket that may start it on demand, without checks.
     pub fn sockets(&self) -> Vec<Spec> {
         let socket = |name| Spec {
@@ -126,6 +136,11 @@ impl Spec {
     /// Whether a changed file is one that a daemon-reload reads.
     pub fn needs_daemon_reload(&self, paths: &Paths, changed: &BTreeSet<PathBuf>) -> bool {
         has_any(Sources::of(self, paths).units, changed)
+    }
+
+    /// Whether the change includes a file that defines this unit.
+    pub(super) fn changes_unit(&self, paths: &Paths, unit: &str) -> bool {
+        has_any(with_links(&unit_files(paths, [unit])), &self.changed)
     }
 
     /// Whether `onchange=restart` applies to one of the changed files.

@@ -1,15 +1,16 @@
 //! A service under systemd, through systemctl(1).
 
+mod boot;
 mod load;
+mod stop;
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use super::family::{self, Family};
-use super::history::{Counter, History, Restarts, StaleSockets, monotonic_now};
+use super::history::{Counter, History, Restarts, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
@@ -19,17 +20,13 @@ use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
 pub struct Systemd {
-    candidates: Vec<String>,
-    key: String,
+    spec: Spec,
+    paths: Paths,
     timeout: Duration,
-    health_timeout: Duration,
     /// Seconds since the epoch, with a fraction.
     since: String,
     family: Family,
     history: History,
-    history_dir: PathBuf,
-    /// Where `systemctl enable` creates links.
-    unit_dir: PathBuf,
     /// The sockets as they were before the unit files were read again; `None` if they were not.
     before_reload: Option<Vec<Unit>>,
     /// The daemons that were restarted with their trigger.
@@ -42,10 +39,6 @@ pub struct Systemd {
     retired: BTreeSet<String>,
     /// Those that it wants only since then.
     added: BTreeSet<String>,
-    /// See [`Spec::has_removals`].
-    has_removals: bool,
-    /// See [`Spec::stopped_before`].
-    stopped_before: Option<BTreeSet<String>>,
 }
 
 /// The test of sd_booted(3).
@@ -59,30 +52,25 @@ fn ids<'u>(units: impl IntoIterator<Item = &'u Unit>) -> Vec<&'u str> {
 
 impl Systemd {
     pub fn new(spec: &Spec, paths: &Paths) -> Systemd {
-        let (now, history_dir) = (jiff::Timestamp::now(), History::dir(paths));
+        let now = jiff::Timestamp::now();
         Systemd {
-            candidates: spec.units(),
-            key: spec.key().into(),
+            spec: spec.clone(),
+            paths: paths.clone(),
             timeout: spec.timeout,
-            health_timeout: spec.health_timeout,
             since: format!("@{}.{:06}", now.as_second(), now.subsec_microsecond()),
             family: Family::default(),
-            history: History::read(&history_dir, spec.key()),
-            history_dir,
-            unit_dir: paths.at("/etc/systemd/system"),
+            history: History::read(&History::dir(paths), spec.key()),
             before_reload: None,
             restarted: BTreeSet::new(),
             own_parts: BTreeSet::new(),
             excused: BTreeSet::new(),
             retired: BTreeSet::new(),
             added: BTreeSet::new(),
-            has_removals: spec.has_removals,
-            stopped_before: spec.stopped_before.clone(),
         }
     }
 
     fn is_sshd(&self) -> bool {
-        self.key == "sshd"
+        self.spec.key() == "sshd"
     }
 
     /// Does nothing without units.
@@ -94,10 +82,6 @@ impl Systemd {
     }
 
     fn daemon_reload(&self) -> Result<(), Failed> {
-        // Without the record, the times of the files still show most changes.
-        if let Ok(sockets) = family::show(&["*.socket".into()], self.timeout) {
-            let _ = StaleSockets::note(&self.history_dir, &sockets);
-        }
         family::systemctl("daemon-reload", &[], self.timeout).map(drop)
     }
 
@@ -130,7 +114,7 @@ impl Systemd {
             // The next status shows what is still wrong.
             if self.excused.contains(part.id()) {
                 let _ = self.start("start", part);
-            } else if self.retired.contains(part.id()) && (self.has_removals || !part.is_active()) {
+            } else if self.retired.contains(part.id()) && (self.spec.has_removals() || !part.is_active()) {
                 let _ = self
                     .systemctl("stop", [part])
                     .and(self.systemctl("reset-failed", [part]));
@@ -179,83 +163,6 @@ impl Systemd {
         self.history.parts.iter().map(String::as_str).filter(is_lost)
     }
 
-    /// After a stop: a path unit whose condition holds starts the service again at once.
-    fn check_path_units(&self) -> Result<(), Failed> {
-        let main = &self.family.main;
-        let Some(path) = main
-            .names(&["TriggeredBy"])
-            .into_iter()
-            .find(|name| name.ends_with(".path"))
-        else {
-            return Ok(());
-        };
-        std::thread::sleep(Duration::from_millis(500));
-        if family::show(&[main.id().into()], self.timeout)?
-            .iter()
-            .all(Unit::is_stopped)
-        {
-            return Ok(());
-        }
-        Err(Failed {
-            exit: Exit::Status(1),
-            output: vec![format!("{path} has started it again; stop that unit first")],
-        })
-    }
-
-    /// Also disables the socket, which would start the service again. systemctl also removes links without which the rule would no
-    /// longer find its unit: those to unit files outside of the search path, and aliases. They are restored.
-    fn disable(&self) -> Result<(), Failed> {
-        let main = &self.family.main;
-        let is_named = |name: &OsStr| self.candidates.iter().any(|candidate| name == candidate.as_str());
-        // Without `WantedBy=` the alias is what starts it at boot.
-        let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
-        let entries = self.unit_dir.read_dir().into_iter().flatten().flatten();
-        let mut links = Vec::from_iter(entries.filter_map(|entry| {
-            let (name, target) = (entry.file_name(), entry.path().read_link().ok()?);
-            (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
-        }));
-        let result = self.systemctl("disable", self.family.socket.iter().chain([main]));
-        links.retain(|(_, path)| !path.is_symlink());
-        for (target, path) in &links {
-            std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
-                exit: Exit::Status(1),
-                output: vec![format!("cannot restore {}: {error}", path.display())],
-            })?;
-        }
-        if links.is_empty() {
-            result
-        } else {
-            result.and(self.daemon_reload())
-        }
-    }
-
-    /// Asks for the links on the disk: the property `UnitFileState` changes only with a daemon-reload.
-    fn is_enabled(&self) -> Option<bool> {
-        let unit = self.family.leader();
-        let meaning = |state: &str| match state {
-            "enabled" => Some(true),
-            "disabled" | "enabled-runtime" | "linked" | "linked-runtime" | "masked" | "masked-runtime" => Some(false),
-            _ => None,
-        };
-        let loaded = unit.text("UnitFileState");
-        // For a start script, systemctl asks the SysV tools.
-        if meaning(loaded).is_none() && loaded != "generated" {
-            return None;
-        }
-        let lines = family::systemctl("is-enabled", &[unit.id()], self.timeout).unwrap_or_else(|failed| failed.output);
-        let is_enabled = lines.iter().find_map(|line| meaning(line)).or(meaning(loaded))?;
-        Some(is_enabled && !self.has_only_alias(unit))
-    }
-
-    /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
-    fn has_only_alias(&self, unit: &Unit) -> bool {
-        let has_link = || {
-            let mut dirs = self.unit_dir.read_dir().into_iter().flatten().flatten();
-            dirs.any(|dir| dir.path().join(unit.id()).is_symlink())
-        };
-        unit.names(&["Names"]).len() > 1 && unit.has_install_setting("WantedBy") && !has_link()
-    }
-
     /// systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
     fn was_skipped_and_unloaded(&self) -> bool {
         let unit = self.family.leader();
@@ -282,7 +189,7 @@ impl Systemd {
 
 impl Manager for Systemd {
     fn status(&mut self) -> Result<Status, Failed> {
-        self.family = Family::load(&self.candidates, self.timeout)?;
+        self.family = Family::load(&self.spec.units(), self.timeout)?;
         self.family.ask_scripts(self.timeout);
         self.history.has_forked_daemon |= self.family.main.has_forked_daemon();
         self.family.main.had_process = self.history.has_forked_daemon;
@@ -353,6 +260,9 @@ impl Manager for Systemd {
         if step == Step::Restart {
             self.history.dependents.extend(self.family.dependents(self.timeout)?);
         }
+        if matches!(step, Step::Start | Step::Restart) {
+            self.history.sockets = self.changed_sockets();
+        }
         let family = &self.family;
         let result = match (step, family.activating_socket()) {
             (Step::Start | Step::Restart, Some(socket)) => self.load_on_demand(step, socket),
@@ -360,14 +270,7 @@ impl Manager for Systemd {
             (Step::Start | Step::Restart, None) => self.load(step),
             (Step::Reload, _) => self.reload(),
             (Step::Enable, _) => self.systemctl("enable", [family.leader()]),
-            (Step::Stop, _) => self
-                .systemctl(
-                    "stop",
-                    family
-                        .stoppable()
-                        .filter(|unit| !unit.is_masked() || !unit.is_stopped()),
-                )
-                .and_then(|()| self.check_path_units()),
+            (Step::Stop, _) => self.stop(),
             (Step::Disable, _) => self.disable(),
         };
         // Also after a failure: a second try no longer knows which parts were retired.
@@ -387,7 +290,7 @@ impl Manager for Systemd {
     }
 
     fn excuse_stopped_parts(&mut self) -> bool {
-        self.excused = self.stopped_before.clone().unwrap_or_else(|| self.stopped_parts());
+        self.excused = self.spec.stopped_before.clone().unwrap_or_else(|| self.stopped_parts());
         !self.excused.is_empty()
     }
 
@@ -397,7 +300,7 @@ impl Manager for Systemd {
         units.retain(|unit| unit.is_stopped() && unit.exists() && !unit.is_masked());
         let crashed = units.iter().filter(|unit| unit.has_crashed());
         let lifetimes = crashed.filter_map(Unit::last_lifetime);
-        let lifetime = lifetimes.filter(|lifetime| *lifetime < self.health_timeout).max();
+        let lifetime = lifetimes.filter(|lifetime| *lifetime < self.spec.health_timeout).max();
         self.systemctl("start", &units).map_err(|mut failed| {
             failed.output.insert(0, ids(&units).join(" "));
             failed
@@ -448,6 +351,7 @@ impl Manager for Systemd {
                 history.counters = self.workers().map(counter).collect();
                 history.is_unproven = finding == Finding::Loaded;
                 history.parts.clear();
+                history.sockets.clear();
                 history.outdated = None;
             }
             Finding::Stopped => {
@@ -461,7 +365,7 @@ impl Manager for Systemd {
             Finding::Failed => history.parts.clone_from(&self.own_parts),
         }
         self.history = history;
-        self.history.write(&self.history_dir, &self.key)
+        self.history.write(&History::dir(&self.paths), self.spec.key())
     }
 
     fn reload_units(&mut self) -> Result<(), Failed> {
@@ -471,7 +375,7 @@ impl Manager for Systemd {
         self.history.has_forked_daemon &= !self.family.main.flag("NeedDaemonReload");
         self.daemon_reload()?;
         if !wanted.is_empty() {
-            let now = Family::load(&self.candidates, self.timeout)?.wanted_parts();
+            let now = Family::load(&self.spec.units(), self.timeout)?.wanted_parts();
             (self.retired, self.added) = (&wanted - &now, &now - &wanted);
         }
         Ok(())

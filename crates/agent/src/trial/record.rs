@@ -64,9 +64,9 @@ pub(super) struct Reverted {
     pub remains: Vec<String>,
     /// What has changed for each service.
     pub services: BTreeMap<String, Change>,
-    /// The services of which the revert has removed a watched file.
+    /// The reverted paths that services watch, as far as JSON can hold them.
     #[serde(default)]
-    pub removals: BTreeSet<String>,
+    pub watched: BTreeSet<PathBuf>,
     /// The classes whose files were restored.
     pub classes: BTreeSet<String>,
 }

@@ -148,7 +148,7 @@ impl Reverted {
                 .chain(remains)
                 .collect(),
             services: BTreeMap::new(),
-            removals: BTreeSet::new(),
+            watched: BTreeSet::new(),
             classes,
         }
     }
@@ -193,12 +193,12 @@ impl Withdrawal {
         &mut self,
         paths: &Paths,
         goal: &Goal,
-        (change, has_removals): (Option<Change>, bool),
+        change: Option<Change>,
+        reverted: &BTreeSet<PathBuf>,
     ) -> io::Result<Option<Failure>> {
-        let spec = Spec {
-            has_removals,
-            ..goal.spec(paths)
-        };
+        let mut spec = goal.spec(paths);
+        let scope = spec.scope(paths);
+        spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
                 services::manager_of(socket, paths)
@@ -238,24 +238,20 @@ impl Withdrawal {
                 Vec::new()
             });
             let services = changes_for(paths, &marked.goals, &changes);
-            let mut removed: Vec<PathBuf> = changes.iter().map(NetChange::path).collect();
+            let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
+            let watched = changes.iter().map(NetChange::path);
+            let watched = watched.filter(|path| scopes.iter().any(|scope| scope.contains(path)));
+            let watched = watched.filter(|path| path.to_str().is_some()).collect();
             let files = RevertedFiles::of(paths, changes);
             undo.set_secrets(BTreeSet::new());
             let files = files?;
-            removed.retain(|path| !path.exists());
-            let has_removals = |goal: &Goal| {
-                let scope = goal.service.spec.scope(paths);
-                removed.iter().any(|path| scope.contains(path))
-            };
-            let removals = marked.goals.iter().filter(|(_, goal)| has_removals(goal));
-            let removals = removals.map(|(key, _)| key.clone()).collect();
             self.changes.extend(files.changes);
             restore_ledgers(&paths.state(), &generations.dir_of(generation))?;
             let incomplete = generations.is_incomplete(generation).then_some(generation.number);
             let reverted = Reverted::of(record, incomplete, &files.staying, files.remains);
             record.reverted = Some(Reverted {
                 services,
-                removals,
+                watched,
                 ..reverted
             });
             // Without room for this, the services are still restored.
@@ -330,20 +326,19 @@ pub(super) fn revert_marked(
             Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
         }
     }
-    let mut results = Vec::new();
+    let reverted = marked.reverted().flat_map(|(_, reverted)| &reverted.watched);
+    let (reverted, mut results) = (reverted.cloned().collect(), Vec::new());
     for (goal, change) in marked.services() {
-        let key = goal.service.spec.key();
-        let has_removals = marked.reverted().any(|(_, reverted)| reverted.removals.contains(key));
-        let failure = withdrawal.restore_service(paths, goal, (change, has_removals))?;
-        results.push(failure.map(|failure| (goal, failure, change, has_removals)));
+        let failure = withdrawal.restore_service(paths, goal, change, &reverted)?;
+        results.push(failure.map(|failure| (goal, failure, change)));
     }
     // A service may depend on one that was restored after it.
     results.pop();
-    for (goal, failure, change, has_removals) in results.into_iter().flatten() {
+    for (goal, failure, change) in results.into_iter().flatten() {
         if failure.blames_files() && !matches!(failure, Failure::Validate(_)) {
             let first = (goal.service.spec.name.clone(), failure.to_string());
             withdrawal.failures.retain(|failure| *failure != first);
-            withdrawal.restore_service(paths, goal, (change.filter(|_| failure.leaves_reload()), has_removals))?;
+            withdrawal.restore_service(paths, goal, change.filter(|_| failure.leaves_reload()), &reverted)?;
         }
     }
     withdrawal.conclude(generations, marked, stack)?;

@@ -262,6 +262,10 @@ impl Journal {
     }
 
     /// The paths that this run has changed since the last call, or would change in a dry run.
+    pub fn touched(&self) -> BTreeSet<PathBuf> {
+        self.0.state.borrow().touched.clone()
+    }
+
     pub fn take_touched(&self) -> BTreeSet<PathBuf> {
         std::mem::take(&mut self.0.state.borrow_mut().touched)
     }

@@ -267,6 +267,13 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
             Err(_) => {}
         }
     }
+    // A daemon that restarts before its socket stops would keep the descriptors.
+    for at in 0..services.len() {
+        let behind = services[at].spec.behind_stopped_socket();
+        if let Some(first) = services.range(..at).position(|other| Some(other.spec.key()) == behind) {
+            services.make_contiguous()[first..=at].rotate_right(1);
+        }
+    }
     services
 }
 

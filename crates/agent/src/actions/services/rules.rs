@@ -80,7 +80,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         timeout: seconds("timeout")?.unwrap_or(TIMEOUT),
         health_timeout: seconds("healthtimeout")?.unwrap_or(HEALTH_TIMEOUT),
         settle: seconds("settle")?,
-        has_removals: false,
+        changed: Default::default(),
         stopped_before: None,
         optional: query.flag(job, "optional", false),
     })

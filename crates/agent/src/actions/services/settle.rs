@@ -8,7 +8,7 @@ mod revert;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::finish;
 use crate::event::ChangeKind;
@@ -250,7 +250,7 @@ impl Promise<'_, '_> {
         // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
         let is_withdrawn = changed.is_empty() && self.watch.record.rejection.is_some();
         let mut spec = if is_withdrawn { self.old_spec() } else { self.new_spec() };
-        self.note_removals(&mut spec, &changed);
+        self.note_changes(&mut spec, &changed)?;
         // Another service may have reverted some of the files meanwhile.
         let earlier = self.watch.postponed.take().filter(|(files, _)| *files == changed);
         if let Some((_, failure)) = earlier.filter(|_| turn == Turn::GiveUp) {
@@ -287,13 +287,16 @@ impl Promise<'_, '_> {
         }
     }
 
-    fn note_removals(&self, spec: &mut Spec, changed: &BTreeSet<PathBuf>) {
-        let is_gone = |path: &Path| !path.exists();
-        spec.has_removals = changed.iter().any(|path| is_gone(path)) || self.watch.journal.has_touched(is_gone);
+    fn note_changes(&self, spec: &mut Spec, changed: &BTreeSet<PathBuf>) -> io::Result<()> {
+        spec.changed = changed | &self.watch.journal.touched();
         // The files of a service that is stopped may be removed.
-        if !spec.running && spec.has_removals {
+        if !spec.running && spec.has_removals() {
             spec.validate.clear();
         }
+        if !self.watch.began_empty {
+            spec.changed.extend(self.watch.journal.earlier_paths()?);
+        }
+        Ok(())
     }
 
     /// The changes are final at once unless another service can revert one: the run may not reach the end of the round.

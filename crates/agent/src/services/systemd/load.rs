@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Systemd;
 use crate::check::{Exit, Failed};
 use crate::services::family;
-use crate::services::history::{StaleSockets, monotonic_now};
+use crate::services::history::monotonic_now;
 use crate::services::manager::{Manager, Step};
 use crate::services::unit::{Kind, State, Unit};
 use dsau_base::sys::clock;
@@ -23,7 +23,7 @@ impl Systemd {
             // Ubuntu generates the addresses of the socket from sshd_config.
             self.daemon_reload()?;
         }
-        let mut sockets = self.changed_sockets();
+        let mut sockets = self.sockets_to_restart();
         let is_affected = self.is_sshd() || has_new_units && !service.stores_descriptors();
         let is_listed = sockets.iter().any(|changed| changed.id() == socket.id());
         if service.is_clustered() && service.is_active() {
@@ -48,14 +48,14 @@ impl Systemd {
     }
 
     /// The sockets in use that may have changed with the unit files that were read again.
-    fn changed_sockets(&self) -> Vec<&Unit> {
+    pub(super) fn changed_sockets(&self) -> BTreeSet<String> {
         let Some(before) = &self.before_reload else {
-            return Vec::new();
+            return BTreeSet::new();
         };
-        let stale = StaleSockets::read(&self.history_dir);
+        let is_pending = |socket: &Unit| self.history.sockets.contains(socket.id());
         let has_changed = |socket: &&Unit| {
             let old = before.iter().find(|old| old.id() == socket.id());
-            // A package or a command may have had the files read already.
+            // A package or a command may have changed a file, and had it read already.
             let since = if socket.is_active() {
                 socket.active_since()
             } else {
@@ -66,13 +66,20 @@ impl Systemd {
                 std::fs::metadata(path).is_ok_and(|meta| clock::seconds() - meta.ctime() < uptime.as_secs() as i64)
             };
             old.is_none_or(|old| old.flag("NeedDaemonReload") || old.values("Listen") != socket.values("Listen"))
-                || stale.has(socket)
+                || is_pending(socket)
+                || self.spec.changes_unit(&self.paths, socket.id())
                 || socket.names(&["FragmentPath", "DropInPaths"]).iter().any(is_newer)
         };
         let is_used = |socket: &&Unit| {
-            socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && stale.had(socket)
+            socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && is_pending(socket)
         };
-        self.family.sockets().filter(is_used).filter(has_changed).collect()
+        let changed = self.family.sockets().filter(is_used).filter(has_changed);
+        changed.map(|socket| socket.id().into()).collect()
+    }
+
+    fn sockets_to_restart(&self) -> Vec<&Unit> {
+        let has_changed = |socket: &&Unit| self.history.sockets.contains(socket.id());
+        self.family.sockets().filter(has_changed).collect()
     }
 
     /// Leaves the daemons stopped: systemd refuses to start a socket whose service is running.
@@ -120,7 +127,7 @@ impl Systemd {
     pub(super) fn load(&mut self, step: Step) -> Result<(), Failed> {
         let main = &self.family.main;
         let invocations: BTreeSet<String> = self.needed_parts().map(|part| part.invocation().into()).collect();
-        let sockets = self.changed_sockets();
+        let sockets = self.sockets_to_restart();
         if !sockets.is_empty() {
             self.restart_with(&sockets, &[main])?;
         } else {

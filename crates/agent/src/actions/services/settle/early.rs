@@ -16,7 +16,7 @@ impl Promise<'_, '_> {
         let change = self.change_of(&changed).max(self.owed()?);
         self.choose_step(&changed)?;
         let mut spec = self.new_spec();
-        self.note_removals(&mut spec, &changed);
+        self.note_changes(&mut spec, &changed)?;
         let needs_step = || {
             let status = services::manager_of(&spec, self.run.query.paths).status();
             status.is_ok_and(|status| !services::plan(&spec, status, None).is_empty())

@@ -136,7 +136,7 @@ impl Promise<'_, '_> {
             .owe(owed)
             .and(sharing::owe_reverted(self.run, self.watch, &reverted.restored));
         let spec = Spec {
-            has_removals: reverted.restored.iter().any(|path| !path.exists()),
+            changed: reverted.restored.clone(),
             ..self.old_spec()
         };
         let result = self.activate(&spec, owed, false);

@@ -1,0 +1,67 @@
+//! Whether a service starts at boot: the links of its units.
+
+use std::ffi::OsStr;
+
+use super::Systemd;
+use crate::check::{Exit, Failed};
+use crate::services::family;
+use crate::services::unit::Unit;
+
+/// Where `systemctl enable` creates links.
+const UNIT_DIR: &str = "/etc/systemd/system";
+
+impl Systemd {
+    /// Also disables the socket, which would start the service again. systemctl also removes links without which the rule would no
+    /// longer find its unit: those to unit files outside of the search path, and aliases. They are restored.
+    pub(super) fn disable(&self) -> Result<(), Failed> {
+        let main = &self.family.main;
+        let is_named = |name: &OsStr| self.spec.units().iter().any(|candidate| name == candidate.as_str());
+        // Without `WantedBy=` the alias is what starts it at boot.
+        let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
+        let entries = self.paths.at(UNIT_DIR).read_dir().into_iter().flatten().flatten();
+        let mut links = Vec::from_iter(entries.filter_map(|entry| {
+            let (name, target) = (entry.file_name(), entry.path().read_link().ok()?);
+            (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
+        }));
+        let result = self.systemctl("disable", self.family.socket.iter().chain([main]));
+        links.retain(|(_, path)| !path.is_symlink());
+        for (target, path) in &links {
+            std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
+                exit: Exit::Status(1),
+                output: vec![format!("cannot restore {}: {error}", path.display())],
+            })?;
+        }
+        if links.is_empty() {
+            result
+        } else {
+            result.and(self.daemon_reload())
+        }
+    }
+
+    /// Asks for the links on the disk: the property `UnitFileState` changes only with a daemon-reload.
+    pub(super) fn is_enabled(&self) -> Option<bool> {
+        let unit = self.family.leader();
+        let meaning = |state: &str| match state {
+            "enabled" => Some(true),
+            "disabled" | "enabled-runtime" | "linked" | "linked-runtime" | "masked" | "masked-runtime" => Some(false),
+            _ => None,
+        };
+        let loaded = unit.text("UnitFileState");
+        // For a start script, systemctl asks the SysV tools.
+        if meaning(loaded).is_none() && loaded != "generated" {
+            return None;
+        }
+        let lines = family::systemctl("is-enabled", &[unit.id()], self.timeout).unwrap_or_else(|failed| failed.output);
+        let is_enabled = lines.iter().find_map(|line| meaning(line)).or(meaning(loaded))?;
+        Some(is_enabled && !self.has_only_alias(unit))
+    }
+
+    /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
+    fn has_only_alias(&self, unit: &Unit) -> bool {
+        let has_link = || {
+            let mut dirs = self.paths.at(UNIT_DIR).read_dir().into_iter().flatten().flatten();
+            dirs.any(|dir| dir.path().join(unit.id()).is_symlink())
+        };
+        unit.names(&["Names"]).len() > 1 && unit.has_install_setting("WantedBy") && !has_link()
+    }
+}

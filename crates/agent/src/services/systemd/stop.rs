@@ -1,0 +1,61 @@
+//! Stops the units of a service.
+
+use std::time::Duration;
+
+use super::Systemd;
+use crate::check::{Exit, Failed};
+use crate::services::family;
+use crate::services::history::History;
+use crate::services::spec::key_of_name;
+use crate::services::unit::Unit;
+
+impl Systemd {
+    pub(super) fn stop(&self) -> Result<(), Failed> {
+        self.outdate_daemons()?;
+        let units = self.family.stoppable();
+        self.systemctl("stop", units.filter(|unit| !unit.is_masked() || !unit.is_stopped()))?;
+        self.check_path_units()
+    }
+
+    /// A daemon keeps the descriptors of a stopped socket. Its own rule restarts it, unless that would start the socket again.
+    fn outdate_daemons(&self) -> Result<(), Failed> {
+        let (socket, dir) = (&self.family.main, History::dir(&self.paths));
+        let holds_socket = |daemon: &&Unit| socket.is_socket() && daemon.is_active() && !daemon.pulls_in(socket);
+        for daemon in self.family.triggered_daemons().filter(holds_socket) {
+            for key in daemon.names(&["Names"]).iter().filter_map(|name| key_of_name(name)) {
+                let history = History {
+                    outdated: Some(daemon.invocation().into()),
+                    ..History::read(&dir, key)
+                };
+                history.write(&dir, key).map_err(|error| Failed {
+                    exit: Exit::NotStarted(format!("cannot record the pending restart: {error}")),
+                    output: Vec::new(),
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// After a stop: a path unit whose condition holds starts the service again at once.
+    fn check_path_units(&self) -> Result<(), Failed> {
+        let main = &self.family.main;
+        let Some(path) = main
+            .names(&["TriggeredBy"])
+            .into_iter()
+            .find(|name| name.ends_with(".path"))
+        else {
+            return Ok(());
+        };
+        std::thread::sleep(Duration::from_millis(500));
+        if family::show(&[main.id().into()], self.timeout)?
+            .iter()
+            .all(Unit::is_stopped)
+        {
+            return Ok(());
+        }
+        Err(Failed {
+            exit: Exit::Status(1),
+            output: vec![format!("{path} has started it again; stop that unit first")],
+        })
+    }
+}
