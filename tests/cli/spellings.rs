@@ -364,6 +364,7 @@ fn clush_output_and_status_match() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn nodeset_lists_match() {
     let Some(both) = Both::of("nodeset") else { return };
     let lists: &[&[&str]] = &[

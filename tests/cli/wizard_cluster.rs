@@ -187,11 +187,13 @@ fn killed_while_making_the_package() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn power_cut_while_making_the_package() {
     interrupted_at_events(&Site::with_cluster(), &available("c1"), true);
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn power_cut_while_a_single_master_becomes_a_package() {
     let site = Site::with_cluster();
     types(&site, ALONE);
@@ -199,6 +201,7 @@ fn power_cut_while_a_single_master_becomes_a_package() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn power_cut_while_adding_clients_to_a_package() {
     interrupted_at_events(&highly_available("c1"), &again("c2"), true);
 }

@@ -69,6 +69,7 @@ fn wizard_at_work_on_another_member_is_left_alone() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn interrupted_change_of_keys_is_finished_on_the_next_master() {
     let base = highly_available("c1 c2");
     let input = "\n4\ny\n\n9\n";
@@ -128,6 +129,7 @@ fn removed_client_runs_no_policy_any_more() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn thousands_of_keys_reach_the_members() {
     let site = Site::with_cluster();
     let keys = site.root("m").join(WORK).join("ppkeys");

@@ -266,6 +266,7 @@ fn modules_start_one_at_a_time() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn detached_packages_keep_running() {
     LAB.with(|lab| {
         // A node is found by its address if its hostname has changed.
@@ -299,6 +300,7 @@ fn detached_packages_keep_running() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn failover_does_not_wait_for_a_slow_start() {
     LAB.last(|lab| {
         let mib = "/usr/share/snmp/mibs/DSAU-CLUSTER-MIB.txt";

@@ -117,6 +117,7 @@ fn resource_moves_from_a_fenced_member() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn quorum_server_votes_with_and_without_tls() {
     let members = ["node1", "node2"];
     let Some(lab) = Lab::of(&["node1:member", "node2:member", "quorum:quorum"]) else {

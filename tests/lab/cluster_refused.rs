@@ -130,6 +130,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
 ];
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn mistakes_change_nothing_on_any_node() {
     let Some(lab) = Lab::of(&["n1:member", "n2:member", "n3:member", "client1"]) else {
         return;

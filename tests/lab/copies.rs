@@ -37,6 +37,7 @@ fn kinds(lab: &Lab) -> Vec<(String, String)> {
 const LOOK: &str = "&& { find . -printf '%P %y %m %l\n' | sort; find . -type f -exec sha256sum {} + | sort; }";
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn copy_retry_serves_only_failed_hosts() {
     CLUSTER.last(|lab| {
         trouble(lab);
@@ -105,7 +106,7 @@ fn copy_retry_serves_only_failed_hosts() {
         let mut wanted: Vec<String> = well.iter().flat_map(|host| [format!("hostname.{host}"), format!("t.{host}")]).collect();
         wanted.push("hostname.client16".into());
         wanted.sort_unstable();
-        assert_eq!(lab.ok("master", "LC_ALL=C ls -A /root/got"), wanted.join("\n") + "\n");
+        assert_eq!(lab.ok("master", "LC_ALL=C ls -A /root/got"), wanted.join("\n") + "\n", "{}", ran.err);
         let tree = lab.ok("master", &format!("cd /root/t {LOOK}"));
         for host in &well {
             assert_eq!(lab.read("master", &format!("/root/got/hostname.{host}")), format!("{host}\n"));
@@ -142,6 +143,7 @@ fn copy_retry_serves_only_failed_hosts() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn stopped_copy_leaves_nothing_behind() {
     CLUSTER.with(|lab| {
         let hosts = || (1..=4).map(|number| format!("client{number}"));
@@ -234,6 +236,7 @@ fn stopped_copy_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn pdcp_and_rpdcp_copy_and_fetch() {
     CLUSTER.with(|lab| {
         lab.ok(

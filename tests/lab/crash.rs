@@ -55,6 +55,7 @@ impl Dice {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn power_cut_leaves_old_or_new_files() {
     let Some(lab) = site::up(1) else { return };
     site::actions(

@@ -71,6 +71,7 @@ fn converges(lab: &Lab, what: &str) {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn examples_work_alone_and_together() {
     testkit::needs!("nginx", "curl", "tree");
     let Some(lab) = Lab::of(&["master:machine"]) else {

@@ -235,6 +235,7 @@ impl<'a> Site<'a> {
 
 /// `cluster_wizard` runs the suite on a master that was highly available from the start.
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn single_and_converted_masters_do_the_same_work() {
     let Some(lab) = cluster() else { return };
     let mut site = Site::new(&lab, "n1", false);

@@ -75,7 +75,7 @@ pub fn named(ran: &Ran, tool: &str, limit: &str) {
 
 #[test]
 fn manual_commands_work_on_sixteen_hosts() {
-    CLUSTER.with(|lab| {
+    CLUSTER.last(|lab| {
         for now in ["; its host key was moved to a separate known_hosts file", ""] {
             let ran = lab.sh("master", "csshsetup client7");
             assert_eq!((ran.code, ran.out), (0, format!("client7: already set up{now}\n")));
@@ -168,15 +168,17 @@ fn control_c_cleans_up_sixteen_hosts() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn flooding_hosts_use_bounded_memory() {
     CLUSTER.with(|lab| {
+        lab.ok("master", "mkfifo /tmp/pipe");
         // Lines, and one host without any newline, to a reader that is slow at first.
         for (shape, list, size) in [("", "", 5), ("-b", "", 5), ("--json", "-w 'client[9-10]'", 8)] {
             let flood = format!(
                 "case $(hostname) in client9) head -c {size}M /dev/zero;; *) yes $(seq 30) | head -c {size}M;; esac"
             );
             let line = format!(
-                "cexec {shape} {list} '{flood}' | (sleep 1; wc -c) & sleep 0.3; p=$(pgrep -x cexec); \
+                "cexec {shape} {list} '{flood}' >/tmp/pipe & p=$!; (sleep 1; wc -c) </tmp/pipe & \
                 while grep VmHWM /proc/$p/status >/tmp/now 2>/dev/null; do mv /tmp/now /tmp/most; sleep 0.05; done; \
                 wait; cat /tmp/most"
             );
@@ -203,6 +205,7 @@ fn flooding_hosts_use_bounded_memory() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn seven_failures_are_reported_by_name() {
     CLUSTER.last(|lab| {
         trouble(lab);

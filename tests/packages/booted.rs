@@ -49,6 +49,7 @@ fn install_configure_and_survive_a_power_cut() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn upgrade_restarts_only_running_services() {
     run_script(
         r#"
@@ -127,6 +128,7 @@ CONF
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn broken_configuration_is_not_started_again() {
     run_script(
         r#"

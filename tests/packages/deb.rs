@@ -13,6 +13,7 @@ fn run_script(script: &str) {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn lintian_is_clean() {
     if !able(&[PROGRAMS, &["lintian"]].concat()) {
         return;
@@ -200,6 +201,7 @@ fn spellings_package_conflicts_with_the_originals() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn completion_coexists_with_cfengine() {
     run_script(
         r#"

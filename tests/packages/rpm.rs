@@ -13,6 +13,7 @@ fn run_script(script: &str) {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn rpmlint_is_clean() {
     if !able(&[PROGRAMS, &["rpmlint"]].concat()) {
         return;

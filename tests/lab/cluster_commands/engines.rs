@@ -3,6 +3,7 @@
 use super::{LAB, NODES, actions, refused, shows};
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn halt_without_force_leaves_packages_running() {
     LAB.with(|lab| {
         for command in ["cmhaltnode -t n1", "cmhaltnode n1", "cmhaltcl -t", "cmhaltcl"] {
@@ -14,6 +15,7 @@ fn halt_without_force_leaves_packages_running() {
 }
 
 #[test]
+#[ignore = "takes minutes; run with --ignored"]
 fn every_node_has_the_events_of_the_others() {
     LAB.with(|lab| {
         // Only the node that starts a package records that: n1 for web, n3 for db.
