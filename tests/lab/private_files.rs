@@ -143,4 +143,30 @@ fn other_name_returns_with_its_host_and_excludes_the_next() {
     let listing = push(&name(2));
     assert!(!fetches("client1", "mail") && !fetches("client2", "mail"), "{listing}");
     assert!(!fetches("client2", "inner"), "{listing}");
+
+    push(&name(1));
+    let listing = push("csync_wizard --disable staging && csync_wizard --enable staging");
+    assert!(fetches("client1", "mail"), "{listing}");
+
+    // A new host with the short name 'mail'.
+    let namesake = "mail.dmz.example.com";
+    lab.ok(
+        "master",
+        &format!("echo 10.78.1.4 {namesake} >>/etc/hosts; ssh-keyscan {namesake} >>/root/.ssh/known_hosts"),
+    );
+    let listing = push(&format!("csync_wizard {namesake}"));
+    assert!(fetches("client1", "mail") && !fetches("client3", "mail"), "{listing}");
+
+    // The name of client1 is pointed at client2.
+    golden(&lab, "600", "10.78.1.3/etc/key", "address");
+    push("true");
+    let pushed = lab.sh(
+        "master",
+        "{ echo 10.78.1.3 client1; grep -v client1 /etc/hosts; } >/root/hosts; cat /root/hosts >/etc/hosts; cfrun",
+    );
+    assert!(
+        fetches("client2", "10.78.1.3") && !fetches("client1", "10.78.1.3"),
+        "{}",
+        pushed.all()
+    );
 }

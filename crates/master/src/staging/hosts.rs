@@ -1,6 +1,7 @@
 //! How the master recognizes its hosts, and which directories belong to them.
 
 pub(super) mod access;
+mod addresses;
 mod aliases;
 pub(super) mod group_members;
 pub(super) mod names;
@@ -18,17 +19,14 @@ use super::targets::Targets;
 use super::view::{class_name, host_classes};
 use super::{Staging, StagingError};
 use crate::Master;
-use crate::groups::addresses_of;
 use crate::pushes::{Contents, TreeState};
 use access::{is_address_class, network_key};
-use aliases::Renewal;
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
-use dsau_transfer::keys::{KeyStore, Location};
-use names::{is_address, is_in_domain_or_network, look_up, own_directories};
+use names::{is_in_domain_or_network, own_directories};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
 pub(super) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
@@ -52,6 +50,9 @@ pub(super) struct Identity {
     /// Confirmed names whose directory has belonged to another host. They give it nothing, but can exclude it from a group.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub withheld: BTreeSet<String>,
+    /// When it was listed, the directory of its short name belonged to an alias of another host. It never gets that directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_short_name: bool,
 }
 
 /// Removed hosts that are remembered.
@@ -105,65 +106,22 @@ impl Targets {
         }
     }
 
-    /// Looks up the addresses and keys of hosts. Returns those whose other names are to be looked up.
-    fn resolve(&mut self, paths: &Paths, due: Vec<String>) -> BTreeMap<String, Renewal> {
-        let (store, mut stale) = (KeyStore::at(paths.ppkeys()), BTreeMap::new());
-        let mut due = Vec::from_iter(due.into_iter().map(|name| (name, Vec::new(), None)));
-        look_up(due.iter_mut(), |(name, addresses, named)| {
-            (*addresses, *named) = (addresses_of(name), store.named(name));
-        });
-        let resolved: BTreeSet<IpAddr> = due.iter().flat_map(|(_, addresses, _)| addresses.clone()).collect();
-        for (name, mut addresses, named) in due {
-            let at = |address: &IpAddr| store.trusted("root", *address).ok().flatten();
-            let keys: BTreeSet<String> = match &named {
-                Some(named) => [named.key.fingerprint()].into(),
-                None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
-            };
-            let known = self.identities.entry(name.clone()).or_default();
-            let is_resolved = !addresses.is_empty();
-            if let Some(named) = named.as_ref().filter(|_| !is_resolved) {
-                known.keys.clone_from(&keys);
-                addresses.extend(named.addresses.iter().filter(|_| known.addresses.is_empty()));
-            }
-            let is_same_machine = known.aliases.is_some() && known.keys == keys;
-            // A name server that is down does not make a host a stranger.
-            if !addresses.is_empty() {
-                if !is_same_machine && addresses != known.addresses {
-                    known.doubt_aliases();
-                }
-                (known.addresses, known.keys) = (addresses, keys);
-            }
-            // Its old address is now that of another host.
-            known
-                .addresses
-                .retain(|address| is_resolved || !resolved.contains(address));
-            // The names of an address that a host has left say nothing about it.
-            let location = named.and_then(|named| Location::read(paths, &named.name));
-            let has_left = location.is_some_and(|location| !known.addresses.contains(&location.address));
-            let keeps_aliases = has_left && is_same_machine && (is_address(&name) || !is_resolved);
-            if !keeps_aliases && !known.addresses.is_empty() {
-                // An address that the name no longer leads to may be another host's.
-                let may_gain = is_resolved || known.aliases.is_none();
-                stale.insert(name, if may_gain { Renewal::Full } else { Renewal::Confirm });
-            }
-        }
-        stale
-    }
-
     /// Gives a new name the target of the former host that had its key.
     fn follow_rename(&mut self, name: &str) {
-        if self.former.iter().any(|host| host.name == name) {
+        let Some(new) = self.identities.get(name) else { return };
+        let with_key = self.former.iter().rposition(|host| !new.keys.is_disjoint(&host.keys));
+        let Some(at) = with_key.filter(|at| self.former[*at].name != name) else {
             return;
-        }
-        let has_key = |host: &&mut FormerHost| {
-            self.identities
-                .get(name)
-                .is_some_and(|new| !new.keys.is_disjoint(&host.keys))
         };
-        if let Some(host) = self.former.iter_mut().rev().find(has_key) {
-            let old = std::mem::replace(&mut host.name, name.into());
-            if let Some(target) = self.hosts.remove(&old) {
-                self.hosts.insert(name.into(), target);
+        let namesakes = self.former.iter().enumerate().filter(|(_, host)| host.name == name);
+        // The machine that had the name may come back too. No host is called like a fingerprint.
+        let mut renames =
+            Vec::from_iter(namesakes.map(|(at, host)| (at, host.keys.first().cloned().unwrap_or_default())));
+        renames.push((at, name.into()));
+        for (at, name) in renames {
+            let old = std::mem::replace(&mut self.former[at].name, name.clone());
+            if let Some(target) = self.hosts.remove(&old).filter(|_| !name.is_empty()) {
+                self.hosts.insert(name, target);
             }
         }
     }

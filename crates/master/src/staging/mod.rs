@@ -59,6 +59,8 @@ const CANDIDATE: &str = "candidate";
 const PREVIEW: &str = "preview";
 /// The file in the records that has the private directories while staging is disabled.
 const PRIVATE: &str = "private-directories";
+/// Likewise the listed and the removed hosts, with their claims to these directories.
+const KNOWN_HOSTS: &str = "known-hosts";
 
 /// Why revisions cannot be read or changed.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@ use bstr::ByteSlice;
 
 use super::stack::{Entry, Target};
 use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
-use super::{CANDIDATE, GOLDEN, PREVIEW, PRIVATE, Plan, StagingError, VALUES};
+use super::{CANDIDATE, GOLDEN, KNOWN_HOSTS, PREVIEW, PRIVATE, Plan, StagingError, VALUES};
 use crate::pushes::{AMENDED, Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
@@ -282,8 +282,13 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     }
     let path = master.records().join(PRIVATE);
     let private = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
+    let path = master.records().join(KNOWN_HOSTS);
+    let known = Store::peek(&path).map_err(|source| StagingError::Read { path, source })?;
+    let (identities, former) = known.unwrap_or_default();
     let targets = Targets {
         private: private.unwrap_or_default(),
+        identities,
+        former,
         ..Targets::default()
     };
     let mut staging = Staging::with(master, &lock, targets);
@@ -297,6 +302,8 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     staging.targets.default.stack = vec![Entry::new(revision.number, revision.number)];
     staging.targets.ids.insert(revision.number, revision.id);
     staging.save()?;
+    // If the targets are damaged later, these claims would be outdated.
+    Store::open(master.records())?.remove(KNOWN_HOSTS)?;
     Ok(revision.number)
 }
 
@@ -306,6 +313,7 @@ pub fn disable(master: &Master) -> Result<(), StagingError> {
     let records = Store::open(master.records())?;
     if let Ok(Some(targets)) = Targets::read_stored(master) {
         records.update(PRIVATE, |private: &mut BTreeSet<String>| *private = targets.private)?;
+        records.update(KNOWN_HOSTS, |known| *known = (targets.identities, targets.former))?;
     }
     records.remove(TARGETS)?;
     Ok(Dir::open(master.records())?.sync()?)

@@ -107,10 +107,17 @@ impl<'a> Site<'a> {
                 }
             }
         }
-        Access {
-            own: own_directories(host),
-            groups,
+        let mut own = own_directories(host);
+        if self
+            .targets
+            .identities
+            .get(host.name)
+            .is_some_and(|known| known.lacks_short_name)
+        {
+            let [_, short] = host_classes(host.name);
+            own.retain(|class| *class != short);
         }
+        Access { own, groups }
     }
 }
 

@@ -10,6 +10,7 @@ use super::names::{LOOKUP_TIME, is_address, names, own_directories, while_answer
 use super::{FormerHost, Identity};
 use crate::staging::targets::Targets;
 use crate::staging::view::host_classes;
+use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
 /// What a lookup may do to the names of a host.
@@ -74,6 +75,7 @@ impl Targets {
     /// Looks up the aliases of the hosts in `stale`. Those in `added` were not listed before.
     pub(super) fn assign_names(&mut self, added: &[String], stale: &BTreeMap<String, Renewal>, resolver: Resolver<'_>) {
         let mut gained = self.inherit_claims(added);
+        self.refuse_short_names(added, &gained);
         let mut renewed = Vec::new();
         for (name, identity) in &mut self.identities {
             renewed.extend(
@@ -138,9 +140,40 @@ impl Targets {
         gained
     }
 
+    /// A new host does not get a private directory by its short name if another host has it by an alias.
+    fn refuse_short_names(&mut self, added: &[String], gained: &BTreeSet<String>) {
+        for name in added {
+            let [full, short] = host_classes(name);
+            if full == short || !gained.contains(&short) || !self.private.contains(&short) {
+                continue;
+            }
+            let has_it = |host: &KnownHost<'_>| {
+                let classes = Vec::from_iter(host.aliases.iter().map(|alias| host_classes(alias)));
+                host_classes(host.name)[1] != short
+                    && classes.iter().any(|[_, label]| *label == short)
+                    && classes.iter().all(|[alias, _]| *alias != full)
+            };
+            let Some(owner) = self.known_hosts().find(has_it) else {
+                continue;
+            };
+            ::log::warn!(
+                "{name} does not get the directories of its short name, which are those of {}",
+                owner.name
+            );
+            if let Some(new) = self.identities.get_mut(name) {
+                new.lacks_short_name = true;
+            }
+        }
+    }
+
     /// Drops all aliases that would give a host the directory of a listed name.
     fn withhold_listed_names(&mut self) {
-        let listed: BTreeSet<String> = self.identities.keys().flat_map(|name| host_classes(name)).collect();
+        let classes = |(name, identity): (&String, &Identity)| {
+            host_classes(name)
+                .into_iter()
+                .take(2 - usize::from(identity.lacks_short_name))
+        };
+        let listed: BTreeSet<String> = self.identities.iter().flat_map(classes).collect();
         for (name, identity) in &mut self.identities {
             let own = host_classes(name);
             let is_free = |class: &String| own.contains(class) || !listed.contains(class);
@@ -191,6 +224,13 @@ impl FormerHost {
             ..std::mem::take(&mut self.last)
         };
         new.former_aliases.remove(name);
+        let ([_, lacking], [full, short]) = (host_classes(&self.name), host_classes(name));
+        if new.lacks_short_name && (short != lacking || short == full) {
+            new.lacks_short_name = false;
+            let is_own = |alias: &String| host_classes(alias)[1] != lacking;
+            new.former_aliases.retain(is_own);
+            new.aliases.iter_mut().for_each(|aliases| aliases.retain(is_own));
+        }
         if self.keys.is_disjoint(&new.keys) || new.addresses.is_empty() {
             new.doubt_aliases();
         }
@@ -248,6 +288,7 @@ mod tests {
             ("1=a:mail +mail; ; 1=a?", "a:mail"),
             ("1=mail +mail; 1=a:mail", "a:mail"),
             ("1=a:mail +mail; ; 2=a:mail", "a:mail"),
+            ("1=a:mail.x +mail; 1=a:mail.x 2=mail.y", "a:mail.x mail.y"),
             // The other host was refused the name.
             ("1=a:mail 2=b +mail; 1=a 2=b:mail; 1=a:mail 2=b", "a:mail b"),
             // Both have had it at once.
@@ -274,7 +315,9 @@ mod tests {
             ("1=a:mail 2=b; 1=a! 2=b:mail +mail; 1=a 2=b!; 1=a:mail 2=b", "a b"),
             ("1=a:mail 2=b; 1=a? 2=b:mail +mail; 1=a 2=b!; 1=a:mail 2=b", "a b"),
             ("1=a:mail; 1=a 2=mail +mail; 1=a:mail", "a"),
+            ("1=a:mail.x; 1=a:mail.x 2=mail.y +mail; 1=a:mail.x 2=mail.y", "a mail.y"),
             ("1=mail +mail; ; 2=mail; ; 1=a:mail", "a"),
+            ("1=a:mail.x +mail; 1=a:mail.x 2=mail.y; 1=a 2=b:mail.y", "a b"),
             // The machine that has replaced it has taken over its names.
             ("1=a:www +www; ; 2=a:www; 2=a 1=b:www", "a b"),
         ] {
