@@ -139,11 +139,9 @@ fn kinds_of_units_run_with_their_current_files() {
     assert!(ran.code == 0 && ran.out.contains("15 cases"), "{}", ran.all());
 }
 
-#[test]
-fn push_reports_a_run_that_restarts_cfservd() {
-    let Some(lab) = Lab::of(&["master", "client1:machine"]) else {
-        return;
-    };
+/// A master with ssh access to a client under systemd.
+fn master_and_machine() -> Option<Lab> {
+    let lab = Lab::of(&["master", "client1:machine"])?;
     let key = lab.ok(
         "master",
         "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cat /root/.ssh/id_ed25519.pub",
@@ -155,6 +153,65 @@ fn push_reports_a_run_that_restarts_cfservd() {
         "/root/.ssh/known_hosts",
         format!("client1,client1.lab.example.com {host_key}"),
     );
+    Some(lab)
+}
+
+#[test]
+fn rollback_restores_the_units_around_a_service() {
+    let Some(lab) = master_and_machine() else { return };
+    let master = "/var/opt/dsau/cfengine_master";
+    let service = |unit: &str| {
+        format!("[Unit]\n{unit}\n[Service]\nExecStart=/bin/sleep 1000\n[Install]\nWantedBy=multi-user.target\n")
+    };
+    let socket = |name: &str| format!("[Socket]\nListenFIFO=/run/{name}.fifo\n[Install]\nWantedBy=sockets.target\n");
+    for (file, text) in [
+        ("db.service", service("")),
+        ("app.service", service("Requires=db.service")),
+        ("both.service", service("")),
+        ("both.socket", socket("both")),
+        ("plain.service", service("")),
+        ("plain.socket", socket("plain")),
+    ] {
+        lab.write("client1", &format!("/etc/systemd/system/{file}"), text);
+    }
+    lab.ok("client1", "systemctl -q enable --now db app both.socket both plain");
+    // The daemons that run, with their sockets, and what starts at boot.
+    let state = || {
+        let line = "for name in app both db new plain; do pid=$(systemctl show --value -p MainPID $name); \
+            [ $pid = 0 ] || echo $name $(readlink /proc/$pid/fd/3); done; \
+            cd /etc/systemd/system; ls *.wants | grep -E '^(app|both|db|new|plain)[.]' | sort";
+        lab.ok("client1", line).replace('\n', " ")
+    };
+    let before = state();
+    assert!(
+        before.starts_with("app both /run/both.fifo db plain app.service"),
+        "{before}"
+    );
+
+    lab.ok("master", "csync_wizard --enable files --enable staging client1");
+    let units = format!("{master}/master_files/all/etc/systemd/system");
+    lab.ok("master", &format!("mkdir -p {units}"));
+    lab.write("master", &format!("{units}/new.service"), service(""));
+    lab.write("master", &format!("{units}/new.socket"), socket("new"));
+    let rules = "services: client1::\n db state=stopped\n both state=stopped\n plain.socket\n new.socket";
+    lab.ok(
+        "master",
+        &format!("echo '{rules}' >>{master}/inputs/cf.main; cfrun --exit-status client1"),
+    );
+    lab.ok("client1", "systemctl start new");
+    assert!(
+        state().starts_with("new /run/new.fifo plain /run/plain.fifo"),
+        "{}",
+        state()
+    );
+
+    let output = lab.ok("master", "cfrun --exit-status --rollback client1");
+    assert_eq!(state(), before, "{output}");
+}
+
+#[test]
+fn push_reports_a_run_that_restarts_cfservd() {
+    let Some(lab) = master_and_machine() else { return };
     let master = "/var/opt/dsau/cfengine_master";
     lab.ok(
         "master",

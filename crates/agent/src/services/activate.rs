@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{SHORT_LIFETIME, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
+use super::neighbours::Neighbours;
 use super::script::Script;
 use super::spec::Spec;
 use super::systemd::{self, Systemd};
@@ -178,12 +179,15 @@ pub fn predict(spec: &Spec, manager: &dyn Manager, status: Status, steps: &[Step
     steps.iter().find_map(blocked).or(looping)
 }
 
-/// `begin` is called with the status before the first step; `done` gets the steps that succeeded.
+/// Is called before the first step, with the status and the other units that the steps may change.
+type Begin<'a> = &'a mut dyn FnMut(Status, Neighbours);
+
+/// `done` gets the steps that succeeded.
 pub fn activate(
     spec: &Spec,
     paths: &Paths,
     (change, has_new_files): (Option<Change>, bool),
-    begin: &mut dyn FnMut(Status),
+    begin: Begin<'_>,
     done: &mut Vec<Step>,
 ) -> Result<Activated, Failure> {
     let mut manager = manager_of(spec, paths);
@@ -196,7 +200,7 @@ pub fn activate(
     if !status.installed {
         // Its unit file was removed, or reverted.
         if !status.stopped && (change == Some(Change::Unit) || !spec.running) {
-            begin(status);
+            begin(status, manager.neighbours(&[Step::Stop]).map_err(Failure::Status)?);
             manager
                 .perform(Step::Stop)
                 .map_err(|failed| Failure::Step(Step::Stop, failed))?;
@@ -236,7 +240,7 @@ fn take_steps(
     spec: &Spec,
     (manager, status): (&mut dyn Manager, Status),
     (change, has_new_files): (Option<Change>, bool),
-    begin: &mut dyn FnMut(Status),
+    begin: Begin<'_>,
     done: &mut Vec<Step>,
 ) -> Result<Activated, Failure> {
     let steps = plan(spec, status, change);
@@ -251,7 +255,7 @@ fn take_steps(
         }
     }
     if !steps.is_empty() {
-        begin(status);
+        begin(status, manager.neighbours(&steps).map_err(Failure::Status)?);
     }
     let has_new_unit = has_new_files && change == Some(Change::Unit);
     // After a revert, an early end was the fault of the reverted files.

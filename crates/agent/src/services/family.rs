@@ -152,7 +152,11 @@ impl Family {
                 || is_only_way
                 || socket.state() != State::Inactive && !is_dependency
         };
-        self.socket.as_ref().filter(is_used).filter(|_| !service.is_enabled())
+        let socket = self
+            .socket
+            .as_ref()
+            .filter(|socket| socket.exists() || !service.exists());
+        socket.filter(is_used).filter(|_| !service.is_enabled())
     }
 
     /// The unit that is started and enabled.
@@ -239,7 +243,7 @@ mod tests {
         ] {
             let family = Family {
                 main: example(&format!("Id=a.service,LoadState=loaded,{service}")),
-                socket: Some(example(&format!("Id=a.socket,{socket}"))),
+                socket: Some(example(&format!("Id=a.socket,LoadState=loaded,{socket}"))),
                 ..Family::default()
             };
             assert_eq!(family.activating_socket().is_some(), is_on_demand, "{service} {socket}");

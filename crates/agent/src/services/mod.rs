@@ -9,6 +9,7 @@
 //! | `sources` | the files that systemd reads for a service |
 //! | `history` | what earlier runs since the boot have seen: restart counters, a refused restart |
 //! | `activate` | validate, then start, stop or reload: [`activate()`] |
+//! | `neighbours` | the other units that these steps change, for a withdrawal: [`Neighbours`] |
 //! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
@@ -23,6 +24,7 @@ mod family;
 mod history;
 pub mod links;
 mod manager;
+mod neighbours;
 mod other_rules;
 mod rejection;
 mod script;
@@ -38,8 +40,9 @@ pub use all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs}
 pub use checks::{AcceptedChecks, Passed};
 pub use history::monotonic_now;
 pub use manager::{Status, Step};
+pub use neighbours::Neighbours;
 pub use other_rules::OtherRules;
 pub use rejection::{Intent, PromiseId};
-pub use spec::{PathRules, Spec, key_of_name};
+pub use spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
 pub use verify::{check_health, still_holds};
 pub use watch::{Attempt, Loaded, Watch, Watches};

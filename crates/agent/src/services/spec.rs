@@ -11,6 +11,9 @@ use super::sources::{Sources, unit_files};
 use crate::undo::Scope;
 use dsau_base::sys::Paths;
 
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+pub const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Services that distributions name differently.
 const ALIASES: &[[&str; 2]] = &[
     ["sshd", "ssh"],
@@ -43,6 +46,9 @@ pub struct Spec {
     /// If a run changes several services: the parts that were down before its first step. The changes are to blame for others.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
+    /// Another rule enables its socket, so `enabled` is about the service alone.
+    #[serde(skip)]
+    pub has_socket_rule: bool,
     /// The limit of the validator and of each call of the service manager.
     pub timeout: Duration,
     pub health_timeout: Duration,
@@ -109,9 +115,9 @@ impl Spec {
         self.changed.iter().any(|path| !path.exists())
     }
 
-    /// The key of the service that is usually behind the socket which this rule stops.
-    pub fn behind_stopped_socket(&self) -> Option<&str> {
-        key_of_name(self.name.strip_suffix(".socket").filter(|_| !self.running)?)
+    /// For a socket: the key of the service with its name.
+    pub fn service_of_socket(&self) -> Option<&str> {
+        key_of_name(self.name.strip_suffix(".socket")?)
     }
 
     /// The same state for each socket that may start it on demand, without checks.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::family::{self, Family};
 use super::history::{Counter, History, Restarts, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
+use super::neighbours::{self, Neighbours};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
 use super::verify;
@@ -262,6 +263,7 @@ impl Manager for Systemd {
         }
         if matches!(step, Step::Start | Step::Restart) {
             self.history.sockets = self.changed_sockets();
+            self.systemctl("stop", self.family.sockets().filter(|socket| !socket.exists()))?;
         }
         let family = &self.family;
         let result = match (step, family.activating_socket()) {
@@ -276,6 +278,10 @@ impl Manager for Systemd {
         // Also after a failure: a second try no longer knows which parts were retired.
         let tended = self.tend_other_parts();
         result.and(tended)
+    }
+
+    fn neighbours(&self, steps: &[Step]) -> Result<Neighbours, Failed> {
+        neighbours::affected_by(steps, &self.family, self.timeout)
     }
 
     fn stopped_parts(&self) -> BTreeSet<String> {

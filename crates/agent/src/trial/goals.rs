@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::record::{Record, Service};
-use crate::services::{self, Change, Spec};
+use crate::services::{self, Change, Neighbours, Spec};
 use crate::undo::{NetChange, Verdict};
 use dsau_base::sys::Paths;
 
@@ -37,6 +37,16 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
         goal.earlier = Some(service.spec.clone());
     }
     goals
+}
+
+/// The earliest state of each unit that a step on another one has affected. `withdrawn` has the latest first.
+pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Neighbours {
+    let mut neighbours = Neighbours::new();
+    for record in withdrawn {
+        neighbours.retain(|unit, _| !record.has_acted_on(unit));
+        neighbours.extend(record.neighbours.clone());
+    }
+    neighbours
 }
 
 impl Goal {

@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use crate::event::program_of;
-use crate::services::{Change, Spec};
+use crate::services::{Change, Neighbours, Spec, key_of_name};
 use dsau_base::sys::process::{Argv, Command};
 
 /// The objection until a run has ended.
@@ -21,6 +21,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Record {
     /// By their keys.
     pub services: BTreeMap<String, Service>,
+    /// The units that steps on these services have affected first, as they were before.
+    pub neighbours: Neighbours,
     /// Commands that changed files triggered. They load the old files after a revert.
     pub commands: Vec<SavedCommand>,
     /// The classes that its changes defined, escaped. The run after a revert has them too.
@@ -143,6 +145,12 @@ impl SavedCommand {
 impl Record {
     pub fn is_interrupted(&self) -> bool {
         self.objection.as_deref() == Some(INTERRUPTED)
+    }
+
+    /// Whether it has the earlier state of a unit by a rule for it.
+    pub fn has_acted_on(&self, unit: &str) -> bool {
+        let service = key_of_name(unit).and_then(|key| self.services.get(key));
+        service.is_some_and(|service| service.before.is_some())
     }
 
     /// Whether the generation before is known not to have had this failure.

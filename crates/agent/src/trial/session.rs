@@ -11,7 +11,7 @@ use super::open::Open;
 use super::record::{SavedCommand, Service};
 use super::stack::{FollowUp, Generations, Leftovers};
 use crate::options::RunOptions;
-use crate::services::{Spec, Status};
+use crate::services::{Neighbours, Spec, Status};
 use crate::undo::Undo;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
@@ -170,7 +170,7 @@ impl Trial {
     }
 
     /// Before a service is started, stopped or reloaded.
-    pub fn note_status(&mut self, spec: &Spec, status: Status) -> io::Result<()> {
+    pub fn note_status(&mut self, spec: &Spec, status: Status, neighbours: Neighbours) -> io::Result<()> {
         let Some(open) = self.open.as_mut().filter(|open| open.is_affected()) else {
             return Ok(());
         };
@@ -180,6 +180,11 @@ impl Trial {
         if service.before.is_none() {
             service.before = Some((status.running, status.enabled));
             service.was_on_demand = status.is_on_demand;
+        }
+        for (unit, state) in neighbours {
+            if !open.record.has_acted_on(&unit) {
+                open.record.neighbours.entry(unit).or_insert(state);
+            }
         }
         open.save()
     }

@@ -7,13 +7,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::files::{RevertedFiles, is_shown, obstacle};
-use super::goals::{Goal, changes_for, goals};
+use super::goals::{Goal, changes_for, goals, neighbours};
 use super::record::{Record, Reverted, SavedCommand};
 use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::check;
 use crate::event::ChangeKind;
-use crate::services::{self, Change, Failure, Spec, Step, Watch};
+use crate::services::{self, Change, Failure, Neighbours, Spec, Step, Watch};
 use crate::undo::{NetChange, Undo, Verdict};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
@@ -77,6 +77,7 @@ pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&R
 struct Marked {
     generations: Vec<(Generation, Record)>,
     goals: BTreeMap<String, Goal>,
+    neighbours: Neighbours,
 }
 
 impl Marked {
@@ -90,6 +91,7 @@ impl Marked {
             .map(|top| generations.record(top));
         Marked {
             goals: goals(marked.iter().map(|(_, record)| record), &earlier.unwrap_or_default()),
+            neighbours: neighbours(marked.iter().map(|(_, record)| record)),
             generations: marked,
         }
     }
@@ -179,7 +181,7 @@ impl Withdrawal {
     /// A reload that fails stays owed.
     fn activate(&mut self, paths: &Paths, spec: &Spec, change: Option<Change>) -> io::Result<Option<Failure>> {
         let mut done = Vec::new();
-        let result = services::activate(spec, paths, (change, false), &mut |_| (), &mut done);
+        let result = services::activate(spec, paths, (change, false), &mut |_, _| (), &mut done);
         self.changes.extend(step_changes(spec, &done));
         let Err(failure) = result else { return Ok(None) };
         self.failures.push((spec.name.clone(), failure.to_string()));
@@ -217,6 +219,18 @@ impl Withdrawal {
                 .push((spec.name, format!("cannot remove its links {failed}")));
         }
         Ok(failure)
+    }
+
+    /// Restores the sockets among the neighbours, or the other units.
+    fn restore_neighbours(&mut self, paths: &Paths, neighbours: &Neighbours, sockets: bool) -> io::Result<()> {
+        for (unit, state) in neighbours.iter().filter(|(_, state)| state.is_socket() == sockets) {
+            match state.spec(unit, paths) {
+                Ok(Some(spec)) => drop(self.activate(paths, &spec, None)?),
+                Ok(None) => {}
+                Err(failed) => self.failures.push((unit.clone(), Failure::Status(failed).to_string())),
+            }
+        }
+        Ok(())
     }
 
     /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
@@ -326,6 +340,10 @@ pub(super) fn revert_marked(
             Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
         }
     }
+    // A daemon gets the descriptors of its sockets at its start. Failures count in the second attempt.
+    let mut first = Withdrawal::default();
+    first.restore_neighbours(paths, &marked.neighbours, true)?;
+    withdrawal.changes.extend(first.changes);
     let reverted = marked.reverted().flat_map(|(_, reverted)| &reverted.watched);
     let (reverted, mut results) = (reverted.cloned().collect(), Vec::new());
     for (goal, change) in marked.services() {
@@ -341,6 +359,8 @@ pub(super) fn revert_marked(
             withdrawal.restore_service(paths, goal, change.filter(|_| failure.leaves_reload()), &reverted)?;
         }
     }
+    withdrawal.restore_neighbours(paths, &marked.neighbours, true)?;
+    withdrawal.restore_neighbours(paths, &marked.neighbours, false)?;
     withdrawal.conclude(generations, marked, stack)?;
     Ok(withdrawal)
 }
@@ -380,8 +400,12 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
     withdrawal
         .changes
         .extend(programs.map(|program| (program, ChangeKind::Executed)));
-    for (goal, change) in marked.services() {
-        let spec = goal.spec(paths);
+    let own = marked.services().map(|(goal, change)| (goal.spec(paths), change));
+    let others = marked
+        .neighbours
+        .iter()
+        .filter_map(|(unit, state)| Some((state.spec(unit, paths).ok()??, None)));
+    for (spec, change) in own.chain(others) {
         if let Ok(status) = services::manager_of(&spec, paths).status() {
             withdrawal
                 .changes

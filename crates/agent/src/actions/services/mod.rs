@@ -267,9 +267,22 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
             Err(_) => {}
         }
     }
+    if services.iter().any(|service| !service.spec.enabled) {
+        let jobs = rules::all_jobs(&run.query);
+        let applying = jobs
+            .iter()
+            .filter(|job| run.applies(job.id.0) && !rules::only_warns(&run.query, job));
+        let specs = Vec::from_iter(applying.filter_map(|job| rules::spec(&run.query, job).ok()));
+        for Service { spec, .. } in services.iter_mut().filter(|service| !service.spec.enabled) {
+            spec.has_socket_rule = specs
+                .iter()
+                .any(|other| other.enabled && other.service_of_socket() == Some(spec.key()));
+        }
+    }
     // A daemon that restarts before its socket stops would keep the descriptors.
     for at in 0..services.len() {
-        let behind = services[at].spec.behind_stopped_socket();
+        let socket = &services[at].spec;
+        let behind = socket.service_of_socket().filter(|_| !socket.running);
         if let Some(first) = services.range(..at).position(|other| Some(other.spec.key()) == behind) {
             services.make_contiguous()[first..=at].rotate_right(1);
         }

@@ -7,12 +7,9 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use crate::services::{PathRules, Spec, key_of_name};
+use crate::services::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
 use crate::{BadAttr, BytesPath, Job, Query, Run};
 use dsau_policy::{Body, Rule, Section};
-
-const TIMEOUT: Duration = Duration::from_secs(120);
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn only_warns(query: &Query<'_>, job: &Job) -> bool {
     query
@@ -82,6 +79,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         settle: seconds("settle")?,
         changed: Default::default(),
         stopped_before: None,
+        has_socket_rule: false,
         optional: query.flag(job, "optional", false),
     })
 }

@@ -346,9 +346,9 @@ impl Promise<'_, '_> {
         has_new_files: bool,
     ) -> Result<(Vec<Step>, Activated), Failure> {
         let effects = &mut self.run.effects;
-        let mut begin = |status| {
+        let mut begin = |status, neighbours| {
             effects.state.services.note_action();
-            if let Err(error) = effects.state.trial.note_status(spec, status) {
+            if let Err(error) = effects.state.trial.note_status(spec, status, neighbours) {
                 effects.report.error(error);
             }
         };

@@ -23,7 +23,8 @@ impl Systemd {
             let (name, target) = (entry.file_name(), entry.path().read_link().ok()?);
             (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
         }));
-        let result = self.systemctl("disable", self.family.socket.iter().chain([main]));
+        let socket = self.family.socket.iter().filter(|_| !self.spec.has_socket_rule);
+        let result = self.systemctl("disable", socket.chain([main]));
         links.retain(|(_, path)| !path.is_symlink());
         for (target, path) in &links {
             std::os::unix::fs::symlink(target, path).map_err(|error| Failed {
@@ -40,7 +41,11 @@ impl Systemd {
 
     /// Asks for the links on the disk: the property `UnitFileState` changes only with a daemon-reload.
     pub(super) fn is_enabled(&self) -> Option<bool> {
-        let unit = self.family.leader();
+        let unit = if self.spec.has_socket_rule {
+            &self.family.main
+        } else {
+            self.family.leader()
+        };
         let meaning = |state: &str| match state {
             "enabled" => Some(true),
             "disabled" | "enabled-runtime" | "linked" | "linked-runtime" | "masked" | "masked-runtime" => Some(false),

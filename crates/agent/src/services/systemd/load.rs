@@ -73,7 +73,12 @@ impl Systemd {
         let is_used = |socket: &&Unit| {
             socket.is_active() || socket.is_enabled() || socket.state() == State::Failed && is_pending(socket)
         };
-        let changed = self.family.sockets().filter(is_used).filter(has_changed);
+        let changed = self
+            .family
+            .sockets()
+            .filter(|socket| socket.exists())
+            .filter(is_used)
+            .filter(has_changed);
         changed.map(|socket| socket.id().into()).collect()
     }
 
