@@ -109,7 +109,7 @@ fn groups_follow_the_names_of_a_host_listed_by_address() {
 
 #[test]
 fn other_name_returns_with_its_host_and_excludes_the_next() {
-    let Some(lab) = Lab::trusted(3) else { return };
+    let Some(lab) = Lab::trusted(4) else { return };
     let push = |change: &str| lab.ok("master", &format!("{change}; cfrun >&2; cfshow --directories"));
     let name = |n: u8| {
         format!(
@@ -150,12 +150,19 @@ fn other_name_returns_with_its_host_and_excludes_the_next() {
 
     // A new host with the short name 'mail'.
     let namesake = "mail.dmz.example.com";
+    let host_key = lab.read("client3", "/etc/ssh/ssh_host_ed25519_key.pub");
+    let host_key = host_key.trim();
     lab.ok(
         "master",
-        &format!("echo 10.78.1.4 {namesake} >>/etc/hosts; ssh-keyscan {namesake} >>/root/.ssh/known_hosts"),
+        &format!("echo 10.78.1.4 {namesake} >>/etc/hosts; echo {namesake} {host_key} >>/root/.ssh/known_hosts"),
     );
     let listing = push(&format!("csync_wizard {namesake}"));
     assert!(fetches("client1", "mail") && !fetches("client3", "mail"), "{listing}");
+
+    // A second line for client1.
+    let listing = push(&format!("echo 10.78.1.2 >>{INPUTS}/cfrun.hosts"));
+    assert!(fetches("client1", "mail"), "{listing}");
+    push(&format!("sed -i /^10.78.1.2/d {INPUTS}/cfrun.hosts"));
 
     // The name of client1 is pointed at client2.
     golden(&lab, "600", "10.78.1.3/etc/key", "address");

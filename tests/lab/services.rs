@@ -205,7 +205,7 @@ fn rollback_restores_the_units_around_a_service() {
         state()
     );
 
-    let output = lab.ok("master", "cfrun --exit-status --rollback client1");
+    let output = lab.ok("master", "cfrun --exit-status client1 --rollback");
     assert_eq!(state(), before, "{output}");
 }
 

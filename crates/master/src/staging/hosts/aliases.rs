@@ -94,7 +94,13 @@ impl Targets {
                 let has_names = !found.is_empty();
                 let is_known =
                     |alias: &String| identity.host(name).aliases.contains(alias) || identity.withheld.contains(alias);
-                found.retain(|alias| *renewal == Renewal::Full || is_known(alias));
+                found.remove(*name);
+                let (found, refused): (BTreeSet<_>, _) = found
+                    .into_iter()
+                    .partition(|alias| *renewal == Renewal::Full || is_known(alias));
+                for alias in refused {
+                    ::log::warn!("{name} does not get the name {alias} until it is known to have that address");
+                }
                 identity.adopt(name, found, *is_complete, &self.private);
                 has_names
             },
@@ -142,9 +148,14 @@ impl Targets {
 
     /// A new host does not get a private directory by its short name if another host has it by an alias.
     fn refuse_short_names(&mut self, added: &[String], gained: &BTreeSet<String>) {
+        if added.is_empty() {
+            return;
+        }
+        let aliases = self.known_hosts().flat_map(|host| host.aliases);
+        let labels = BTreeSet::from_iter(aliases.map(|alias| host_classes(alias)).map(|[_, label]| label));
         for name in added {
             let [full, short] = host_classes(name);
-            if full == short || !gained.contains(&short) || !self.private.contains(&short) {
+            if full == short || !gained.contains(&short) || !labels.contains(&short) {
                 continue;
             }
             let has_it = |host: &KnownHost<'_>| {
@@ -156,8 +167,15 @@ impl Targets {
             let Some(owner) = self.known_hosts().find(has_it) else {
                 continue;
             };
+            if !self.private.contains(&short) {
+                ::log::warn!(
+                    "{name} takes the name {short} from {}, and the groups that have it",
+                    owner.name
+                );
+                continue;
+            }
             ::log::warn!(
-                "{name} does not get the directories of its short name, which are those of {}",
+                "{name} joins the groups that have the name {short}, but its directories stay those of {}",
                 owner.name
             );
             if let Some(new) = self.identities.get_mut(name) {
