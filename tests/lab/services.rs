@@ -169,22 +169,25 @@ fn rollback_restores_the_units_around_a_service() {
         ("app.service", service("Requires=db.service")),
         ("both.service", service("")),
         ("both.socket", socket("both")),
+        ("old.service", service("")),
+        ("pulled.service", service("")),
+        ("rival.service", service("Conflicts=old.service\nWants=pulled.service")),
         ("plain.service", service("")),
         ("plain.socket", socket("plain")),
     ] {
         lab.write("client1", &format!("/etc/systemd/system/{file}"), text);
     }
-    lab.ok("client1", "systemctl -q enable --now db app both.socket both plain");
+    lab.ok("client1", "systemctl -q enable --now db app both.socket both old plain");
     // The daemons that run, with their sockets, and what starts at boot.
     let state = || {
-        let line = "for name in app both db new plain; do pid=$(systemctl show --value -p MainPID $name); \
+        let line = "for name in app both db new old plain pulled rival; do pid=$(systemctl show --value -p MainPID $name); \
             [ $pid = 0 ] || echo $name $(readlink /proc/$pid/fd/3); done; \
-            cd /etc/systemd/system; ls *.wants | grep -E '^(app|both|db|new|plain)[.]' | sort";
+            cd /etc/systemd/system; ls *.wants | grep -E '^(app|both|db|new|old|plain|rival)[.]' | sort";
         lab.ok("client1", line).replace('\n', " ")
     };
     let before = state();
     assert!(
-        before.starts_with("app both /run/both.fifo db plain app.service"),
+        before.starts_with("app both /run/both.fifo db old plain app.service"),
         "{before}"
     );
 
@@ -193,14 +196,14 @@ fn rollback_restores_the_units_around_a_service() {
     lab.ok("master", &format!("mkdir -p {units}"));
     lab.write("master", &format!("{units}/new.service"), service(""));
     lab.write("master", &format!("{units}/new.socket"), socket("new"));
-    let rules = "services: client1::\n db state=stopped\n both state=stopped\n plain.socket\n new.socket";
+    let rules = "services: client1::\n db state=stopped\n both state=stopped\n plain.socket\n new.socket\n rival";
     lab.ok(
         "master",
         &format!("echo '{rules}' >>{master}/inputs/cf.main; cfrun --exit-status client1"),
     );
     lab.ok("client1", "systemctl start new");
     assert!(
-        state().starts_with("new /run/new.fifo plain /run/plain.fifo"),
+        state().starts_with("new /run/new.fifo plain /run/plain.fifo pulled rival"),
         "{}",
         state()
     );

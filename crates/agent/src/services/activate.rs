@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::history::{SHORT_LIFETIME, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
-use super::neighbours::Neighbours;
 use super::script::Script;
 use super::spec::Spec;
 use super::systemd::{self, Systemd};
@@ -179,15 +178,12 @@ pub fn predict(spec: &Spec, manager: &dyn Manager, status: Status, steps: &[Step
     steps.iter().find_map(blocked).or(looping)
 }
 
-/// Is called before the first step, with the status and the other units that the steps may change.
-type Begin<'a> = &'a mut dyn FnMut(Status, Neighbours);
-
-/// `done` gets the steps that succeeded.
+/// `begin` is called with the status before the first step; `done` gets the steps that succeeded.
 pub fn activate(
     spec: &Spec,
     paths: &Paths,
     (change, has_new_files): (Option<Change>, bool),
-    begin: Begin<'_>,
+    begin: &mut dyn FnMut(Status),
     done: &mut Vec<Step>,
 ) -> Result<Activated, Failure> {
     let mut manager = manager_of(spec, paths);
@@ -200,7 +196,7 @@ pub fn activate(
     if !status.installed {
         // Its unit file was removed, or reverted.
         if !status.stopped && (change == Some(Change::Unit) || !spec.running) {
-            begin(status, manager.neighbours(&[Step::Stop]).map_err(Failure::Status)?);
+            begin(status);
             manager
                 .perform(Step::Stop)
                 .map_err(|failed| Failure::Step(Step::Stop, failed))?;
@@ -240,7 +236,7 @@ fn take_steps(
     spec: &Spec,
     (manager, status): (&mut dyn Manager, Status),
     (change, has_new_files): (Option<Change>, bool),
-    begin: Begin<'_>,
+    begin: &mut dyn FnMut(Status),
     done: &mut Vec<Step>,
 ) -> Result<Activated, Failure> {
     let steps = plan(spec, status, change);
@@ -255,7 +251,7 @@ fn take_steps(
         }
     }
     if !steps.is_empty() {
-        begin(status, manager.neighbours(&steps).map_err(Failure::Status)?);
+        begin(status);
     }
     let has_new_unit = has_new_files && change == Some(Change::Unit);
     // After a revert, an early end was the fault of the reverted files.

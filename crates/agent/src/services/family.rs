@@ -33,13 +33,26 @@ pub fn systemctl(verb: &str, units: &[&str], timeout: Duration) -> Result<Vec<St
     check::program(&words, timeout)
 }
 
-/// [`check::program`] keeps too little of the output for this.
 pub fn show(names: &[String], timeout: Duration) -> Result<Vec<Unit>, Failed> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
     let mut words = vec!["systemctl", "--no-pager", "show", "--all", PROPERTIES, "--"];
     words.extend(names.iter().map(String::as_str));
+    Ok(existing(&output_of(&words, timeout)?))
+}
+
+/// The units that run or are starting, of the types that start and stop with services.
+pub fn active_units(timeout: Duration) -> Result<BTreeSet<String>, Failed> {
+    let words = "systemctl --no-pager --no-legend --plain --full list-units \
+        --type=service,socket,timer,path,target --state=active,activating,reloading";
+    let lines = output_of(&Vec::from_iter(words.split(' ')), timeout)?;
+    let names = lines.iter().filter_map(|line| line.split(' ').next());
+    Ok(names.filter(|name| name.contains('.')).map(String::from).collect())
+}
+
+/// [`check::program`] keeps too little of the output for this.
+fn output_of(words: &[&str], timeout: Duration) -> Result<Vec<String>, Failed> {
     let mut lines = Vec::new();
     let command = Command {
         timeout: Some(timeout),
@@ -52,7 +65,7 @@ pub fn show(names: &[String], timeout: Duration) -> Result<Vec<Unit>, Failed> {
         }
     });
     let exit = match outcome {
-        Ok(outcome) if outcome.success() => return Ok(existing(&lines)),
+        Ok(outcome) if outcome.success() => return Ok(lines),
         Ok(outcome) if outcome.timed_out => Exit::Timeout(timeout.as_secs()),
         Ok(outcome) => Exit::Status(outcome.status),
         Err(error) => Exit::NotStarted(plain(&error.to_string())),

@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use super::history::Restarts;
-use super::neighbours::Neighbours;
 use crate::check::Failed;
 use crate::event::ChangeKind;
 
@@ -140,11 +139,6 @@ pub trait Manager {
     /// Records the last [`Manager::status`] for later runs.
     fn remember(&mut self, _finding: Finding) -> io::Result<()> {
         Ok(())
-    }
-
-    /// The other units that these steps may change, by the last status.
-    fn neighbours(&self, _steps: &[Step]) -> Result<Neighbours, Failed> {
-        Ok(Neighbours::new())
     }
 
     /// The parts of a group that should run and do not, by the last status.

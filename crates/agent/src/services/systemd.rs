@@ -12,13 +12,15 @@ use std::time::Duration;
 use super::family::{self, Family};
 use super::history::{Counter, History, Restarts, monotonic_now};
 use super::manager::{Finding, Manager, Obstacle, Status, Step};
-use super::neighbours::{self, Neighbours};
 use super::spec::Spec;
 use super::unit::{Kind, State, Unit};
 use super::verify;
 use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
+
+/// Where `systemctl enable` creates links.
+pub const LINK_DIR: &str = "/etc/systemd/system";
 
 pub struct Systemd {
     spec: Spec,
@@ -278,10 +280,6 @@ impl Manager for Systemd {
         // Also after a failure: a second try no longer knows which parts were retired.
         let tended = self.tend_other_parts();
         result.and(tended)
-    }
-
-    fn neighbours(&self, steps: &[Step]) -> Result<Neighbours, Failed> {
-        neighbours::affected_by(steps, &self.family, self.timeout)
     }
 
     fn stopped_parts(&self) -> BTreeSet<String> {

@@ -12,7 +12,7 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
-    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,RequiredBy,BoundBy";
+    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

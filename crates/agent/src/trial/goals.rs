@@ -26,6 +26,7 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
         });
         if service.before.is_some() {
             (goal.service.before, goal.service.was_on_demand) = (service.before, service.was_on_demand);
+            goal.service.has_neighbours = service.has_neighbours;
         }
     }
     for (key, service) in earlier.services.iter().filter(|(_, service)| service.applies) {
@@ -39,14 +40,14 @@ pub(super) fn goals<'a>(withdrawn: impl Iterator<Item = &'a Record>, earlier: &R
     goals
 }
 
-/// The earliest state of each unit that a step on another one has affected. `withdrawn` has the latest first.
+/// The earliest state of each unit that a step on another one has changed. `withdrawn` has the latest first.
 pub(super) fn neighbours<'a>(withdrawn: impl Iterator<Item = &'a Record>) -> Neighbours {
-    let mut neighbours = Neighbours::new();
-    for record in withdrawn {
-        neighbours.retain(|unit, _| !record.has_acted_on(unit));
-        neighbours.extend(record.neighbours.clone());
-    }
-    neighbours
+    withdrawn.fold(Neighbours::default(), |mut later, record| {
+        later.forget(|key| record.has_acted_on(key));
+        let mut neighbours = record.neighbours.clone();
+        neighbours.add_later(later);
+        neighbours
+    })
 }
 
 impl Goal {

@@ -11,7 +11,7 @@
 //! | `session` | what a run records in its generation: [`Trial`] |
 //! | `open`, `promises` | the beginning and the end of that; what each promise adds |
 //! | `withdraw` | reverting generations |
-//! | `files`, `goals` | their files; their services |
+//! | `files`, `goals`, `restorer` | their files; the earlier state of their services; the steps to it |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
 mod confirm;
@@ -21,6 +21,7 @@ mod import;
 mod open;
 mod promises;
 mod record;
+mod restorer;
 mod session;
 mod stack;
 mod state;

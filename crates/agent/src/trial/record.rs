@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use crate::event::program_of;
-use crate::services::{Change, Neighbours, Spec, key_of_name};
+use crate::services::{Change, Neighbours, Spec};
 use dsau_base::sys::process::{Argv, Command};
 
 /// The objection until a run has ended.
@@ -21,7 +21,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Record {
     /// By their keys.
     pub services: BTreeMap<String, Service>,
-    /// The units that steps on these services have affected first, as they were before.
+    /// The other units that steps on these services have changed.
     pub neighbours: Neighbours,
     /// Commands that changed files triggered. They load the old files after a revert.
     pub commands: Vec<SavedCommand>,
@@ -83,6 +83,9 @@ pub(super) struct Service {
     /// It was its socket that did.
     #[serde(default)]
     pub was_on_demand: bool,
+    /// The effects of its steps are in [`Record::neighbours`]. Not so after version 0.3.0, or a run that was killed.
+    #[serde(default)]
+    pub has_neighbours: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -147,10 +150,9 @@ impl Record {
         self.objection.as_deref() == Some(INTERRUPTED)
     }
 
-    /// Whether it has the earlier state of a unit by a rule for it.
-    pub fn has_acted_on(&self, unit: &str) -> bool {
-        let service = key_of_name(unit).and_then(|key| self.services.get(key));
-        service.is_some_and(|service| service.before.is_some())
+    /// Whether it has the earlier state of a service by its rule.
+    pub fn has_acted_on(&self, key: &str) -> bool {
+        self.services.get(key).is_some_and(|service| service.before.is_some())
     }
 
     /// Whether the generation before is known not to have had this failure.
@@ -192,6 +194,7 @@ impl Service {
             applies: false,
             before: None,
             was_on_demand: false,
+            has_neighbours: false,
         }
     }
 

@@ -10,8 +10,9 @@ use bstr::{BString, ByteVec};
 use super::open::Open;
 use super::record::{SavedCommand, Service};
 use super::stack::{FollowUp, Generations, Leftovers};
+use crate::check::Failed;
 use crate::options::RunOptions;
-use crate::services::{Neighbours, Spec, Status};
+use crate::services::{Spec, Status, Survey};
 use crate::undo::Undo;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
@@ -52,6 +53,14 @@ pub struct Trial {
     pub(super) failures: Vec<(u64, String)>,
     /// The destinations below the inputs directory that the update phase has covered.
     fetched: BTreeSet<PathBuf>,
+    /// The units before the steps on the present service.
+    survey: Option<Survey>,
+}
+
+fn unlisted(failed: Failed) -> io::Error {
+    io::Error::other(format!(
+        "Cannot list the units for a rollback: systemctl failed {failed}"
+    ))
 }
 
 impl Trial {
@@ -170,7 +179,7 @@ impl Trial {
     }
 
     /// Before a service is started, stopped or reloaded.
-    pub fn note_status(&mut self, spec: &Spec, status: Status, neighbours: Neighbours) -> io::Result<()> {
+    pub fn note_status(&mut self, spec: &Spec, status: Status, paths: &Paths) -> io::Result<()> {
         let Some(open) = self.open.as_mut().filter(|open| open.is_affected()) else {
             return Ok(());
         };
@@ -181,11 +190,22 @@ impl Trial {
             service.before = Some((status.running, status.enabled));
             service.was_on_demand = status.is_on_demand;
         }
-        for (unit, state) in neighbours {
-            if !open.record.has_acted_on(&unit) {
-                open.record.neighbours.entry(unit).or_insert(state);
-            }
+        open.save()?;
+        if self.survey.is_none() {
+            self.survey = Some(Survey::take(paths).map_err(unlisted)?);
         }
+        Ok(())
+    }
+
+    /// After these steps.
+    pub fn note_neighbours(&mut self, spec: &Spec, paths: &Paths) -> io::Result<()> {
+        let (Some(survey), Some(open)) = (self.survey.take(), &mut self.open) else {
+            return Ok(());
+        };
+        let mut neighbours = survey.changes(spec, paths).map_err(unlisted)?;
+        neighbours.forget(|key| open.record.has_acted_on(key));
+        open.record.neighbours.add_later(neighbours);
+        open.watch(spec.clone()).has_neighbours = true;
         open.save()
     }
 

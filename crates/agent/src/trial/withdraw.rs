@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 use super::files::{RevertedFiles, is_shown, obstacle};
 use super::goals::{Goal, changes_for, goals, neighbours};
 use super::record::{Record, Reverted, SavedCommand};
+use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::check;
 use crate::event::ChangeKind;
-use crate::services::{self, Change, Failure, Neighbours, Spec, Step, Watch};
+use crate::services::{self, Change, Neighbours, Step};
 use crate::undo::{NetChange, Undo, Verdict};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
@@ -77,7 +78,6 @@ pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&R
 struct Marked {
     generations: Vec<(Generation, Record)>,
     goals: BTreeMap<String, Goal>,
-    neighbours: Neighbours,
 }
 
 impl Marked {
@@ -91,9 +91,12 @@ impl Marked {
             .map(|top| generations.record(top));
         Marked {
             goals: goals(marked.iter().map(|(_, record)| record), &earlier.unwrap_or_default()),
-            neighbours: neighbours(marked.iter().map(|(_, record)| record)),
             generations: marked,
         }
+    }
+
+    fn neighbours(&self) -> Neighbours {
+        neighbours(self.generations.iter().map(|(_, record)| record))
     }
 
     fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
@@ -170,67 +173,11 @@ fn limit(leftovers: &mut Vec<Leftovers>) {
     }
 }
 
-fn step_changes(spec: &Spec, steps: &[Step]) -> Vec<(String, ChangeKind)> {
-    steps
-        .iter()
-        .map(|step| (spec.name.clone(), step.change_kind()))
-        .collect()
-}
-
 impl Withdrawal {
-    /// A reload that fails stays owed.
-    fn activate(&mut self, paths: &Paths, spec: &Spec, change: Option<Change>) -> io::Result<Option<Failure>> {
-        let mut done = Vec::new();
-        let result = services::activate(spec, paths, (change, false), &mut |_, _| (), &mut done);
-        self.changes.extend(step_changes(spec, &done));
-        let Err(failure) = result else { return Ok(None) };
-        self.failures.push((spec.name.clone(), failure.to_string()));
-        let mut watch = Watch::open(&paths.state(), spec.key(), spec.scope(paths));
-        watch.lock()?;
-        watch.update(|record| record.owed = record.owed.max(change))?;
-        Ok(Some(failure))
-    }
-
-    fn restore_service(
-        &mut self,
-        paths: &Paths,
-        goal: &Goal,
-        change: Option<Change>,
-        reverted: &BTreeSet<PathBuf>,
-    ) -> io::Result<Option<Failure>> {
-        let mut spec = goal.spec(paths);
-        let scope = spec.scope(paths);
-        spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
-        if goal.service.was_on_demand && spec.running {
-            let is_installed = |socket: &Spec| {
-                services::manager_of(socket, paths)
-                    .status()
-                    .is_ok_and(|status| status.installed)
-            };
-            if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
-                self.activate(paths, &socket, None)?;
-            }
-        }
-        let failure = self.activate(paths, &spec, change)?;
-        if goal.service.before.is_some()
-            && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
-        {
-            self.failures
-                .push((spec.name, format!("cannot remove its links {failed}")));
-        }
-        Ok(failure)
-    }
-
-    /// Restores the sockets among the neighbours, or the other units.
-    fn restore_neighbours(&mut self, paths: &Paths, neighbours: &Neighbours, sockets: bool) -> io::Result<()> {
-        for (unit, state) in neighbours.iter().filter(|(_, state)| state.is_socket() == sockets) {
-            match state.spec(unit, paths) {
-                Ok(Some(spec)) => drop(self.activate(paths, &spec, None)?),
-                Ok(None) => {}
-                Err(failed) => self.failures.push((unit.clone(), Failure::Status(failed).to_string())),
-            }
-        }
-        Ok(())
+    pub(super) fn add_steps(&mut self, steps: impl IntoIterator<Item = (String, Step)>) {
+        let steps = steps.into_iter();
+        self.changes
+            .extend(steps.map(|(name, step)| (name, step.change_kind())));
     }
 
     /// Reverts the files of each generation once: a later attempt would take the revert of an earlier generation for a change.
@@ -280,6 +227,7 @@ impl Withdrawal {
             .failures
             .iter()
             .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
+        let failures = failures.chain(self.remains.iter().cloned());
         let (mut failures, at): (Vec<String>, _) = (failures.collect(), stack.leftovers.len());
         for (generation, record) in marked.generations {
             let mut remains = record.reverted.unwrap_or_default().remains;
@@ -318,11 +266,8 @@ pub(super) fn revert_marked(
     }
     // On a full disk the files are still reverted, which may free it.
     let _ = generations.save(&stack);
-    // The revert may remove the start script or unit that is needed to stop a service.
-    let acted_on = marked.goals.values().filter(|goal| goal.service.before.is_some());
-    for spec in acted_on.map(|goal| goal.spec(paths)).filter(|spec| !spec.running) {
-        withdrawal.activate(paths, &spec, None)?;
-    }
+    let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
+    restorer.stop_first(marked.goals.values(), &mut withdrawal)?;
     withdrawal.revert_files(paths, undo, generations, &mut marked)?;
     let follow_up = stack.follow_up.get_or_insert_default();
     follow_up.commands.clear();
@@ -340,27 +285,8 @@ pub(super) fn revert_marked(
             Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
         }
     }
-    // A daemon gets the descriptors of its sockets at its start. Failures count in the second attempt.
-    let mut first = Withdrawal::default();
-    first.restore_neighbours(paths, &marked.neighbours, true)?;
-    withdrawal.changes.extend(first.changes);
     let reverted = marked.reverted().flat_map(|(_, reverted)| &reverted.watched);
-    let (reverted, mut results) = (reverted.cloned().collect(), Vec::new());
-    for (goal, change) in marked.services() {
-        let failure = withdrawal.restore_service(paths, goal, change, &reverted)?;
-        results.push(failure.map(|failure| (goal, failure, change)));
-    }
-    // A service may depend on one that was restored after it.
-    results.pop();
-    for (goal, failure, change) in results.into_iter().flatten() {
-        if failure.blames_files() && !matches!(failure, Failure::Validate(_)) {
-            let first = (goal.service.spec.name.clone(), failure.to_string());
-            withdrawal.failures.retain(|failure| *failure != first);
-            withdrawal.restore_service(paths, goal, change.filter(|_| failure.leaves_reload()), &reverted)?;
-        }
-    }
-    withdrawal.restore_neighbours(paths, &marked.neighbours, true)?;
-    withdrawal.restore_neighbours(paths, &marked.neighbours, false)?;
+    restorer.restore_all(marked.services(), &reverted.cloned().collect(), &mut withdrawal)?;
     withdrawal.conclude(generations, marked, stack)?;
     Ok(withdrawal)
 }
@@ -400,18 +326,14 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
     withdrawal
         .changes
         .extend(programs.map(|program| (program, ChangeKind::Executed)));
-    let own = marked.services().map(|(goal, change)| (goal.spec(paths), change));
-    let others = marked
-        .neighbours
-        .iter()
-        .filter_map(|(unit, state)| Some((state.spec(unit, paths).ok()??, None)));
-    for (spec, change) in own.chain(others) {
+    for (goal, change) in marked.services() {
+        let spec = goal.spec(paths);
         if let Ok(status) = services::manager_of(&spec, paths).status() {
-            withdrawal
-                .changes
-                .extend(step_changes(&spec, &services::plan(&spec, status, change)));
+            let steps = services::plan(&spec, status, change).into_iter();
+            withdrawal.add_steps(steps.map(|step| (spec.name.clone(), step)));
         }
     }
+    withdrawal.add_steps(marked.neighbours().plan(paths).unwrap_or_default());
     (withdrawal, files)
 }
 

@@ -345,21 +345,18 @@ impl Promise<'_, '_> {
         change: Option<Change>,
         has_new_files: bool,
     ) -> Result<(Vec<Step>, Activated), Failure> {
-        let effects = &mut self.run.effects;
-        let mut begin = |status, neighbours| {
+        let (effects, paths) = (&mut self.run.effects, self.run.query.paths);
+        let mut begin = |status| {
             effects.state.services.note_action();
-            if let Err(error) = effects.state.trial.note_status(spec, status, neighbours) {
+            if let Err(error) = effects.state.trial.note_status(spec, status, paths) {
                 effects.report.error(error);
             }
         };
         let mut done = Vec::new();
-        let result = services::activate(
-            spec,
-            self.run.query.paths,
-            (change, has_new_files),
-            &mut begin,
-            &mut done,
-        );
+        let result = services::activate(spec, paths, (change, has_new_files), &mut begin, &mut done);
+        if let Err(error) = effects.state.trial.note_neighbours(spec, paths) {
+            effects.report.error(error);
+        }
         self.report_steps(&done);
         result.map(|activated| (done, activated))
     }

@@ -2,13 +2,10 @@
 
 use std::ffi::OsStr;
 
-use super::Systemd;
+use super::{LINK_DIR, Systemd};
 use crate::check::{Exit, Failed};
 use crate::services::family;
 use crate::services::unit::Unit;
-
-/// Where `systemctl enable` creates links.
-const UNIT_DIR: &str = "/etc/systemd/system";
 
 impl Systemd {
     /// Also disables the socket, which would start the service again. systemctl also removes links without which the rule would no
@@ -18,7 +15,7 @@ impl Systemd {
         let is_named = |name: &OsStr| self.spec.units().iter().any(|candidate| name == candidate.as_str());
         // Without `WantedBy=` the alias is what starts it at boot.
         let needs_alias = !is_named(main.id().as_ref()) && main.has_install_setting("WantedBy");
-        let entries = self.paths.at(UNIT_DIR).read_dir().into_iter().flatten().flatten();
+        let entries = self.paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
         let mut links = Vec::from_iter(entries.filter_map(|entry| {
             let (name, target) = (entry.file_name(), entry.path().read_link().ok()?);
             (target.file_name() == Some(&name) || needs_alias && is_named(&name)).then(|| (target, entry.path()))
@@ -64,7 +61,7 @@ impl Systemd {
     /// systemctl calls a unit enabled that has the link of its alias, but not the one that starts it.
     fn has_only_alias(&self, unit: &Unit) -> bool {
         let has_link = || {
-            let mut dirs = self.paths.at(UNIT_DIR).read_dir().into_iter().flatten().flatten();
+            let mut dirs = self.paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
             dirs.any(|dir| dir.path().join(unit.id()).is_symlink())
         };
         unit.names(&["Names"]).len() > 1 && unit.has_install_setting("WantedBy") && !has_link()

@@ -92,7 +92,8 @@ impl Targets {
                 .location
                 .is_some_and(|location| !known.addresses.contains(&location.address));
             let is_elsewhere = has_left && (is_address(&name) || !is_resolved) || host.is_misdirected && !is_resolved;
-            if !(is_elsewhere && is_same_machine) && !known.addresses.is_empty() {
+            let keeps_aliases = is_elsewhere && is_same_machine;
+            if !keeps_aliases && !known.addresses.is_empty() {
                 // An address that the name no longer leads to, or that the host has never used, may be another machine's.
                 let may_gain =
                     host.addresses.iter().any(|address| host.was_seen_at(address)) || known.aliases.is_none();

@@ -1,0 +1,149 @@
+//! Returns the services of withdrawn generations, and the units around them, to their earlier state.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use super::goals::Goal;
+use super::withdraw::Withdrawal;
+use crate::check::Failed;
+use crate::services::{self, Change, Failure, Neighbours, Spec, Survey, Watch};
+use dsau_base::sys::Paths;
+
+pub(super) struct Restorer<'a> {
+    paths: &'a Paths,
+    /// Those of the generations, and then those of its own steps.
+    neighbours: Neighbours,
+    /// The services that get a state of their own.
+    keys: BTreeSet<String>,
+}
+
+impl<'a> Restorer<'a> {
+    pub fn new<'g>(paths: &'a Paths, neighbours: Neighbours, goals: impl Iterator<Item = &'g Goal>) -> Self {
+        let acted_on = goals.filter(|goal| goal.service.before.is_some());
+        let keys = acted_on.map(|goal| goal.service.spec.key().into()).collect();
+        Restorer {
+            paths,
+            neighbours,
+            keys,
+        }
+    }
+
+    /// Before the files are reverted, which may remove the start script or unit that is needed to stop a service.
+    pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) -> io::Result<()> {
+        for goal in goals.filter(|goal| goal.service.before.is_some()) {
+            let spec = goal.spec(self.paths);
+            if !spec.running {
+                self.activate(goal, &spec, None, out)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub fn restore_all<'g>(
+        &mut self,
+        services: impl Iterator<Item = (&'g Goal, Option<Change>)>,
+        reverted: &BTreeSet<PathBuf>,
+        out: &mut Withdrawal,
+    ) -> io::Result<()> {
+        let mut results = Vec::new();
+        for (goal, change) in services {
+            let failure = self.restore(goal, change, reverted, out)?;
+            results.push(failure.map(|failure| (goal, failure, change)));
+        }
+        // A service may depend on a unit that is restored after it.
+        let needs_retry = results.iter().any(Option::is_some);
+        let restored = needs_retry.then(|| self.neighbours.restore(self.paths).ok()).flatten();
+        let steps = restored.unwrap_or_default().steps;
+        if steps.is_empty() {
+            results.pop();
+        }
+        out.add_steps(steps);
+        for (goal, failure, change) in results.into_iter().flatten() {
+            if failure.blames_files() && !matches!(failure, Failure::Validate(_)) {
+                let first = (goal.service.spec.name.clone(), failure.to_string());
+                out.failures.retain(|failure| *failure != first);
+                self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out)?;
+            }
+        }
+        let restored = self.neighbours.restore(self.paths);
+        let restored = restored
+            .inspect_err(|failed| report_unknown(failed, out))
+            .unwrap_or_default();
+        out.add_steps(restored.steps);
+        let failures = restored.failures.into_iter();
+        out.failures
+            .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
+        let blocked = restored.blocked.iter();
+        out.remains
+            .extend(blocked.map(|(unit, needed)| format!("{unit} stays stopped: it needs {needed}")));
+        Ok(())
+    }
+
+    fn restore(
+        &mut self,
+        goal: &Goal,
+        change: Option<Change>,
+        reverted: &BTreeSet<PathBuf>,
+        out: &mut Withdrawal,
+    ) -> io::Result<Option<Failure>> {
+        let (mut spec, paths) = (goal.spec(self.paths), self.paths);
+        let scope = spec.scope(paths);
+        spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
+        if goal.service.was_on_demand && spec.running {
+            let is_installed = |socket: &Spec| {
+                services::manager_of(socket, paths)
+                    .status()
+                    .is_ok_and(|status| status.installed)
+            };
+            if let Some(socket) = spec.sockets().into_iter().find(is_installed) {
+                self.activate(goal, &socket, None, out)?;
+            }
+        }
+        let failure = self.activate(goal, &spec, change, out)?;
+        if goal.service.before.is_some()
+            && let Err(failed) = services::manager_of(&spec, paths).forget_if_removed()
+        {
+            out.failures
+                .push((spec.name, format!("cannot remove its links {failed}")));
+        }
+        Ok(failure)
+    }
+
+    /// A reload that fails stays owed.
+    fn activate(
+        &mut self,
+        goal: &Goal,
+        spec: &Spec,
+        change: Option<Change>,
+        out: &mut Withdrawal,
+    ) -> io::Result<Option<Failure>> {
+        let (paths, mut done, mut survey) = (self.paths, Vec::new(), None);
+        // Without the record of what the revision has started, stopping that would look like a side effect.
+        let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
+        let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));
+        let result = services::activate(spec, paths, (change, false), &mut begin, &mut done);
+        out.add_steps(done.into_iter().map(|step| (spec.name.clone(), step)));
+        match survey.map(|survey| survey?.losses(paths)) {
+            Some(Ok(mut neighbours)) => {
+                neighbours.forget(|key| key == spec.key() || self.keys.contains(key));
+                self.neighbours.add_later(neighbours);
+            }
+            Some(Err(failed)) => report_unknown(&failed, out),
+            None => {}
+        }
+        let Err(failure) = result else { return Ok(None) };
+        out.failures.push((spec.name.clone(), failure.to_string()));
+        let mut watch = Watch::open(&paths.state(), spec.key(), spec.scope(paths));
+        watch.lock()?;
+        watch.update(|record| record.owed = record.owed.max(change))?;
+        Ok(Some(failure))
+    }
+}
+
+fn report_unknown(failed: &Failed, out: &mut Withdrawal) {
+    out.failures.push((
+        "systemctl".into(),
+        format!("cannot get the state of other units {failed}"),
+    ));
+}
