@@ -38,6 +38,9 @@ pub(super) struct Identity {
     pub addresses: Vec<IpAddr>,
     /// The fingerprints of the keys that are trusted for the name, or else for the addresses.
     pub keys: BTreeSet<String>,
+    /// The name under which its key is stored, if `cfrun.hosts` has given it another one since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_name: Option<String>,
     /// The other names of the addresses, forward-confirmed. `None` until they are looked up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aliases: Option<Vec<String>>,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::aliases::Renewal;
+use super::aliases::Renewals;
 use super::names::{is_address, look_up};
 use crate::groups::addresses_of;
 use crate::staging::targets::Targets;
@@ -23,16 +23,29 @@ struct Found {
 impl Found {
     /// Whether its key has been at an address. Without a key by name, the host is whichever machine has the address.
     fn was_seen_at(&self, address: &IpAddr) -> bool {
-        self.named
-            .as_ref()
-            .is_none_or(|named| named.addresses.contains(address))
-            || self.location.is_some_and(|location| location.address == *address)
+        self.is_at(address)
+            || self
+                .named
+                .as_ref()
+                .is_some_and(|named| named.addresses.contains(address))
+    }
+
+    /// Whether it has not been seen elsewhere since.
+    fn is_at(&self, address: &IpAddr) -> bool {
+        let Some(named) = &self.named else { return true };
+        match self
+            .location
+            .filter(|location| !named.addresses.contains(&location.address))
+        {
+            Some(location) => location.address == *address,
+            None => named.addresses.contains(address),
+        }
     }
 }
 
 impl Targets {
     /// Looks up the addresses and keys of hosts. Returns those whose other names are to be looked up.
-    pub(super) fn resolve(&mut self, paths: &Paths, due: Vec<String>) -> BTreeMap<String, Renewal> {
+    pub(super) fn resolve(&mut self, paths: &Paths, due: Vec<String>) -> Renewals {
         let (store, mut stale) = (KeyStore::at(paths.ppkeys()), BTreeMap::new());
         let mut due = Vec::from_iter(due.into_iter().map(|name| Found {
             name,
@@ -42,7 +55,12 @@ impl Targets {
             is_misdirected: false,
         }));
         look_up(due.iter_mut(), |host| {
-            (host.addresses, host.named) = (addresses_of(&host.name), store.named(&host.name));
+            host.addresses = addresses_of(&host.name);
+            host.named = store.named(&host.name).or_else(|| {
+                let known = self.identities.get(&host.name)?;
+                let named = store.named(known.key_name.as_ref()?)?;
+                known.keys.contains(&named.key.fingerprint()).then_some(named)
+            });
             host.location = host.named.as_ref().and_then(|named| Location::read(paths, &named.name));
         });
         self.drop_foreign_addresses(paths, &mut due);
@@ -95,9 +113,8 @@ impl Targets {
             let keeps_aliases = is_elsewhere && is_same_machine;
             if !keeps_aliases && !known.addresses.is_empty() {
                 // An address that the name no longer leads to, or that the host has never used, may be another machine's.
-                let may_gain =
-                    host.addresses.iter().any(|address| host.was_seen_at(address)) || known.aliases.is_none();
-                stale.insert(name, if may_gain { Renewal::Full } else { Renewal::Confirm });
+                let is_own = |address: &IpAddr| known.aliases.is_none() || is_resolved && host.was_seen_at(address);
+                stale.insert(name, known.addresses.iter().copied().filter(is_own).collect());
             }
         }
         stale
@@ -119,42 +136,50 @@ impl Targets {
         owners
     }
 
-    /// A name may be pointed at a successor while the machine with its key still runs.
+    /// An address is that of the listed host that was last seen there. A name may lead to it by an old record, or because it was
+    /// pointed at a successor while the machine with its key still runs.
     fn drop_foreign_addresses(&self, paths: &Paths, due: &mut [Found]) {
+        if due
+            .iter()
+            .all(|host| host.addresses.iter().all(|address| host.is_at(address)))
+        {
+            return;
+        }
         let store = KeyStore::at(paths.ppkeys());
-        let mut foreign = Vec::new();
-        for (at, host) in due.iter().enumerate() {
-            for address in host.addresses.iter().filter(|address| !host.was_seen_at(address)) {
-                let key = store.trusted("root", *address).ok().flatten();
-                let Some(key) = key.filter(|key| host.named.as_ref().is_some_and(|own| own.key != *key)) else {
-                    continue;
-                };
-                let fingerprint = key.fingerprint();
-                let known = self
-                    .identities
+        let known = self.identities.iter();
+        let mut listed =
+            BTreeMap::from_iter(known.map(|(name, known)| (name, (known.keys.clone(), known.key_name.as_ref()))));
+        for host in due.iter() {
+            listed.extend(
+                host.named
                     .iter()
-                    .filter(|(_, known)| known.keys.contains(&fingerprint));
-                let new = due
-                    .iter()
-                    .filter(|other| other.named.as_ref().is_some_and(|named| named.key == key));
-                let has_stayed =
-                    |name: &&String| Location::read(paths, name).is_none_or(|last| last.address == *address);
-                if let Some(owner) = known
-                    .map(|(name, _)| name)
-                    .chain(new.map(|other| &other.name))
-                    .find(has_stayed)
-                {
-                    ::log::warn!(
-                        "{} resolves to {address}, the address of {owner}; it gets no files or groups by it",
-                        host.name
-                    );
-                    foreign.push((at, *address));
-                }
+                    .map(|named| (&host.name, ([named.key.fingerprint()].into(), Some(&named.name)))),
+            );
+        }
+        let (mut by_location, mut by_key) = (BTreeMap::new(), BTreeMap::new());
+        for (name, (keys, key_name)) in listed {
+            match Location::read(paths, key_name.unwrap_or(name)) {
+                Some(location) => drop(by_location.insert(location.address, name.clone())),
+                None => by_key.extend(keys.into_iter().map(|key| (key, name.clone()))),
             }
         }
-        for (at, address) in foreign {
-            due[at].addresses.retain(|own| *own != address);
-            due[at].is_misdirected = true;
+        let owner_of = |address: &IpAddr| {
+            let key = || Some(store.trusted("root", *address).ok()??.fingerprint());
+            by_location.get(address).or_else(|| by_key.get(&key()?))
+        };
+        for host in due {
+            for address in host.addresses.clone() {
+                if !host.is_at(&address)
+                    && let Some(owner) = owner_of(&address).filter(|owner| **owner != host.name)
+                {
+                    let name = &host.name;
+                    ::log::warn!(
+                        "{name} resolves to {address}, the address of {owner}; it gets no files or groups by it"
+                    );
+                    host.addresses.retain(|own| *own != address);
+                    host.is_misdirected = true;
+                }
+            }
         }
     }
 }

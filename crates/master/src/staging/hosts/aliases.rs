@@ -13,13 +13,8 @@ use crate::staging::view::host_classes;
 use dsau_policy::KnownHost;
 use dsau_transfer::dns;
 
-/// What a lookup may do to the names of a host.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Renewal {
-    Full,
-    /// The host can only lose names.
-    Confirm,
-}
+/// The hosts whose aliases are looked up, each with the addresses from which it may gain names. The others only confirm names.
+pub(super) type Renewals = BTreeMap<String, Vec<IpAddr>>;
 
 type Resolver<'a> = &'a (dyn Fn(IpAddr) -> dns::Names + Sync);
 
@@ -73,7 +68,7 @@ impl Identity {
 
 impl Targets {
     /// Looks up the aliases of the hosts in `stale`. Those in `added` were not listed before.
-    pub(super) fn assign_names(&mut self, added: &[String], stale: &BTreeMap<String, Renewal>, resolver: Resolver<'_>) {
+    pub(super) fn assign_names(&mut self, added: &[String], stale: &Renewals, resolver: Resolver<'_>) {
         let mut gained = self.inherit_claims(added);
         self.refuse_short_names(added, &gained);
         let mut renewed = Vec::new();
@@ -81,25 +76,38 @@ impl Targets {
             renewed.extend(
                 stale
                     .get(name)
-                    .map(|renewal| (name, *renewal, identity.claims(name), identity, false)),
+                    .map(|own| (name, own, identity.claims(name), identity, false)),
             );
         }
         while_answering(
             renewed.iter_mut().collect(),
             LOOKUP_TIME,
-            |(name, renewal, _, identity, is_complete)| {
-                let found: Vec<dns::Names> = identity.addresses.iter().copied().map(resolver).collect();
-                *is_complete = found.iter().all(|names| names.is_complete);
-                let mut found: BTreeSet<String> = found.into_iter().flat_map(|names| names.confirmed).collect();
-                let has_names = !found.is_empty();
+            |(name, own, _, identity, is_complete)| {
+                let answers = Vec::from_iter(
+                    identity
+                        .addresses
+                        .iter()
+                        .map(|address| (own.contains(address), resolver(*address))),
+                );
+                *is_complete = answers.iter().all(|(_, names)| names.is_complete);
+                let has_names = answers.iter().any(|(_, names)| !names.confirmed.is_empty());
                 let is_known =
                     |alias: &String| identity.host(name).aliases.contains(alias) || identity.withheld.contains(alias);
-                found.remove(*name);
-                let (found, refused): (BTreeSet<_>, _) = found
-                    .into_iter()
-                    .partition(|alias| *renewal == Renewal::Full || is_known(alias));
-                for alias in refused {
-                    ::log::warn!("{name} does not get the name {alias} until it is known to have that address");
+                let (mut found, mut refused) = (BTreeSet::new(), BTreeSet::new());
+                for (is_own, names) in answers {
+                    for alias in names.confirmed.into_iter().filter(|alias| alias != *name) {
+                        if is_own || is_known(&alias) {
+                            &mut found
+                        } else {
+                            &mut refused
+                        }
+                        .insert(alias);
+                    }
+                }
+                for alias in refused.difference(&found) {
+                    ::log::warn!(
+                        "{name} does not get the name {alias} until it connects from that address, or is added again"
+                    );
                 }
                 identity.adopt(name, found, *is_complete, &self.private);
                 has_names
@@ -242,6 +250,9 @@ impl FormerHost {
             ..std::mem::take(&mut self.last)
         };
         new.former_aliases.remove(name);
+        if self.name != name {
+            new.key_name.get_or_insert_with(|| self.name.clone());
+        }
         let ([_, lacking], [full, short]) = (host_classes(&self.name), host_classes(name));
         if new.lacks_short_name && (short != lacking || short == full) {
             new.lacks_short_name = false;
@@ -280,7 +291,7 @@ mod tests {
                 added.extend((!targets.identities.contains_key(&name)).then(|| name.clone()));
                 let identity = targets.identities.entry(name.clone()).or_default();
                 (identity.addresses, identity.keys) = (vec![address(host)], [host[..1].to_string()].into());
-                stale.insert(name, Renewal::Full);
+                stale.insert(name, vec![address(host)]);
             }
             targets.assign_names(&added, &stale, &|asked| {
                 let host = hosts.iter().find(|host| address(host) == asked).unwrap();
