@@ -170,7 +170,6 @@ fn rollback_restores_the_units_around_a_service() {
         ("both.service", service("")),
         ("both.socket", socket("both")),
         ("old.service", service("")),
-        ("pulled.service", service("")),
         ("rival.service", service("Conflicts=old.service\nWants=pulled.service")),
         ("plain.service", service("")),
         ("plain.socket", socket("plain")),
@@ -195,6 +194,8 @@ fn rollback_restores_the_units_around_a_service() {
     let units = format!("{master}/master_files/all/etc/systemd/system");
     lab.ok("master", &format!("mkdir -p {units}"));
     lab.write("master", &format!("{units}/new.service"), service(""));
+    let stop = "[Service]\nExecStop=/bin/touch /run/pulled.stopped";
+    lab.write("master", &format!("{units}/pulled.service"), service(stop));
     lab.write("master", &format!("{units}/new.socket"), socket("new"));
     let rules = "services: client1::\n db state=stopped\n both state=stopped\n plain.socket\n new.socket\n rival";
     lab.ok(
@@ -210,6 +211,7 @@ fn rollback_restores_the_units_around_a_service() {
 
     let output = lab.ok("master", "cfrun --exit-status client1 --rollback");
     assert_eq!(state(), before, "{output}");
+    lab.ok("client1", "test -e /run/pulled.stopped");
 }
 
 #[test]

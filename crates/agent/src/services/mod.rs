@@ -40,7 +40,7 @@ pub use all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs}
 pub use checks::{AcceptedChecks, Passed};
 pub use history::monotonic_now;
 pub use manager::{Status, Step};
-pub use neighbours::{Neighbours, Survey};
+pub use neighbours::{Neighbours, Restored, Survey};
 pub use other_rules::OtherRules;
 pub use rejection::{Intent, PromiseId};
 pub use spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};

@@ -1,6 +1,7 @@
 //! The other units that systemd starts, stops, enables or disables along with a service, and how they get their earlier state back.
 //!
-//! The effects of a step are observed, not predicted: [`Survey`] compares the units of the host before and after it.
+//! The effects of a step are observed, not predicted: [`Survey`] compares the units of the host before and after it. Dependencies only
+//! tell these effects from what else has happened meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use super::activate::{Failure, activate, manager_of};
 use super::family::{self, Family};
 use super::manager::Step;
 use super::spec::{HEALTH_TIMEOUT, Spec, TIMEOUT, key_of_name};
-use super::systemd::{self, LINK_DIR};
+use super::systemd;
 use super::unit::{Kind, Unit};
 use crate::check::Failed;
 use dsau_base::sys::Paths;
@@ -37,8 +38,8 @@ type Ties = Vec<(String, String)>;
 pub struct Restored {
     pub steps: Vec<(String, Step)>,
     pub failures: Vec<(String, Failure)>,
-    /// The units that stay stopped.
-    pub blocked: Ties,
+    /// One line for each unit that is left in another state.
+    pub remains: Vec<String>,
 }
 
 fn show<'n>(names: impl IntoIterator<Item = &'n String>) -> Result<Vec<Unit>, Failed> {
@@ -59,13 +60,7 @@ impl Survey {
         let (mut active, mut enabled) = Default::default();
         if systemd::is_booted(paths) {
             active = family::active_units(TIMEOUT)?;
-            let dirs = paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
-            let dirs = dirs.map(|dir| dir.path());
-            let dirs = dirs.filter(|dir| {
-                dir.extension()
-                    .is_some_and(|kind| kind == "wants" || kind == "requires")
-            });
-            let links = dirs.flat_map(|dir| dir.read_dir().into_iter().flatten().flatten());
+            let links = systemd::boot_links(paths);
             enabled = links.filter_map(|link| link.file_name().into_string().ok()).collect();
         }
         Ok(Survey { active, enabled })
@@ -74,33 +69,77 @@ impl Survey {
     /// What has changed since, besides the service itself.
     pub fn changes(&self, spec: &Spec, paths: &Paths) -> Result<Neighbours, Failed> {
         let now = Survey::take(paths)?;
-        let mut changed = show(&(&self.active ^ &now.active))?;
-        // Clients can start the daemon of a socket or path at any later time.
-        if systemd::is_booted(paths) && [".socket", ".path"].iter().any(|kind| spec.name.ends_with(kind)) {
-            changed.extend(Family::load(&spec.units(), TIMEOUT)?.triggered);
+        let (toggled, relinked) = (&self.active ^ &now.active, &self.enabled ^ &now.enabled);
+        self.earlier_states(spec, toggled, relinked)
+    }
+
+    /// What has been stopped or disabled since, likewise.
+    pub fn losses(&self, spec: &Spec, paths: &Paths) -> Result<Neighbours, Failed> {
+        let now = Survey::take(paths)?;
+        let mut lost = self.earlier_states(spec, &self.active - &now.active, &self.enabled - &now.enabled)?;
+        lost.was_active.retain(|_, was| *was);
+        Ok(lost)
+    }
+
+    fn earlier_states(
+        &self,
+        spec: &Spec,
+        mut toggled: BTreeSet<String>,
+        relinked: BTreeSet<String>,
+    ) -> Result<Neighbours, Failed> {
+        // Without systemd.
+        if self.active.is_empty() {
+            return Ok(Neighbours::default());
         }
-        let mut neighbours = self.states_of(&changed, &self.enabled ^ &now.enabled);
+        let family = Family::load(&spec.units(), TIMEOUT)?;
+        // Clients can start the daemon of a socket or path at any later time.
+        toggled.extend(family.triggered.iter().map(|unit| unit.id().into()));
+        let mut neighbours = Neighbours::default();
+        for unit in connected(&family, spec, show(&(&toggled | &relinked))?) {
+            let name = unit.id();
+            if toggled.contains(name) && is_lasting(&unit) {
+                neighbours.was_active.insert(name.into(), self.active.contains(name));
+            }
+            if relinked.contains(name) {
+                neighbours.was_enabled.insert(name.into(), self.enabled.contains(name));
+            }
+        }
         neighbours.forget(|key| key == spec.key());
         Ok(neighbours)
     }
+}
 
-    /// What has been stopped or disabled since.
-    pub fn losses(&self, paths: &Paths) -> Result<Neighbours, Failed> {
-        let now = Survey::take(paths)?;
-        Ok(self.states_of(&show(&(&self.active - &now.active))?, &self.enabled - &now.enabled))
+/// The changed units that dependencies connect with a service, directly or through each other.
+fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> {
+    const LINKS: &[&str] = &[
+        "Wants",
+        "Requires",
+        "BindsTo",
+        "Upholds",
+        "PartOf",
+        "StopPropagatedFrom",
+        "Conflicts",
+        "Triggers",
+    ];
+    let links = |unit: &Unit| [unit.names(LINKS), unit.install_setting("Also")].concat();
+    let mut reached = BTreeSet::from_iter(
+        spec.units()
+            .into_iter()
+            .chain(family.all().flat_map(|unit| unit.names(&["Names"]))),
+    );
+    let mut named = BTreeSet::from_iter(family.all().flat_map(links));
+    let mut found = Vec::new();
+    while let Some(at) = changed.iter().position(|unit| {
+        named.contains(unit.id())
+            || reached.contains(unit.id())
+            || links(unit).iter().any(|name| reached.contains(name))
+    }) {
+        let unit = changed.swap_remove(at);
+        reached.insert(unit.id().into());
+        named.extend(links(&unit));
+        found.push(unit);
     }
-
-    fn states_of(&self, changed: &[Unit], relinked: BTreeSet<String>) -> Neighbours {
-        let changed = changed
-            .iter()
-            .filter(|unit| is_lasting(unit))
-            .map(|unit| unit.id().to_string());
-        let state_in = |set: &BTreeSet<String>, name: String| (name.clone(), set.contains(&name));
-        Neighbours {
-            was_active: changed.map(|name| state_in(&self.active, name)).collect(),
-            was_enabled: relinked.into_iter().map(|name| state_in(&self.enabled, name)).collect(),
-        }
-    }
+    found
 }
 
 impl Neighbours {
@@ -144,28 +183,45 @@ impl Neighbours {
         Ok(steps)
     }
 
-    /// A unit is not stopped while a running one needs it, and not started if that would start a stopped one.
-    pub fn restore(&self, paths: &Paths) -> Result<Restored, Failed> {
+    /// The units that need a step.
+    fn due(&self, wanted: Step, paths: &Paths) -> Result<Vec<Unit>, Failed> {
+        let steps = self.plan(paths)?;
+        show(steps.iter().filter(|(_, step)| *step == wanted).map(|(unit, _)| unit))
+    }
+
+    /// Disables and stops what the steps have enabled and started, unless a running unit needs it. The services with the keys in
+    /// `ignored` do not count for that.
+    pub fn take_down(&self, paths: &Paths, ignored: &BTreeSet<String>) -> Result<Restored, Failed> {
         let mut restored = Restored::default();
-        let due = |wanted: Step| {
-            let steps = self.plan(paths)?;
-            show(steps.iter().filter(|(_, step)| *step == wanted).map(|(unit, _)| unit))
-        };
-        for step in [Step::Disable, Step::Enable] {
-            for unit in due(step)?.iter().filter(|unit| unit.exists() && !unit.is_masked()) {
-                restored.perform(step, &[unit.id()]);
-            }
-        }
+        restored.relink(Step::Disable, &self.due(Step::Disable, paths)?);
         let needers = ["RequiredBy", "WantedBy", "BoundBy", "ConsistsOf", "TriggeredBy"];
-        let (unused, _) = without_ties(due(Step::Stop)?, &needers, |other| !other.is_stopped())?;
+        let counts = |other: &Unit| {
+            let is_ignored = key_of_name(other.id()).is_some_and(|key| ignored.contains(key));
+            !other.is_stopped() && (!is_ignored || other.kind() == Kind::Trigger)
+        };
+        let (unused, _) = without_ties(self.due(Step::Stop, paths)?, &needers, counts)?;
         restored.perform(Step::Stop, &Vec::from_iter(unused.iter().map(Unit::id)));
+        Ok(restored)
+    }
+
+    /// A unit is not started if that would start a stopped one.
+    pub fn restore(&self, paths: &Paths) -> Result<Restored, Failed> {
+        let mut restored = self.take_down(paths, &BTreeSet::new())?;
+        restored.relink(Step::Enable, &self.due(Step::Enable, paths)?);
+        let orphans = self.due(Step::Stop, paths)?.into_iter().filter(|unit| !unit.exists());
+        restored
+            .remains
+            .extend(orphans.map(|unit| format!("{} still runs, without its unit file", unit.id())));
 
         let mut wanted = show(self.was_active.iter().filter(|(_, was)| **was).map(|(unit, _)| unit))?;
         wanted.retain(|unit| unit.exists() && !unit.is_masked());
         let is_down = |other: &Unit| other.is_stopped() && is_lasting(other);
         let (stopped, mut wanted): (Vec<Unit>, Vec<Unit>) = wanted.into_iter().partition(Unit::is_stopped);
         let (free, blocked) = without_ties(stopped, &["Requires", "BindsTo", "PartOf"], is_down)?;
-        restored.blocked = blocked;
+        let blocked = blocked
+            .iter()
+            .map(|(unit, needed)| format!("{unit} stays stopped: it needs {needed}"));
+        restored.remains.extend(blocked);
         wanted.extend(free);
         // A daemon gets the descriptors of its sockets at its start.
         wanted.sort_by_key(|unit| !unit.is_socket());
@@ -207,6 +263,12 @@ fn without_ties(
 }
 
 impl Restored {
+    fn relink(&mut self, step: Step, units: &[Unit]) {
+        for unit in units.iter().filter(|unit| unit.exists() && !unit.is_masked()) {
+            self.perform(step, &[unit.id()]);
+        }
+    }
+
     fn perform(&mut self, step: Step, units: &[&str]) {
         if units.is_empty() {
             return;

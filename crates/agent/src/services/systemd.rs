@@ -19,8 +19,7 @@ use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
-/// Where `systemctl enable` creates links.
-pub const LINK_DIR: &str = "/etc/systemd/system";
+pub use boot::boot_links;
 
 pub struct Systemd {
     spec: Spec,
@@ -390,6 +389,7 @@ impl Manager for Systemd {
         if !self.family.main.exists() {
             // Fails for a unit that systemd has forgotten already.
             let _ = self.systemctl("reset-failed", [&self.family.main]);
+            self.remove_dead_links()?;
         }
         Ok(())
     }

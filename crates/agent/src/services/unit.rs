@@ -12,7 +12,8 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     Listen,Accept,ConditionResult,ConditionTimestampMonotonic,\
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
-    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy";
+    Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy,\
+    Conflicts,Upholds,StopPropagatedFrom";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -190,14 +191,22 @@ impl Unit {
         self.text("UnitFileState") == "enabled"
     }
 
-    /// Whether its files have a setting of the section `[Install]`, for which systemd has no properties.
+    /// The words of a setting of the section `[Install]`, for which systemd has no properties.
+    pub fn install_setting(&self, name: &str) -> Vec<String> {
+        let files = self.names(&["FragmentPath", "DropInPaths"]);
+        let texts = Vec::from_iter(files.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
+        let settings = texts
+            .iter()
+            .flat_map(|text| text.lines())
+            .filter_map(|line| line.split_once('='));
+        let values = settings.filter(|(key, _)| key.trim() == name);
+        values
+            .flat_map(|(_, value)| value.split_whitespace().map(String::from))
+            .collect()
+    }
+
     pub fn has_install_setting(&self, name: &str) -> bool {
-        let has_value = |line: &str| {
-            let setting = line.split_once('=');
-            setting.is_some_and(|(key, value)| key.trim() == name && !value.trim().is_empty())
-        };
-        let has_setting = |path: &String| std::fs::read_to_string(path).is_ok_and(|text| text.lines().any(has_value));
-        self.names(&["FragmentPath", "DropInPaths"]).iter().any(has_setting)
+        !self.install_setting(name).is_empty()
     }
 
     /// Whether systemd keeps descriptors for it across a restart, such as the streams of journald. A stop closes them.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::goals::Goal;
 use super::withdraw::Withdrawal;
 use crate::check::Failed;
-use crate::services::{self, Change, Failure, Neighbours, Spec, Survey, Watch};
+use crate::services::{self, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
 use dsau_base::sys::Paths;
 
 pub(super) struct Restorer<'a> {
@@ -31,11 +31,25 @@ impl<'a> Restorer<'a> {
 
     /// Before the files are reverted, which may remove the start script or unit that is needed to stop a service.
     pub fn stop_first<'g>(&mut self, goals: impl Iterator<Item = &'g Goal>, out: &mut Withdrawal) -> io::Result<()> {
-        for goal in goals.filter(|goal| goal.service.before.is_some()) {
+        let acted_on = Vec::from_iter(goals.filter(|goal| goal.service.before.is_some()));
+        for goal in &acted_on {
             let spec = goal.spec(self.paths);
             if !spec.running {
                 self.activate(goal, &spec, None, out)?;
             }
+        }
+        if self.neighbours.plan(self.paths).is_ok_and(|steps| steps.is_empty()) {
+            return Ok(());
+        }
+        // The services that this stops as well are started again with their earlier files.
+        let survey = Survey::take(self.paths);
+        report(self.neighbours.take_down(self.paths, &self.keys), out);
+        for goal in acted_on {
+            let lost = survey
+                .as_ref()
+                .map_err(Failed::clone)
+                .and_then(|survey| survey.losses(&goal.service.spec, self.paths));
+            self.add_losses(lost, out);
         }
         Ok(())
     }
@@ -66,17 +80,7 @@ impl<'a> Restorer<'a> {
                 self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out)?;
             }
         }
-        let restored = self.neighbours.restore(self.paths);
-        let restored = restored
-            .inspect_err(|failed| report_unknown(failed, out))
-            .unwrap_or_default();
-        out.add_steps(restored.steps);
-        let failures = restored.failures.into_iter();
-        out.failures
-            .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
-        let blocked = restored.blocked.iter();
-        out.remains
-            .extend(blocked.map(|(unit, needed)| format!("{unit} stays stopped: it needs {needed}")));
+        report(self.neighbours.restore(self.paths), out);
         Ok(())
     }
 
@@ -110,6 +114,14 @@ impl<'a> Restorer<'a> {
         Ok(failure)
     }
 
+    fn add_losses(&mut self, lost: Result<Neighbours, Failed>, out: &mut Withdrawal) {
+        let mut lost = lost
+            .inspect_err(|failed| report_unknown(failed, out))
+            .unwrap_or_default();
+        lost.forget(|key| self.keys.contains(key));
+        self.neighbours.add_later(lost);
+    }
+
     /// A reload that fails stays owed.
     fn activate(
         &mut self,
@@ -124,13 +136,8 @@ impl<'a> Restorer<'a> {
         let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));
         let result = services::activate(spec, paths, (change, false), &mut begin, &mut done);
         out.add_steps(done.into_iter().map(|step| (spec.name.clone(), step)));
-        match survey.map(|survey| survey?.losses(paths)) {
-            Some(Ok(mut neighbours)) => {
-                neighbours.forget(|key| key == spec.key() || self.keys.contains(key));
-                self.neighbours.add_later(neighbours);
-            }
-            Some(Err(failed)) => report_unknown(&failed, out),
-            None => {}
+        if let Some(survey) = survey {
+            self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), out);
         }
         let Err(failure) = result else { return Ok(None) };
         out.failures.push((spec.name.clone(), failure.to_string()));
@@ -139,6 +146,17 @@ impl<'a> Restorer<'a> {
         watch.update(|record| record.owed = record.owed.max(change))?;
         Ok(Some(failure))
     }
+}
+
+fn report(restored: Result<Restored, Failed>, out: &mut Withdrawal) {
+    let restored = restored
+        .inspect_err(|failed| report_unknown(failed, out))
+        .unwrap_or_default();
+    out.add_steps(restored.steps);
+    let failures = restored.failures.into_iter();
+    out.failures
+        .extend(failures.map(|(unit, failure)| (unit, failure.to_string())));
+    out.remains.extend(restored.remains);
 }
 
 fn report_unknown(failed: &Failed, out: &mut Withdrawal) {

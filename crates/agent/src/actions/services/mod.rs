@@ -279,6 +279,13 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
                 .any(|other| other.enabled && other.service_of_socket() == Some(spec.key()));
         }
     }
+    // The daemon-reload of another service would make systemd forget the stop command of a removed unit.
+    let has_removals = |key: &str| {
+        let watch = run.effects.state.services.by_key.get(key);
+        watch.is_some_and(|watch| watch.journal.has_touched(|path| !path.exists()))
+    };
+    let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
+    services.make_contiguous().sort_by_cached_key(stays);
     // A daemon that restarts before its socket stops would keep the descriptors.
     for at in 0..services.len() {
         let socket = &services[at].spec;

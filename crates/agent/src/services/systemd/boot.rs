@@ -1,13 +1,42 @@
 //! Whether a service starts at boot: the links of its units.
 
 use std::ffi::OsStr;
+use std::fs::DirEntry;
 
-use super::{LINK_DIR, Systemd};
+use super::Systemd;
 use crate::check::{Exit, Failed};
 use crate::services::family;
 use crate::services::unit::Unit;
+use dsau_base::sys::Paths;
+
+/// Where `systemctl enable` creates links.
+const LINK_DIR: &str = "/etc/systemd/system";
+
+/// The links by which units start others.
+pub fn boot_links(paths: &Paths) -> impl Iterator<Item = DirEntry> {
+    let dirs = paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
+    let dirs = dirs.map(|dir| dir.path());
+    let dirs = dirs.filter(|dir| {
+        dir.extension()
+            .is_some_and(|kind| kind == "wants" || kind == "requires")
+    });
+    dirs.flat_map(|dir| dir.read_dir().into_iter().flatten().flatten())
+}
 
 impl Systemd {
+    /// They would enable a later unit with this name.
+    pub(super) fn remove_dead_links(&self) -> Result<(), Failed> {
+        let names = self.spec.units();
+        let links = boot_links(&self.paths).filter(|link| names.iter().any(|name| link.file_name() == name.as_str()));
+        for link in links.map(|link| link.path()).filter(|link| !link.exists()) {
+            std::fs::remove_file(&link).map_err(|error| Failed {
+                exit: Exit::Status(1),
+                output: vec![format!("cannot remove {}: {error}", link.display())],
+            })?;
+        }
+        Ok(())
+    }
+
     /// Also disables the socket, which would start the service again. systemctl also removes links without which the rule would no
     /// longer find its unit: those to unit files outside of the search path, and aliases. They are restored.
     pub(super) fn disable(&self) -> Result<(), Failed> {
