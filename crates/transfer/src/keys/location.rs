@@ -43,6 +43,15 @@ impl Location {
         })
     }
 
+    /// The hosts that have moved, by the names of their keys.
+    pub fn all(paths: &Paths) -> Vec<(String, Location)> {
+        let files = fs::read_dir(Location::directory(paths)).into_iter().flatten().flatten();
+        let names = files.filter_map(|file| file.file_name().into_string().ok());
+        names
+            .filter_map(|name| Some((name.clone(), Location::read(paths, &name)?)))
+            .collect()
+    }
+
     /// Records a connection. Returns the new location if the address has changed.
     pub fn update(paths: &Paths, host: &NamedKey, address: IpAddr, now: i64) -> io::Result<Option<Location>> {
         let old = Location::read(paths, &host.name);

@@ -10,6 +10,12 @@ use crate::staging::targets::Targets;
 use dsau_base::sys::Paths;
 use dsau_transfer::keys::{KeyStore, Location, NamedKey};
 
+/// The last locations of hosts, by the names of their keys.
+type Moved = BTreeMap<String, Location>;
+type Occupants = BTreeMap<IpAddr, BTreeSet<String>>;
+/// The listed hosts by key and address.
+type Owners = BTreeMap<(String, IpAddr), String>;
+
 /// What the name servers and the key files say about a listed name.
 struct Found {
     name: String,
@@ -63,7 +69,9 @@ impl Targets {
             });
             host.location = host.named.as_ref().and_then(|named| Location::read(paths, &named.name));
         });
-        self.drop_foreign_addresses(paths, &mut due);
+        let moved = BTreeMap::from_iter(Location::all(paths));
+        let occupants = self.occupants(&moved, &due);
+        self.drop_foreign_addresses(&store, (&moved, &occupants), &mut due);
         let resolved: BTreeSet<IpAddr> = due.iter().flat_map(|host| host.addresses.clone()).collect();
         let has_new = due.iter().any(|host| !self.identities.contains_key(&host.name));
         let owners = if has_new { self.owners() } else { BTreeMap::new() };
@@ -74,20 +82,24 @@ impl Targets {
                 Some(named) => [named.key.fingerprint()].into(),
                 None => addresses.iter().filter_map(at).map(|key| key.fingerprint()).collect(),
             };
-            if host.named.is_none() && !self.identities.contains_key(&name) {
-                let places = keys
-                    .iter()
-                    .flat_map(|key| addresses.iter().map(|address| (key.clone(), *address)));
-                let mut first = places.filter_map(|place| owners.get(&place));
-                // The server recognizes no machine that has two entries.
-                if let Some(first) = first.find(|first| store.named(first).is_some()) {
-                    ::log::warn!(
-                        "{name} is the same machine as {first}, and is served as that; remove one from cfrun.hosts"
-                    );
-                    continue;
-                }
+            if host.named.is_none()
+                && !self.identities.contains_key(&name)
+                && let Some(obstacle) = borrowed_key(&store, (&owners, &moved), &keys, &addresses)
+            {
+                ::log::warn!("{name} {obstacle}");
+                continue;
             }
             let known = self.identities.entry(name.clone()).or_default();
+            known.key_name = host
+                .named
+                .as_ref()
+                .map(|named| named.name.clone())
+                .filter(|old| *old != name);
+            if let Some(old) = &known.key_name {
+                ::log::warn!(
+                    "cannot check that {name} is the right machine: rename ppkeys/host-key@{old}.pub as the host was renamed"
+                );
+            }
             let is_resolved = !addresses.is_empty();
             if let Some(named) = host.named.as_ref().filter(|_| !is_resolved) {
                 known.keys.clone_from(&keys);
@@ -113,15 +125,19 @@ impl Targets {
             let keeps_aliases = is_elsewhere && is_same_machine;
             if !keeps_aliases && !known.addresses.is_empty() {
                 // An address that the name no longer leads to, or that the host has never used, may be another machine's.
-                let is_own = |address: &IpAddr| known.aliases.is_none() || is_resolved && host.was_seen_at(address);
-                stale.insert(name, known.addresses.iter().copied().filter(is_own).collect());
+                let is_own = |address: &IpAddr| {
+                    let is_taken = occupants
+                        .get(address)
+                        .is_some_and(|others| others.iter().any(|other| *other != name));
+                    known.aliases.is_none() || is_resolved && host.was_seen_at(address) && !is_taken
+                };
+                stale.insert(name.clone(), known.addresses.iter().copied().filter(is_own).collect());
             }
         }
         stale
     }
 
-    /// The listed hosts by key and address.
-    fn owners(&self) -> BTreeMap<(String, IpAddr), String> {
+    fn owners(&self) -> Owners {
         let mut owners = BTreeMap::new();
         for (name, known) in &self.identities {
             for key in &known.keys {
@@ -136,36 +152,49 @@ impl Targets {
         owners
     }
 
+    /// The listed hosts that have moved, by the address from which they have last connected.
+    fn occupants(&self, moved: &Moved, due: &[Found]) -> Occupants {
+        let mut occupants = Occupants::new();
+        let known = self
+            .identities
+            .iter()
+            .map(|(name, known)| (name, known.key_name.as_ref()));
+        for (name, key_name) in known.chain(due.iter().map(|host| (&host.name, None))) {
+            if let Some(location) = moved.get(key_name.unwrap_or(name)) {
+                occupants.entry(location.address).or_default().insert(name.clone());
+            }
+        }
+        occupants
+    }
+
     /// An address is that of the listed host that was last seen there. A name may lead to it by an old record, or because it was
     /// pointed at a successor while the machine with its key still runs.
-    fn drop_foreign_addresses(&self, paths: &Paths, due: &mut [Found]) {
+    fn drop_foreign_addresses(&self, store: &KeyStore, (moved, occupants): (&Moved, &Occupants), due: &mut [Found]) {
         if due
             .iter()
             .all(|host| host.addresses.iter().all(|address| host.is_at(address)))
         {
             return;
         }
-        let store = KeyStore::at(paths.ppkeys());
-        let known = self.identities.iter();
-        let mut listed =
-            BTreeMap::from_iter(known.map(|(name, known)| (name, (known.keys.clone(), known.key_name.as_ref()))));
-        for host in due.iter() {
-            listed.extend(
+        let mut unmoved = BTreeMap::new();
+        for (name, known) in &self.identities {
+            if !moved.contains_key(known.key_name.as_ref().unwrap_or(name)) {
+                unmoved.extend(known.keys.iter().map(|key| (key.clone(), name.clone())));
+            }
+        }
+        for host in due.iter().filter(|host| host.location.is_none()) {
+            unmoved.extend(
                 host.named
                     .iter()
-                    .map(|named| (&host.name, ([named.key.fingerprint()].into(), Some(&named.name)))),
+                    .map(|named| (named.key.fingerprint(), host.name.clone())),
             );
-        }
-        let (mut by_location, mut by_key) = (BTreeMap::new(), BTreeMap::new());
-        for (name, (keys, key_name)) in listed {
-            match Location::read(paths, key_name.unwrap_or(name)) {
-                Some(location) => drop(by_location.insert(location.address, name.clone())),
-                None => by_key.extend(keys.into_iter().map(|key| (key, name.clone()))),
-            }
         }
         let owner_of = |address: &IpAddr| {
             let key = || Some(store.trusted("root", *address).ok()??.fingerprint());
-            by_location.get(address).or_else(|| by_key.get(&key()?))
+            occupants
+                .get(address)
+                .and_then(BTreeSet::first)
+                .or_else(|| unmoved.get(&key()?))
         };
         for host in due {
             for address in host.addresses.clone() {
@@ -182,4 +211,36 @@ impl Targets {
             }
         }
     }
+}
+
+/// Why a new line in `cfrun.hosts` must not get the keys that are trusted for its addresses.
+fn borrowed_key(
+    store: &KeyStore,
+    (owners, moved): (&Owners, &Moved),
+    keys: &BTreeSet<String>,
+    addresses: &[IpAddr],
+) -> Option<String> {
+    let places = keys
+        .iter()
+        .flat_map(|key| addresses.iter().map(|address| (key.clone(), *address)));
+    // The server recognizes no machine that has two entries.
+    if let Some(first) = places
+        .filter_map(|place| owners.get(&place))
+        .find(|first| store.named(first).is_some())
+    {
+        return Some(format!(
+            "is the same machine as {first}, and is served as that; remove one from cfrun.hosts"
+        ));
+    }
+    let mut elsewhere = moved
+        .iter()
+        .filter(|(_, last)| !keys.is_empty() && !addresses.contains(&last.address));
+    let (former, _) = elsewhere.find(|(name, last)| {
+        store
+            .named(name)
+            .is_some_and(|named| keys.contains(&named.key.fingerprint()) && !named.addresses.contains(&last.address))
+    })?;
+    Some(format!(
+        "has the former address of {former}, whose key is still trusted there; add it with csync_wizard"
+    ))
 }

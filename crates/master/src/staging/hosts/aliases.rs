@@ -106,7 +106,7 @@ impl Targets {
                 }
                 for alias in refused.difference(&found) {
                     ::log::warn!(
-                        "{name} does not get the name {alias} until it connects from that address, or is added again"
+                        "{name} does not get the name {alias} until it is known to be the only host at that address"
                     );
                 }
                 identity.adopt(name, found, *is_complete, &self.private);
