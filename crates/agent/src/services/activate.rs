@@ -196,7 +196,10 @@ pub fn activate(
         perform(spec, manager.as_mut(), Step::Stop, status, Duration::ZERO)?;
         done.push(Step::Stop);
     }
-    if has_new_units || status.is_stale && !plan(spec, status, change).is_empty() {
+    if is_retired && status.has_lost_file && spec.leaves_daemon_reload && manager.obstacle(Step::Stop).is_none() {
+        status.installed = false;
+        status.stopped = true;
+    } else if has_new_units || status.is_stale && !plan(spec, status, change).is_empty() {
         manager.reload_units().map_err(Failure::Status)?;
         status = manager.status().map_err(Failure::Status)?;
     }

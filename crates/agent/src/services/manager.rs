@@ -1,6 +1,7 @@
 //! The interface of systemd and of start scripts.
 
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::history::Restarts;
@@ -21,6 +22,8 @@ pub struct Status {
     pub can_reload: bool,
     /// A unit file differs from what systemd has loaded.
     pub is_stale: bool,
+    /// The file of the loaded unit no longer exists.
+    pub has_lost_file: bool,
     /// It runs with old files, because an earlier run could not restart it.
     pub is_outdated: bool,
     /// The status is that of a socket, which starts the service on demand.
@@ -119,6 +122,11 @@ pub trait Manager {
     /// Whether the last [`Manager::status`] found that the service has ended and is not started again.
     fn has_failed(&self) -> bool {
         false
+    }
+
+    /// The file that defines it, by the last [`Manager::status`].
+    fn unit_file(&self) -> Option<PathBuf> {
+        None
     }
 
     /// Whether enabling the service gives it a second name, which its start may need.

@@ -4,6 +4,7 @@
 //! tell these effects from what else has happened meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,7 @@ use dsau_base::sys::Paths;
 pub struct Survey {
     active: BTreeSet<String>,
     enabled: BTreeSet<String>,
+    links: BTreeSet<PathBuf>,
 }
 
 /// The earlier state of units, as far as steps have changed it.
@@ -28,6 +30,9 @@ pub struct Survey {
 pub struct Neighbours {
     was_active: BTreeMap<String, bool>,
     was_enabled: BTreeMap<String, bool>,
+    /// The further links of a service that was enabled already.
+    #[serde(default)]
+    new_links: BTreeSet<PathBuf>,
 }
 
 /// Units, each with the one that keeps it in its state.
@@ -46,6 +51,10 @@ fn show<'n>(names: impl IntoIterator<Item = &'n String>) -> Result<Vec<Unit>, Fa
     family::show(&Vec::from_iter(names.into_iter().cloned()), TIMEOUT)
 }
 
+fn unit_of(link: &Path) -> String {
+    link.file_name().unwrap_or_default().to_string_lossy().into()
+}
+
 /// Whether its state is one to keep: not so for a job, or for a unit that the cluster or a login controls.
 fn is_lasting(unit: &Unit) -> bool {
     let is_job =
@@ -57,20 +66,29 @@ fn is_lasting(unit: &Unit) -> bool {
 impl Survey {
     /// Empty without systemd.
     pub fn take(paths: &Paths) -> Result<Survey, Failed> {
-        let (mut active, mut enabled) = Default::default();
+        let (mut active, mut links): (_, BTreeSet<PathBuf>) = Default::default();
         if systemd::is_booted(paths) {
             active = family::active_units(TIMEOUT)?;
-            let links = systemd::boot_links(paths);
-            enabled = links.filter_map(|link| link.file_name().into_string().ok()).collect();
+            links.extend(
+                systemd::boot_links(paths)
+                    .map(|link| link.path())
+                    .filter(|link| link.to_str().is_some()),
+            );
         }
-        Ok(Survey { active, enabled })
+        let enabled = links.iter().map(|link| unit_of(link)).collect();
+        Ok(Survey { active, enabled, links })
     }
 
     /// What has changed since, besides the service itself.
     pub fn changes(&self, spec: &Spec, paths: &Paths) -> Result<Neighbours, Failed> {
         let now = Survey::take(paths)?;
         let (toggled, relinked) = (&self.active ^ &now.active, &self.enabled ^ &now.enabled);
-        self.earlier_states(spec, toggled, relinked)
+        let mut new_links = &now.links - &self.links;
+        new_links.retain(|link| self.enabled.contains(&unit_of(link)) && spec.units().contains(&unit_of(link)));
+        Ok(Neighbours {
+            new_links,
+            ..self.earlier_states(spec, toggled, relinked)?
+        })
     }
 
     /// What has been stopped or disabled since, likewise.
@@ -94,8 +112,17 @@ impl Survey {
         let family = Family::load(&spec.units(), TIMEOUT)?;
         // Clients can start the daemon of a socket or path at any later time.
         toggled.extend(family.triggered.iter().map(|unit| unit.id().into()));
-        let mut neighbours = Neighbours::default();
-        for unit in connected(&family, spec, show(&(&toggled | &relinked))?) {
+        let (mut neighbours, changed) = (Neighbours::default(), &toggled | &relinked);
+        let mut units = show(&changed)?;
+        // A job that has ended since may have pulled in others.
+        let (mut seen, mut level) = (changed, Vec::from_iter(family.all().chain(&units).cloned()));
+        while !level.is_empty() && !units.is_empty() {
+            let mut names = Vec::from_iter(level.iter().flat_map(|unit| unit.names(&["Wants", "Requires"])));
+            names.retain(|name| name.ends_with(".service") && !self.active.contains(name) && seen.insert(name.clone()));
+            level = show(&names)?;
+            units.extend(level.iter().cloned());
+        }
+        for unit in connected(&family, spec, units) {
             let name = unit.id();
             if toggled.contains(name) && is_lasting(&unit) {
                 neighbours.was_active.insert(name.into(), self.active.contains(name));
@@ -114,6 +141,7 @@ fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> 
     const LINKS: &[&str] = &[
         "Wants",
         "Requires",
+        "Requisite",
         "BindsTo",
         "Upholds",
         "PartOf",
@@ -145,6 +173,7 @@ fn connected(family: &Family, spec: &Spec, mut changed: Vec<Unit>) -> Vec<Unit> 
 impl Neighbours {
     /// Adds the units of a later step. The earliest state of a unit counts.
     pub fn add_later(&mut self, later: Neighbours) {
+        self.new_links.extend(later.new_links);
         for (own, more) in [
             (&mut self.was_active, later.was_active),
             (&mut self.was_enabled, later.was_enabled),
@@ -193,6 +222,11 @@ impl Neighbours {
     /// `ignored` do not count for that.
     pub fn take_down(&self, paths: &Paths, ignored: &BTreeSet<String>) -> Result<Restored, Failed> {
         let mut restored = Restored::default();
+        for link in self.new_links.iter().filter(|link| link.is_symlink()) {
+            if let Err(error) = std::fs::remove_file(link) {
+                restored.remains.push(format!("{}: {error}", link.display()));
+            }
+        }
         restored.relink(Step::Disable, &self.due(Step::Disable, paths)?);
         let needers = ["RequiredBy", "WantedBy", "BoundBy", "ConsistsOf", "TriggeredBy"];
         let counts = |other: &Unit| {
@@ -217,7 +251,7 @@ impl Neighbours {
         wanted.retain(|unit| unit.exists() && !unit.is_masked());
         let is_down = |other: &Unit| other.is_stopped() && is_lasting(other);
         let (stopped, mut wanted): (Vec<Unit>, Vec<Unit>) = wanted.into_iter().partition(Unit::is_stopped);
-        let (free, blocked) = without_ties(stopped, &["Requires", "BindsTo", "PartOf"], is_down)?;
+        let (free, blocked) = without_ties(stopped, &["Requires", "Requisite", "BindsTo", "PartOf"], is_down)?;
         let blocked = blocked
             .iter()
             .map(|(unit, needed)| format!("{unit} stays stopped: it needs {needed}"));

@@ -1,7 +1,7 @@
 //! What the rules of `services:` ask of one service.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,9 @@ pub struct Spec {
     /// If a run changes several services: the parts that were down before its first step. The changes are to blame for others.
     #[serde(skip)]
     pub stopped_before: Option<BTreeSet<String>>,
+    /// The unit file of a later service of this round may be removed too. That one reads the unit files again.
+    #[serde(skip)]
+    pub leaves_daemon_reload: bool,
     /// Another rule enables its socket, so `enabled` is about the service alone.
     #[serde(skip)]
     pub has_socket_rule: bool,
@@ -147,6 +150,12 @@ impl Spec {
     /// Whether the change includes a file that defines this unit.
     pub(super) fn changes_unit(&self, paths: &Paths, unit: &str) -> bool {
         has_any(with_links(&unit_files(paths, [unit])), &self.changed)
+    }
+
+    /// Whether a unit file overrides one with the same name.
+    pub fn has_other_unit_file(&self, paths: &Paths, file: &Path) -> bool {
+        let files = unit_files(paths, file.file_name().and_then(|name| name.to_str()));
+        files.iter().any(|other| other != file && other.is_file())
     }
 
     /// Whether `onchange=restart` applies to one of the changed files.

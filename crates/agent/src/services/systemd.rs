@@ -6,7 +6,7 @@ mod stop;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::family::{self, Family};
@@ -210,6 +210,7 @@ impl Manager for Systemd {
             // On SIGHUP, sshd loses a socket that it got from systemd, and exits.
             can_reload: family.can_reload() && !(self.is_sshd() && has_socket),
             is_stale: family.all().any(|unit| unit.flag("NeedDaemonReload")),
+            has_lost_file: main.exists() && !Path::new(main.text("FragmentPath")).exists(),
             is_outdated: !main.is_stopped() && self.history.outdated.as_deref() == Some(self.invocation()),
             has_parts: main.kind() == Kind::Group && !family.parts.is_empty(),
             is_on_demand: family.activating_socket().is_some(),
@@ -329,6 +330,13 @@ impl Manager for Systemd {
         units.any(|unit| unit.state() == State::Failed) || self.family.leader().is_skipped()
     }
 
+    fn unit_file(&self) -> Option<PathBuf> {
+        self.family
+            .main
+            .exists()
+            .then(|| self.family.main.text("FragmentPath").into())
+    }
+
     fn has_alias(&self) -> bool {
         self.family.leader().has_install_setting("Alias")
     }
@@ -385,8 +393,8 @@ impl Manager for Systemd {
     }
 
     fn forget_if_removed(&mut self) -> Result<(), Failed> {
-        self.status()?;
-        if !self.family.main.exists() {
+        let status = self.status()?;
+        if !self.family.main.exists() || status.has_lost_file {
             // Fails for a unit that systemd has forgotten already.
             let _ = self.systemctl("reset-failed", [&self.family.main]);
             self.remove_dead_links()?;

@@ -13,7 +13,7 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy,\
-    Conflicts,Upholds,StopPropagatedFrom";
+    Requisite,Conflicts,Upholds,StopPropagatedFrom";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

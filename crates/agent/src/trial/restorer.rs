@@ -38,7 +38,7 @@ impl<'a> Restorer<'a> {
                 self.activate(goal, &spec, None, out)?;
             }
         }
-        if self.neighbours.plan(self.paths).is_ok_and(|steps| steps.is_empty()) {
+        if self.neighbours == Neighbours::default() {
             return Ok(());
         }
         // The services that this stops as well are started again with their earlier files.

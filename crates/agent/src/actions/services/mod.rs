@@ -286,6 +286,10 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
     };
     let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
     services.make_contiguous().sort_by_cached_key(stays);
+    let retired = services.iter().take_while(|service| !stays(service)).count();
+    for service in services.range_mut(..retired.saturating_sub(1)) {
+        service.spec.leaves_daemon_reload = true;
+    }
     // A daemon that restarts before its socket stops would keep the descriptors.
     for at in 0..services.len() {
         let socket = &services[at].spec;

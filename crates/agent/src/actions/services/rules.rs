@@ -80,6 +80,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         changed: Default::default(),
         stopped_before: None,
         has_socket_rule: false,
+        leaves_daemon_reload: false,
         optional: query.flag(job, "optional", false),
     })
 }

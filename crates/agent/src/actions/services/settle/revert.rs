@@ -8,7 +8,8 @@ use super::{Promise, fail};
 use crate::actions::services::{digest_of_causes, other_rules, sharing};
 use crate::actions::users;
 use crate::event::ChangeKind;
-use crate::services::{self, Change, Failure, PromiseId, Spec};
+use crate::services::{self, Change, Failure, PromiseId, Spec, Step};
+use crate::undo::ObjectState;
 use crate::{Outcome, owed_commands};
 
 /// Changed paths that a message names.
@@ -65,6 +66,7 @@ impl Promise<'_, '_> {
             .watch
             .reject(failure, changed, (self.spec, self.run.query.paths), &spared);
         self.note_intents();
+        self.stop_if_new(changed);
         self.recover(if is_untouched { owed } else { change })?;
         self.watch.spare_directories(changed, &spared)?;
         // Nothing was reverted, so the failure stands.
@@ -73,6 +75,29 @@ impl Promise<'_, '_> {
             self.report_owed();
         }
         Ok(outcome)
+    }
+
+    /// The revert of a new unit file would take its stop command along.
+    fn stop_if_new(&mut self, changed: &BTreeSet<PathBuf>) {
+        let mut manager = services::manager_of(self.spec, self.run.query.paths);
+        let is_stoppable = manager
+            .status()
+            .is_ok_and(|status| !status.stopped && !status.is_clustered);
+        let Some(file) = manager
+            .unit_file()
+            .filter(|file| is_stoppable && changed.contains(file))
+        else {
+            return;
+        };
+        let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
+        let is_new = changes
+            .iter()
+            .any(|change| change.path() == file && *change.was() == ObjectState::Nothing);
+        // After a failure, the step that follows the revert tries again.
+        if is_new && !self.spec.has_other_unit_file(self.run.query.paths, &file) && manager.perform(Step::Stop).is_ok()
+        {
+            self.report_steps(&[Step::Stop]);
+        }
     }
 
     /// Whether the service has started or reloaded during this run, as it does with a unit that it requires.
