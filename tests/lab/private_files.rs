@@ -164,6 +164,18 @@ fn other_name_returns_with_its_host_and_excludes_the_next() {
     assert!(fetches("client1", "mail"), "{listing}");
     push(&format!("sed -i /^10.78.1.2/d {INPUTS}/cfrun.hosts"));
 
+    // Two hosts exchange their names, with their key files, and then take them back.
+    let exchange = "sed 's/client1/other/g; s/client2/client1/g; s/other/client2/g' /etc/hosts >/root/new; cat /root/new >/etc/hosts; \
+        cd /var/opt/dsau/cfengine/ppkeys; set -- host-key@client[12]*; mv $1 other; mv $2 $1; mv other $2";
+    for _ in 0..2 {
+        let pushed = lab.sh("master", &format!("{exchange}; cfrun"));
+        assert!(
+            fetches("client1", "mail") && !fetches("client2", "mail"),
+            "{}",
+            pushed.all()
+        );
+    }
+
     // The name of client1 is pointed at client2.
     golden(&lab, "600", "10.78.1.3/etc/key", "address");
     push("true");

@@ -7,6 +7,7 @@ pub(super) mod group_members;
 pub(super) mod names;
 mod server_policy;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -26,6 +27,7 @@ use dsau_base::sys::Paths;
 use dsau_base::text::normalized_host_name;
 use dsau_policy::Outline;
 use dsau_policy::facts::HostFacts;
+use dsau_transfer::keys::KeyStore;
 use names::{is_in_domain_or_network, own_directories};
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
@@ -83,6 +85,15 @@ impl Targets {
         };
         let (managed, called) = (normalized(managed), normalized(called));
         self.retire_unlisted(&managed);
+        let renamed = self.renamed(
+            paths,
+            managed
+                .iter()
+                .filter(|name| called.contains(*name) || !self.identities.contains_key(*name)),
+        );
+        if !renamed.is_empty() {
+            self.retire_unlisted(&(&managed - &renamed));
+        }
         let known = |name: &String| self.identities.get(name);
         let added = Vec::from_iter(managed.iter().filter(|name| known(name).is_none()).cloned());
         let is_due = |name: &String| known(name).is_none_or(|known| known.aliases.is_none()) || called.contains(name);
@@ -94,6 +105,29 @@ impl Targets {
         let former = |name: &String| self.former.iter().any(|host| host.name == *name);
         self.hosts
             .retain(|name, _| self.identities.contains_key(name) || former(name));
+    }
+
+    /// The listed names that have passed from one machine to another together with a key file, as far as `names` lead to them. What is
+    /// known about a machine follows its key.
+    fn renamed<'n>(&self, paths: &Paths, names: impl Iterator<Item = &'n String>) -> BTreeSet<String> {
+        let store = KeyStore::at(paths.ppkeys());
+        let key_of = |name: &str| store.named(name).map(|named| named.key.fingerprint());
+        let by_key = LazyCell::new(|| {
+            let hosts = self.identities.iter();
+            BTreeMap::from_iter(hosts.flat_map(|(name, known)| known.keys.iter().map(move |key| (key, name))))
+        });
+        let (mut renamed, mut pending) = (BTreeSet::new(), Vec::from_iter(names.cloned()));
+        while let Some(name) = pending.pop() {
+            let is_new = |key: &String| self.identities.get(&name).is_none_or(|known| !known.keys.contains(key));
+            if let Some(key) = key_of(&name).filter(is_new)
+                && let Some(&old) = by_key.get(&key)
+                && key_of(old) != Some(key)
+            {
+                pending.extend(renamed.insert(old.clone()).then(|| old.clone()));
+                renamed.insert(name);
+            }
+        }
+        renamed
     }
 
     fn retire_unlisted(&mut self, managed: &BTreeSet<String>) {
