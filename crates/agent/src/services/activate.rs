@@ -189,16 +189,16 @@ pub fn activate(
     let mut manager = manager_of(spec, paths);
     let mut status = manager.status().map_err(Failure::Status)?;
     let has_new_units = change == Some(Change::Unit) || change.is_some() && status.has_parts;
-    // With the reload, systemd would forget the stop command of a removed unit.
-    let is_retired = change == Some(Change::Unit) && !spec.running && spec.has_removals();
+    // With the reload, systemd would forget the stop command of a removed or masked unit.
+    let is_retired = change == Some(Change::Unit) && !spec.running;
     if is_retired && plan(spec, status, change).contains(&Step::Stop) && manager.obstacle(Step::Stop).is_none() {
         begin(status);
         perform(spec, manager.as_mut(), Step::Stop, status, Duration::ZERO)?;
         done.push(Step::Stop);
     }
     if is_retired && status.has_lost_file && spec.leaves_daemon_reload && manager.obstacle(Step::Stop).is_none() {
-        status.installed = false;
-        status.stopped = true;
+        // As it would be after the reload.
+        (status.installed, status.stopped) = (false, true);
     } else if has_new_units || status.is_stale && !plan(spec, status, change).is_empty() {
         manager.reload_units().map_err(Failure::Status)?;
         status = manager.status().map_err(Failure::Status)?;
@@ -212,7 +212,7 @@ pub fn activate(
                 .map_err(|failed| Failure::Step(Step::Stop, failed))?;
             done.push(Step::Stop);
         }
-        if is_retired {
+        if is_retired && spec.has_removals() {
             let forgotten = manager.forget_if_removed();
             forgotten.map_err(|failed| Failure::Step(Step::Disable, failed))?;
         }

@@ -129,6 +129,11 @@ pub trait Manager {
         None
     }
 
+    /// Stops the units that have the same template.
+    fn stop_other_instances(&self) -> Result<(), Failed> {
+        Ok(())
+    }
+
     /// Whether enabling the service gives it a second name, which its start may need.
     fn has_alias(&self) -> bool {
         false

@@ -30,7 +30,7 @@ pub struct Survey {
 pub struct Neighbours {
     was_active: BTreeMap<String, bool>,
     was_enabled: BTreeMap<String, bool>,
-    /// The further links of a service that was enabled already.
+    /// The links that enabling a service itself has created.
     #[serde(default)]
     new_links: BTreeSet<PathBuf>,
 }
@@ -76,6 +76,7 @@ impl Survey {
             );
         }
         let enabled = links.iter().map(|link| unit_of(link)).collect();
+        links.extend(systemd::alias_links(paths).filter(|link| link.to_str().is_some()));
         Ok(Survey { active, enabled, links })
     }
 
@@ -84,7 +85,10 @@ impl Survey {
         let now = Survey::take(paths)?;
         let (toggled, relinked) = (&self.active ^ &now.active, &self.enabled ^ &now.enabled);
         let mut new_links = &now.links - &self.links;
-        new_links.retain(|link| self.enabled.contains(&unit_of(link)) && spec.units().contains(&unit_of(link)));
+        new_links.retain(|link| {
+            spec.units().contains(&unit_of(&link.read_link().unwrap_or_default()))
+                || spec.units().contains(&unit_of(link))
+        });
         Ok(Neighbours {
             new_links,
             ..self.earlier_states(spec, toggled, relinked)?
@@ -212,6 +216,16 @@ impl Neighbours {
         Ok(steps)
     }
 
+    /// Removes the links that the steps have created for their own services. Returns a line for each that stays.
+    pub fn remove_links(&self) -> Vec<String> {
+        let remove = |link: &PathBuf| Some(format!("{}: {}", link.display(), std::fs::remove_file(link).err()?));
+        self.new_links
+            .iter()
+            .filter(|link| link.is_symlink())
+            .filter_map(remove)
+            .collect()
+    }
+
     /// The units that need a step.
     fn due(&self, wanted: Step, paths: &Paths) -> Result<Vec<Unit>, Failed> {
         let steps = self.plan(paths)?;
@@ -222,11 +236,6 @@ impl Neighbours {
     /// `ignored` do not count for that.
     pub fn take_down(&self, paths: &Paths, ignored: &BTreeSet<String>) -> Result<Restored, Failed> {
         let mut restored = Restored::default();
-        for link in self.new_links.iter().filter(|link| link.is_symlink()) {
-            if let Err(error) = std::fs::remove_file(link) {
-                restored.remains.push(format!("{}: {error}", link.display()));
-            }
-        }
         restored.relink(Step::Disable, &self.due(Step::Disable, paths)?);
         let needers = ["RequiredBy", "WantedBy", "BoundBy", "ConsistsOf", "TriggeredBy"];
         let counts = |other: &Unit| {

@@ -19,7 +19,7 @@ use crate::check::{self, Exit, Failed};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Place, make_dir};
 
-pub use boot::boot_links;
+pub use boot::{alias_links, boot_links};
 
 pub struct Systemd {
     spec: Spec,
@@ -210,7 +210,7 @@ impl Manager for Systemd {
             // On SIGHUP, sshd loses a socket that it got from systemd, and exits.
             can_reload: family.can_reload() && !(self.is_sshd() && has_socket),
             is_stale: family.all().any(|unit| unit.flag("NeedDaemonReload")),
-            has_lost_file: main.exists() && !Path::new(main.text("FragmentPath")).exists(),
+            has_lost_file: main.has_lost_file(),
             is_outdated: !main.is_stopped() && self.history.outdated.as_deref() == Some(self.invocation()),
             has_parts: main.kind() == Kind::Group && !family.parts.is_empty(),
             is_on_demand: family.activating_socket().is_some(),
@@ -337,6 +337,14 @@ impl Manager for Systemd {
             .then(|| self.family.main.text("FragmentPath").into())
     }
 
+    fn stop_other_instances(&self) -> Result<(), Failed> {
+        let file = self.family.main.text("FragmentPath").rsplit('/').next();
+        match file.and_then(|name| name.split_once("@.")) {
+            Some((prefix, kind)) => family::systemctl("stop", &[&format!("{prefix}@*.{kind}")], self.timeout).map(drop),
+            None => Ok(()),
+        }
+    }
+
     fn has_alias(&self) -> bool {
         self.family.leader().has_install_setting("Alias")
     }
@@ -384,6 +392,9 @@ impl Manager for Systemd {
         let wanted = self.family.wanted_parts();
         // The new unit may have no process.
         self.history.has_forked_daemon &= !self.family.main.flag("NeedDaemonReload");
+        // After the reload they would be no parts, and have no stop command.
+        let is_removed = |part: &&Unit| part.has_lost_file() && !part.is_stopped() && !part.is_clustered();
+        self.systemctl("stop", self.family.parts.iter().filter(is_removed))?;
         self.daemon_reload()?;
         if !wanted.is_empty() {
             let now = Family::load(&self.spec.units(), self.timeout)?.wanted_parts();

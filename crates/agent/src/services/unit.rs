@@ -13,7 +13,7 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy,\
-    Requisite,Conflicts,Upholds,StopPropagatedFrom";
+    ExecStop,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -207,6 +207,23 @@ impl Unit {
 
     pub fn has_install_setting(&self, name: &str) -> bool {
         !self.install_setting(name).is_empty()
+    }
+
+    /// Whether the file of the loaded unit no longer exists.
+    pub fn has_lost_file(&self) -> bool {
+        let file = self.text("FragmentPath");
+        self.exists() && !file.is_empty() && !Path::new(file).exists()
+    }
+
+    /// Whether its last stop has failed because a stop command could not run, or had an error.
+    pub fn has_failed_stop(&self) -> bool {
+        let has_error = |command: &String| {
+            command.contains("ignore_errors=no") && command.contains("code=exited") && !command.contains("status=0")
+        };
+        let commands = self.values("ExecStop");
+        self.state() == State::Failed
+            && !commands.is_empty()
+            && (self.text("Result") == "resources" || commands.iter().any(has_error))
     }
 
     /// Whether systemd keeps descriptors for it across a restart, such as the streams of journald. A stop closes them.

@@ -57,8 +57,11 @@ impl Goal {
         let mut spec = self.service.spec.clone();
         (spec.validate, spec.health) = Default::default();
         let (running, enabled) = match (self.service.before, &self.earlier) {
-            (Some(_), Some(earlier)) => (Some(earlier.running), Some(earlier.enabled)),
-            (Some((running, enabled)), None) => (Some(running), enabled),
+            // An optional rule was skipped if the service was not there.
+            (Some((running, _)), Some(earlier)) if running || !earlier.optional => {
+                (Some(earlier.running), Some(earlier.enabled))
+            }
+            (Some((running, enabled)), _) => (Some(running), enabled),
             (None, _) => (None, None),
         };
         let status = enabled

@@ -41,6 +41,8 @@ impl<'a> Restorer<'a> {
         if self.neighbours == Neighbours::default() {
             return Ok(());
         }
+        // A service that is to stay enabled gets its links from the earlier unit file.
+        out.remains.extend(self.neighbours.remove_links());
         // The services that this stops as well are started again with their earlier files.
         let survey = Survey::take(self.paths);
         report(self.neighbours.take_down(self.paths, &self.keys), out);

@@ -1,8 +1,9 @@
 //! `services:`: keeps services running or stopped, and has them load the watched files that other rules change. It runs after
-//! the passes. `rules` reads the attributes, `settle` carries out the promise of one service, `finish` ends a round of them,
-//! and `sharing` combines the rules of a policy and its methods.
+//! the passes. `rules` reads the attributes, `queue` orders a round of services, `settle` carries out the promise of one,
+//! `finish` ends the round, and `sharing` combines the rules of a policy and its methods.
 
 mod finish;
+mod queue;
 mod rules;
 mod settle;
 mod sharing;
@@ -267,37 +268,8 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
             Err(_) => {}
         }
     }
-    if services.iter().any(|service| !service.spec.enabled) {
-        let jobs = rules::all_jobs(&run.query);
-        let applying = jobs
-            .iter()
-            .filter(|job| run.applies(job.id.0) && !rules::only_warns(&run.query, job));
-        let specs = Vec::from_iter(applying.filter_map(|job| rules::spec(&run.query, job).ok()));
-        for Service { spec, .. } in services.iter_mut().filter(|service| !service.spec.enabled) {
-            spec.has_socket_rule = specs
-                .iter()
-                .any(|other| other.enabled && other.service_of_socket() == Some(spec.key()));
-        }
-    }
-    // The daemon-reload of another service would make systemd forget the stop command of a removed unit.
-    let has_removals = |key: &str| {
-        let watch = run.effects.state.services.by_key.get(key);
-        watch.is_some_and(|watch| watch.journal.has_touched(|path| !path.exists()))
-    };
-    let stays = |Service { spec, .. }: &Service| spec.running || !has_removals(spec.key());
-    services.make_contiguous().sort_by_cached_key(stays);
-    let retired = services.iter().take_while(|service| !stays(service)).count();
-    for service in services.range_mut(..retired.saturating_sub(1)) {
-        service.spec.leaves_daemon_reload = true;
-    }
-    // A daemon that restarts before its socket stops would keep the descriptors.
-    for at in 0..services.len() {
-        let socket = &services[at].spec;
-        let behind = socket.service_of_socket().filter(|_| !socket.running);
-        if let Some(first) = services.range(..at).position(|other| Some(other.spec.key()) == behind) {
-            services.make_contiguous()[first..=at].rotate_right(1);
-        }
-    }
+    queue::note_socket_rules(run, &mut services);
+    queue::order(run, &mut services);
     services
 }
 

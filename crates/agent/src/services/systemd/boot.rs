@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::DirEntry;
+use std::path::PathBuf;
 
 use super::Systemd;
 use crate::check::{Exit, Failed};
@@ -21,6 +22,12 @@ pub fn boot_links(paths: &Paths) -> impl Iterator<Item = DirEntry> {
             .is_some_and(|kind| kind == "wants" || kind == "requires")
     });
     dirs.flat_map(|dir| dir.read_dir().into_iter().flatten().flatten())
+}
+
+/// The links by which units have other names, or lie elsewhere.
+pub fn alias_links(paths: &Paths) -> impl Iterator<Item = PathBuf> {
+    let entries = paths.at(LINK_DIR).read_dir().into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| path.is_symlink())
 }
 
 impl Systemd {

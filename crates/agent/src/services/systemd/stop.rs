@@ -14,7 +14,26 @@ impl Systemd {
         self.outdate_daemons()?;
         let units = self.family.stoppable();
         self.systemctl("stop", units.filter(|unit| !unit.is_masked() || !unit.is_stopped()))?;
+        self.check_stop_command()?;
         self.check_path_units()
+    }
+
+    /// systemctl succeeds whatever becomes of it. The change may have removed its script or its environment file.
+    fn check_stop_command(&self) -> Result<(), Failed> {
+        let main = &self.family.main;
+        if !self.spec.has_removals() || !main.is_active() {
+            return Ok(());
+        }
+        if !family::show(&[main.id().into()], self.timeout)?
+            .iter()
+            .any(Unit::has_failed_stop)
+        {
+            return Ok(());
+        }
+        Err(Failed {
+            exit: Exit::Status(1),
+            output: vec!["its stop command has failed; stop a service before its files are removed".into()],
+        })
     }
 
     /// A daemon keeps the descriptors of a stopped socket. Its own rule restarts it, unless that would start the socket again.

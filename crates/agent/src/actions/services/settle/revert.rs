@@ -94,7 +94,9 @@ impl Promise<'_, '_> {
             .iter()
             .any(|change| change.path() == file && *change.was() == ObjectState::Nothing);
         // After a failure, the step that follows the revert tries again.
-        if is_new && !self.spec.has_other_unit_file(self.run.query.paths, &file) && manager.perform(Step::Stop).is_ok()
+        if is_new
+            && !self.spec.has_other_unit_file(self.run.query.paths, &file)
+            && manager.perform(Step::Stop).and(manager.stop_other_instances()).is_ok()
         {
             self.report_steps(&[Step::Stop]);
         }
