@@ -37,6 +37,14 @@ impl Entry {
         self.log.as_ref().is_some_and(|log| log.path == self.path)
     }
 
+    /// Whether it is the compressed form of a rotation that still exists.
+    fn is_second_form(&self, entries: &[Entry]) -> bool {
+        packer(&self.path).is_some() && {
+            let plain = self.path.with_extension("");
+            entries.iter().any(|other| other.path == plain && !other.is_current())
+        }
+    }
+
     fn is_rotation_of(&self, log: &TextLog) -> bool {
         self.log.as_ref() == Some(log) && !self.is_current()
     }
@@ -124,6 +132,7 @@ impl Scan<'_> {
             }
         }
         result?;
+        self.postpone_copies(&entries)?;
         let mut gone = Vec::new();
         for index in lost {
             if !self.find_content(index, &entries)? {
@@ -277,7 +286,9 @@ impl Scan<'_> {
         let was_missing = self.files[index]
             .deleted
             .is_some_and(|since| since.elapsed() > REWRITE_PAUSE);
-        for entry in entries.iter().filter(|_| progress.mark.offset > 0) {
+        // Without known content, any file would do.
+        let has_content = progress.mark.offset > 0 || matches!(&deleted_end, Some(Ok(end)) if end.offset > 0);
+        for entry in entries.iter().filter(|_| has_content) {
             // A file that was moved keeps its time.
             let is_rewritten = was_missing && progress.stamp != Some(stamp(&entry.metadata));
             let may_have_it = match &deleted_end {
@@ -289,6 +300,9 @@ impl Scan<'_> {
                 None => entry.is_rotation_of(&progress.log) || (entry.is_current() && !progress.rotated),
             };
             if !may_have_it || !self.is_free(entry) || entry.path.parent() != progress.log.path.parent() {
+                continue;
+            }
+            if entry.is_second_form(entries) {
                 continue;
             }
             let Some(mut content) = self.open(entry)? else { continue };
@@ -327,7 +341,8 @@ impl Scan<'_> {
         let (mut is_complete, mut copy) = (progress.complete, None);
         for entry in entries {
             let is_renamed = || mark.offset == 0 && former_names(&entry.path, true).contains(&log.path);
-            if !self.is_free(entry) || entry.log.as_ref() != Some(log) && !is_renamed() {
+            if !self.is_free(entry) || entry.log.as_ref() != Some(log) && !is_renamed() || entry.is_second_form(entries)
+            {
                 continue;
             }
             let Some(mut content) = self.open(entry)? else { continue };

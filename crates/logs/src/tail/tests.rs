@@ -191,6 +191,43 @@ fn lines_read_between_copy_and_truncation_are_not_doubled() {
 }
 
 #[test]
+fn log_that_is_replaced_before_its_first_line_is_read_once() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "");
+    host.collect();
+    host.append("app.log", "one\n");
+    fs::copy(host.path("app.log"), host.path(".new")).unwrap();
+    host.rename(".new", "app.log");
+    host.collect();
+    assert_eq!(host.lines, ["one"]);
+}
+
+#[test]
+fn start_in_the_middle_of_a_rotation_doubles_nothing() {
+    for is_compressing in [false, true] {
+        let mut host = Host::new("logs");
+        host.append("app.log", "one\n");
+        host.collect();
+        host.tailer = None;
+        let (log, rotation) = (host.path("app.log"), host.path("app.log.1"));
+        host.append("app.log", "two\n");
+        fs::copy(&log, host.path(".new")).unwrap();
+        host.rename(".new", "app.log");
+        fs::copy(&log, &rotation).unwrap();
+        if is_compressing {
+            host.compress("app.log.1");
+            fs::copy(&log, &rotation).unwrap();
+            File::create(&log).unwrap();
+        }
+        host.collect();
+        File::create(&log).unwrap();
+        host.append("app.log", "three\n");
+        host.collect();
+        assert_eq!(host.lines, ["one", "two", "three"], "{is_compressing}");
+    }
+}
+
+#[test]
 fn log_that_is_rewritten_with_more_lines_continues() {
     let mut host = Host::new("logs");
     for text in ["one\ntwo\n", "", "one\n", "one\ntwo\nthree\n"] {

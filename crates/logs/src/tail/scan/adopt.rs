@@ -5,13 +5,43 @@ use std::time::{Duration, SystemTime};
 
 use super::{Changed, Entry, Scan};
 use crate::tail::content::{Content, Mark, packer};
-use crate::tail::file::{Followed, parent_identity, stamp};
+use crate::tail::file::{Followed, identity, parent_identity, stamp};
 use crate::tail::logs::{TextLog, former_names};
 
 /// How long after its copy a log may be truncated.
 const TRUNCATION_TIME: Duration = Duration::from_secs(30);
 
 impl Scan<'_> {
+    /// Between the two steps of copytruncate, a log that is not open yet and its copy have the same lines. The log comes first.
+    pub(super) fn postpone_copies(&mut self, entries: &[Entry]) -> Result<(), Changed> {
+        for current in entries
+            .iter()
+            .filter(|entry| entry.is_current() && entry.metadata.len() > 0)
+        {
+            let Some(log) = current.log.as_ref().filter(|_| self.is_free(current)) else {
+                continue;
+            };
+            let is_later = |copy: &&Entry| {
+                let (copy, current) = (&copy.metadata, &current.metadata);
+                copy.modified().ok() >= current.modified().ok() && copy.created().ok() >= current.created().ok()
+            };
+            for copy in entries
+                .iter()
+                .filter(|entry| entry.is_rotation_of(log))
+                .filter(is_later)
+            {
+                if self.is_free(copy)
+                    && packer(&copy.path).is_none()
+                    && let Some(Ok(end)) = self.open(copy)?.map(|mut content| content.end(false))
+                    && self.open(current)?.is_some_and(|mut content| content.has(&end))
+                {
+                    self.claimed.insert(identity(&copy.metadata));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// `since`: see [`crate::tail::file::Progress::since`].
     pub(super) fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
         let setting = self
