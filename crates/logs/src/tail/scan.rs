@@ -109,6 +109,8 @@ impl Scan<'_> {
         }
         let open = self.files.iter().filter_map(Followed::metadata);
         self.claimed.extend(open.map(|metadata| identity(&metadata)));
+        // First, because a copy may have the inode of a file that is gone.
+        self.postpone_copies(&entries)?;
         let (mut lost, mut result) = (Vec::new(), Ok(()));
         for index in 0..self.files.len() {
             let progress = &mut self.files[index].progress;
@@ -132,7 +134,6 @@ impl Scan<'_> {
             }
         }
         result?;
-        self.postpone_copies(&entries)?;
         let mut gone = Vec::new();
         for index in lost {
             if !self.find_content(index, &entries)? {
