@@ -60,6 +60,7 @@ impl Targets {
             location: None,
             is_misdirected: false,
         }));
+        let moved = BTreeMap::from_iter(Location::all(paths));
         look_up(due.iter_mut(), |host| {
             host.addresses = addresses_of(&host.name);
             host.named = store.named(&host.name).or_else(|| {
@@ -67,9 +68,8 @@ impl Targets {
                 let named = store.named(known.key_name.as_ref()?)?;
                 known.keys.contains(&named.key.fingerprint()).then_some(named)
             });
-            host.location = host.named.as_ref().and_then(|named| Location::read(paths, &named.name));
+            host.location = host.named.as_ref().and_then(|named| moved.get(&named.name).copied());
         });
-        let moved = BTreeMap::from_iter(Location::all(paths));
         let occupants = self.occupants(&moved, &due);
         self.drop_foreign_addresses(&store, (&moved, &occupants), &mut due);
         let resolved: BTreeSet<IpAddr> = due.iter().flat_map(|host| host.addresses.clone()).collect();
