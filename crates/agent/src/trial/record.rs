@@ -83,7 +83,7 @@ pub(super) struct Service {
     /// It was its socket that did.
     #[serde(default)]
     pub was_on_demand: bool,
-    /// The effects of its steps are in [`Record::neighbours`]. Not so after version 0.3.0, or a run that was killed.
+    /// The effects of its steps are in [`Record::neighbours`]. False in the records of version 0.3.0 and of killed runs.
     #[serde(default)]
     pub has_neighbours: bool,
 }
