@@ -11,8 +11,8 @@ const CLUSTER: &str = "cd /root; printf '#!/bin/sh\\necho lab\\n' >ask; chmod 75
     cmapplyconf -f -C c.ascii && cmruncl";
 /// A node has two votes, the server one.
 const ALL_VOTES: &str = "corosync-quorumtool -s | grep 'Total votes: *5'";
-/// Corosync aborts while the node starts. Its handler of the signal can deadlock.
-const CRASH: &str = "until p=$(pidof corosync); do sleep 0.1; done; kill -ABRT $p && { sleep 2; kill -KILL $p; :; }";
+/// Corosync aborts while the node starts. The process that forks it may end before the signal, and its handler can deadlock.
+const CRASH: &str = "until p=$(pidof -s corosync) && kill -ABRT $p; do sleep 0.1; done; sleep 2; kill -KILL $p; :";
 
 #[test]
 fn server_votes_for_the_node_that_is_left() {
