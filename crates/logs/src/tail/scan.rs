@@ -289,7 +289,9 @@ impl Scan<'_> {
             .is_some_and(|since| since.elapsed() > REWRITE_PAUSE);
         // Without known content, any file would do.
         let has_content = progress.mark.offset > 0 || matches!(&deleted_end, Some(Ok(end)) if end.offset > 0);
-        for entry in entries.iter().filter(|_| has_content) {
+        // A file with a foreign name comes last: it may be a copy that is about to replace the log.
+        let (named, foreign): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.log.is_some());
+        for entry in named.into_iter().chain(foreign).filter(|_| has_content) {
             // A file that was moved keeps its time.
             let is_rewritten = was_missing && progress.stamp != Some(stamp(&entry.metadata));
             let may_have_it = match &deleted_end {

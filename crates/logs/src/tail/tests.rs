@@ -203,6 +203,22 @@ fn log_that_is_replaced_before_its_first_line_is_read_once() {
 }
 
 #[test]
+fn start_beside_a_copy_that_will_replace_the_log_doubles_nothing() {
+    let mut host = Host::new("logs");
+    host.append("app.log", "one\n");
+    host.collect();
+    host.tailer = None;
+    host.rename("app.log", "../app.log");
+    host.append("app.log", "one\ntwo\n");
+    host.append(".new", "one\ntwo\n");
+    host.collect();
+    host.rename(".new", "app.log");
+    host.append("app.log", "three\n");
+    host.collect();
+    assert_eq!(host.lines, ["one", "two", "three"]);
+}
+
+#[test]
 fn start_in_the_middle_of_a_rotation_doubles_nothing() {
     for is_compressing in [false, true] {
         let mut host = Host::new("logs");
