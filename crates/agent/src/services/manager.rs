@@ -1,7 +1,7 @@
 //! The interface of systemd and of start scripts.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::history::Restarts;
@@ -129,8 +129,9 @@ pub trait Manager {
         None
     }
 
-    /// Stops the units that have the same template.
-    fn stop_other_instances(&self) -> Result<(), Failed> {
+    /// Stops the other units that end with a new service: those of the same template, and those that it has triggered if their
+    /// files are new too.
+    fn stop_companions(&self, _is_new: &dyn Fn(&Path) -> bool) -> Result<(), Failed> {
         Ok(())
     }
 

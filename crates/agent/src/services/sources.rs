@@ -24,6 +24,14 @@ impl Sources {
         let family = systemd::is_booted(paths).then(|| Family::load(&spec.units(), spec.timeout).ok());
         let family = family.flatten().unwrap_or_default();
         let mut names: BTreeSet<String> = spec.units().into_iter().collect();
+        // systemd cannot tell yet what a new socket, timer or path starts. By default, it is the service of the same name.
+        let stem = [".socket", ".timer", ".path"]
+            .iter()
+            .find_map(|kind| spec.name.strip_suffix(kind));
+        names.extend(
+            stem.filter(|_| !family.main.exists())
+                .map(|stem| format!("{stem}.service")),
+        );
         for unit in family.all() {
             names.extend(unit.names(&["Id", "Names"]));
             if unit.flag("Accept") {

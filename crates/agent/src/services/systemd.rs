@@ -337,7 +337,9 @@ impl Manager for Systemd {
             .then(|| self.family.main.text("FragmentPath").into())
     }
 
-    fn stop_other_instances(&self) -> Result<(), Failed> {
+    fn stop_companions(&self, is_new: &dyn Fn(&Path) -> bool) -> Result<(), Failed> {
+        let has_new_file = |unit: &&Unit| is_new(Path::new(unit.text("FragmentPath")));
+        self.systemctl("stop", self.family.triggered.iter().filter(has_new_file))?;
         let file = self.family.main.text("FragmentPath").rsplit('/').next();
         match file.and_then(|name| name.split_once("@.")) {
             Some((prefix, kind)) => family::systemctl("stop", &[&format!("{prefix}@*.{kind}")], self.timeout).map(drop),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{Promise, fail};
 use crate::actions::services::{digest_of_causes, other_rules, sharing};
@@ -90,13 +90,17 @@ impl Promise<'_, '_> {
             return;
         };
         let changes = self.watch.journal.net_changes(&Default::default()).unwrap_or_default();
-        let is_new = changes
-            .iter()
-            .any(|change| change.path() == file && *change.was() == ObjectState::Nothing);
+        let is_new = |file: &Path| {
+            let mut changes = changes.iter();
+            changes.any(|change| change.path() == file && *change.was() == ObjectState::Nothing)
+                && !self.spec.has_other_unit_file(self.run.query.paths, file)
+        };
         // After a failure, the step that follows the revert tries again.
-        if is_new
-            && !self.spec.has_other_unit_file(self.run.query.paths, &file)
-            && manager.perform(Step::Stop).and(manager.stop_other_instances()).is_ok()
+        if is_new(&file)
+            && manager
+                .perform(Step::Stop)
+                .and(manager.stop_companions(&is_new))
+                .is_ok()
         {
             self.report_steps(&[Step::Stop]);
         }
