@@ -330,6 +330,7 @@ pub fn set_up(
     step.call
         .args
         .extend([update, server, &rc].map(|part| part.len().to_string()));
+    step.call.args.push(host.to_string());
     (step.call.script, step.call.stdin) = (scripts::SET_UP, [update, server, &rc].concat().into());
     Ok(step)
 }

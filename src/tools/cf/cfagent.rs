@@ -251,6 +251,10 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         can_read_policy(&paths)?;
     }
     let host = HostFacts::detect();
+    if !options.dry_run && !options.looks_only() {
+        // The run does not depend on it, and the next one tries again.
+        let _ = host.remember_name(&paths);
+    }
     let mut machine = Machine::new(&paths, host.clone());
     if options.parse_only {
         machine = machine.with_inputs(paths.edited_inputs());

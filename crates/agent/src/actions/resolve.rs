@@ -60,7 +60,8 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
         real.starts_with(std::fs::canonicalize(run.query.paths.at("/run")).unwrap_or_else(|_| "/run".into()));
     let path = if generated { link } else { real };
     let place = Place::of(&path)?;
-    let domain = run.query.get("domain").filter(|domain| domain != "undefined.domain");
+    let is_known = |domain: &BString| !domain.is_empty() && domain != "undefined.domain";
+    let domain = run.query.get("domain").filter(is_known);
     let servers: Vec<BString> = jobs.iter().map(|job| job.object.clone()).collect();
     let keep = !run.query.is_on("EmptyResolvConf");
     let new = content(
@@ -157,7 +158,8 @@ fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keep: bool) -
     if keep {
         for line in old.lines() {
             let word = line.fields().next().unwrap_or_default();
-            let ours = word == b"domain" || word == b"search" || lines.iter().any(|known| known == line);
+            let ours =
+                domain.is_some() && (word == b"domain" || word == b"search") || lines.iter().any(|known| known == line);
             if !ours {
                 lines.push(line.into());
             }
@@ -178,6 +180,12 @@ mod tests {
     fn made(old: &str, servers: &[&str], keep: bool) -> String {
         let servers: Vec<BString> = servers.iter().map(|server| BString::from(*server)).collect();
         String::from_utf8(content(old.as_bytes(), Some("example.org".into()), &servers, keep)).unwrap()
+    }
+
+    #[test]
+    fn search_line_stays_without_a_domain() {
+        let new = content(b"search a b\n", None, &["10.0.0.1".into()], true);
+        assert_eq!(new.as_bstr(), "nameserver 10.0.0.1\nsearch a b\n");
     }
 
     #[test]

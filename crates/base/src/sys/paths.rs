@@ -98,6 +98,11 @@ impl Paths {
         self.work().join("bin")
     }
 
+    /// The last known full name of this host.
+    pub fn host_name(&self) -> PathBuf {
+        self.work().join("host-name")
+    }
+
     /// Locks, digests, persistent classes.
     pub fn state(&self) -> PathBuf {
         self.work().join("state")

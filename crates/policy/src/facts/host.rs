@@ -10,8 +10,8 @@ use nix::sys::utsname::uname;
 
 use super::LANGUAGE_VERSION;
 use super::distribution::{self, canonify};
-use dsau_base::sys::names;
 use dsau_base::sys::time_limit::DetachedCall;
+use dsau_base::sys::{Paths, names, replace};
 
 /// The time-out for resolving the fully qualified name of this host.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,9 +56,22 @@ impl HostFacts {
             kernel.nodename().to_string_lossy().into_owned()
         });
         host.full = full_name(&node);
+        if !has_domain(&host.full)
+            && let Some(known) = known_name(&Paths::from_env(), &host.full)
+        {
+            host.full = known;
+        }
         host.short = host.full.split('.').next().unwrap_or_default().to_string();
         host.interfaces = interfaces();
         host
+    }
+
+    /// Records the full name, for the runs in which the resolver does not answer.
+    pub fn remember_name(&self, paths: &Paths) -> std::io::Result<()> {
+        if !has_domain(&self.full) || known_name(paths, &self.short).as_ref() == Some(&self.full) {
+            return Ok(());
+        }
+        replace(&paths.host_name(), format!("{}\n", self.full).as_bytes(), 0o644)
     }
 
     /// Kernel and distribution, without names and addresses.
@@ -208,6 +221,18 @@ fn full_name(node: &str) -> String {
         }
         _ => node.to_string(),
     }
+}
+
+/// Installers write `localdomain` where they know no domain.
+fn has_domain(name: &str) -> bool {
+    name.split_once('.').is_some_and(|(_, domain)| domain != "localdomain")
+}
+
+/// The full name that the wizard or an earlier run has recorded, unless the host has been renamed since.
+fn known_name(paths: &Paths, name: &str) -> Option<String> {
+    let text = std::fs::read_to_string(paths.host_name()).ok()?;
+    let (short, (known, domain)) = (name.split('.').next()?, text.trim().split_once('.')?);
+    known.eq_ignore_ascii_case(short).then(|| format!("{short}.{domain}"))
 }
 
 fn interfaces() -> Vec<Interface> {
