@@ -48,6 +48,9 @@ pub struct PromiseEvent {
     /// Why it failed or was skipped, in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// Its errors after the first.
+    #[serde(skip)]
+    pub later_errors: Vec<String>,
     /// It was skipped because of its lock (`IfElapsed`).
     #[serde(skip)]
     pub locked: bool,
@@ -214,8 +217,8 @@ pub struct PromiseLog {
     lines: Vec<BString>,
     changes: Vec<ContentChange>,
     left_out: u64,
-    /// The first error, and the last verbose message: one of them tells why a promise failed.
-    error: Option<BString>,
+    /// The first error, or else the last verbose message, tells why a promise failed.
+    errors: Vec<String>,
     last: Option<BString>,
 }
 
@@ -228,8 +231,8 @@ impl PromiseLog {
     pub(super) fn message(&mut self, level: Level, text: &[u8], shown: bool) {
         let text = text.trim();
         let text = BString::from(&text[..text.len().min(PromiseLog::MAX_LENGTH)]);
-        if level == Level::Error {
-            self.error.get_or_insert_with(|| text.clone());
+        if level == Level::Error && self.errors.len() < PromiseLog::MAX_ENTRIES {
+            self.errors.push(text.to_string());
         }
         if level == Level::Verbose {
             self.last = Some(text.clone());
@@ -256,15 +259,16 @@ impl PromiseLog {
         self.lines.extend(later.lines);
         self.changes.extend(later.changes);
         self.left_out += later.left_out;
-        self.error = self.error.take().or(later.error);
+        self.errors.extend(later.errors);
         self.last = later.last.or(self.last.take());
     }
 
     pub(super) fn fill(self, told: &mut PromiseEvent) {
         if matches!(told.outcome, PromiseOutcome::Failed | PromiseOutcome::Skipped) && told.why.is_none() {
-            let why = self.error.or(self.last).or_else(|| self.lines.last().cloned());
-            told.why = why.map(|why| why.trim().to_str_lossy().into_owned());
+            let last = self.last.as_ref().or(self.lines.last());
+            told.why = self.errors.first().cloned().or(last.map(BString::to_string));
         }
+        told.later_errors = self.errors.into_iter().skip(1).collect();
         told.messages = self.lines.iter().map(|line| line.to_str_lossy().into_owned()).collect();
         told.left_out = self.left_out;
         match self.changes.as_slice() {

@@ -8,6 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::names::Fold;
+use super::note::stable_words;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_base::text::counted;
 use dsau_transfer::state::Store;
@@ -25,7 +26,7 @@ type Reported = BTreeMap<String, HostState>;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Failures {
-    /// From [`identity`].
+    /// From [`identities`].
     described: BTreeSet<String>,
     /// A report describes only the first failures, and counts the rest.
     undescribed: u64,
@@ -35,7 +36,7 @@ impl Failures {
     fn of(host: &HostView) -> Failures {
         let why = Some(digest(&host.why)).filter(|_| !host.why.is_empty());
         Failures {
-            described: host.failures.iter().map(identity).chain(why).collect(),
+            described: host.failures.iter().flat_map(identities).chain(why).collect(),
             undescribed: host.failed.saturating_sub(host.failures.len() as u64),
         }
     }
@@ -47,17 +48,10 @@ impl Failures {
 
 /// What makes two failures the same: the promise and the cause. Line numbers, a program's output, and the numbers in a cause change
 /// from run to run.
-fn identity(note: &PromiseNote) -> String {
-    let cause = if note.cause.is_empty() { &note.text } else { &note.cause };
-    let words = cause
-        .split_whitespace()
-        .filter(|word| word.contains('/') || !word.contains(|c: char| c.is_ascii_digit()));
-    digest(&format!(
-        "{}\n{}\n{}",
-        note.promise,
-        note.object,
-        words.collect::<String>()
-    ))
+fn identities(note: &PromiseNote) -> impl Iterator<Item = String> {
+    let first = stable_words(if note.cause.is_empty() { &note.text } else { &note.cause });
+    let causes = std::iter::once(first).chain(note.others.iter().map(u32::to_string));
+    causes.map(|cause| digest(&format!("{}\n{}\n{cause}", note.promise, note.object)))
 }
 
 /// A promise may have the arguments of a command, which are not stored.
@@ -128,7 +122,8 @@ fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
         return None;
     }
     let mut host = host.clone();
-    host.failures.retain(|note| !known.described.contains(&identity(note)));
+    host.failures
+        .retain(|note| identities(note).any(|one| !known.described.contains(&one)));
     if now.undescribed > known.undescribed {
         host.why = format!(
             "{} in all",
@@ -201,6 +196,9 @@ mod tests {
         let sshd = |output: &str| {
             PromiseNote::new("cf.main:9", "services ssh", "").about("ssh", "reload failed", vec![output.into()])
         };
+        let tree = |files: &[&str]| {
+            motd(2, "disk full").with_others(&Vec::from_iter(files.iter().map(ToString::to_string)), 2)
+        };
         for (failures, failed, works, expected) in [
             (vec![motd(1, "missing for 3 s")], 1, true, "missing"),
             (vec![motd(2, "missing for 4 s")], 1, true, ""),
@@ -212,6 +210,9 @@ mod tests {
             (vec![motd(2, "disk full"), sshd("c")], 2, true, "reload failed"),
             (vec![motd(2, "disk full"), sshd("c")], 3, true, "3 failures in all"),
             (vec![motd(2, "disk full"), sshd("c")], 3, true, ""),
+            (vec![tree(&["/b", "/c"])], 1, true, "/etc/motd"),
+            (vec![tree(&["/b"])], 1, true, ""),
+            (vec![tree(&["/d"])], 1, true, "/etc/motd"),
         ] {
             let host = HostView {
                 name: "a".into(),

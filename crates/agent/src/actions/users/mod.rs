@@ -38,7 +38,7 @@ mod sshd_reload;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
@@ -50,6 +50,7 @@ use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
 use authorized_keys::Keys;
 use database::{Account, Database};
 use directory::Directory;
+use dsau_base::sys::wait;
 use dsau_policy::{Context, Rule, Section};
 use error::UserError;
 use rule::{Attributes, State};
@@ -196,11 +197,8 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
         run.effects.accounts.is_repeated = std::mem::take(&mut run.effects.accounts.is_outdated);
         return run.effects.accounts.is_repeated;
     }
-    let (mut sshd, start) = (sshd::Sshd::new(run), Instant::now());
-    while sshd.loaded == Loaded::Pending && start.elapsed() < RELOAD_TIMEOUT {
-        std::thread::sleep(RELOAD_INTERVAL);
-        sshd = sshd::Sshd::new(run);
-    }
+    let is_final = |sshd: &sshd::Sshd| sshd.loaded != Loaded::Pending;
+    let sshd = wait::poll(RELOAD_TIMEOUT, RELOAD_INTERVAL, || sshd::Sshd::new(run), is_final);
     managed_files::note_changes(run);
     let has_changed_files = std::mem::take(&mut run.effects.accounts.is_outdated);
     run.effects.accounts.is_repeated =
@@ -280,8 +278,8 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
         run.effects
             .report
             .error(format_args!("{}: {object}: {error}", job.rule.pos));
+        run.effects.failed(&object, error, &[""; 0]);
     }
-    run.effects.failed(object, first, &[""; 0]);
     run.record(job, Outcome::Failed);
 }
 
@@ -323,7 +321,10 @@ impl User<'_, '_> {
             .is_some_and(|(account, home)| account.home != home);
         if let Some(account) = &account {
             if let Some(keys) = keys.as_ref().filter(|keys| keys.is_managed()) {
-                self.converge_keys(&database, account, keys, is_agreed && !moves);
+                // Keys are added after a change of the user ID, so that a revert does not restore the old owner of their file.
+                let uid = self.run.query.value(self.job, "uid").filter(|_| self.changes());
+                let keeps_uid = uid.is_none_or(|uid| uid == account.uid.to_string());
+                self.converge_keys(&database, account, keys, is_agreed && !moves && keeps_uid);
             }
             if closes {
                 self.lock(account)

@@ -180,11 +180,15 @@ impl Notes {
 
     fn failure(&mut self, promise: &PromiseEvent) {
         let mut why = promise.why.clone().unwrap_or_else(|| "no reason was given".into());
-        if let Some(objects) = promise.objects.filter(|objects| objects.failed > 1) {
-            why = format!("{why} (and {} more)", objects.failed - 1);
+        let others = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
+        if others > 0 {
+            why = format!("{why} (and {others} more)");
         }
         let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
+        if others > 0 {
+            note = note.with_others(&promise.later_errors, others);
+        }
         let open = &mut self.open_failures;
         let own = open.iter().position(|found| found.object == object);
         if let Some(at) = own.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
