@@ -46,16 +46,12 @@ impl Attempt {
     /// The attempt that has just ended with this result.
     pub fn of(result: &CallResult, push: u64) -> Attempt {
         let now = jiff::Timestamp::now();
-        let failed = result.report.as_ref().map(|report| report.failed);
-        let failed = failed
-            .or(result.ran.as_ref().map(|ran| ran.failed.into()))
-            .unwrap_or_default();
         Attempt {
             at: now.as_second(),
             at_millis: u16::try_from(now.subsec_millisecond()).unwrap_or_default(),
             result: match &result.failure {
                 Some((FailureKind::Unreachable, _)) => AttemptResult::Unreachable,
-                None if failed == 0 => AttemptResult::Done,
+                None if result.run().failed == 0 => AttemptResult::Done,
                 _ => AttemptResult::Failed,
             },
             reason: result

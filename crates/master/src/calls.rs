@@ -1,7 +1,9 @@
 //! Calls hosts in parallel.
 
+pub mod events;
+
+use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
@@ -50,8 +52,6 @@ pub struct Run<'a> {
     pub offers_revisions: bool,
     pub paths: Paths,
     pub list: &'a CfrunHosts,
-    /// The address of the master, for the host that has no line in the file.
-    pub own_address: Option<IpAddr>,
     pub at_once: usize,
     /// Called before the agent of a host with an earlier version of dsau is started. The flag says that it lacks even `services:`.
     pub on_old_host: &'a (dyn Fn(&CfrunHost, bool) + Sync),
@@ -74,6 +74,21 @@ pub struct CallResult {
 }
 
 impl CallResult {
+    /// What the run did. Of a host that sends no report, only the counts are known.
+    pub fn run(&self) -> Cow<'_, RunReport> {
+        let counts = || {
+            let ran = self.ran.clone().unwrap_or_default();
+            Cow::Owned(RunReport {
+                kept: ran.kept.into(),
+                repaired: ran.repaired.into(),
+                failed: ran.failed.into(),
+                policy: ran.policy.to_string(),
+                ..RunReport::default()
+            })
+        };
+        self.report.as_ref().map_or_else(counts, Cow::Borrowed)
+    }
+
     /// Makes it a failure if the host reports another revision than the one that was pushed to it.
     pub fn expecting(mut self, host: &CfrunHost, pushed: &Revision) -> Self {
         let reported = self.report.as_ref().and_then(|report| report.revision.as_ref());
@@ -166,8 +181,10 @@ impl Run<'_> {
             ipv4_only: false,
             program: concat!("cfrun ", env!("CARGO_PKG_VERSION")).to_string(),
         };
-        let own_address = self.own_address.filter(|_| host.line == 0);
-        let mut remote = sync::connect(&own_address.map_or(host.name.clone(), |own| own.to_string()), &options)?;
+        let mut remote = sync::connect(
+            &host.own_address.map_or(host.name.clone(), |own| own.to_string()),
+            &options,
+        )?;
         remote.take_notes().iter().for_each(|note| (self.note)(host, note));
         Ok(remote)
     }

@@ -6,6 +6,7 @@ use serde_json::Value;
 use dsau_base::hosts::Host;
 use dsau_base::log::clean;
 use dsau_base::text::counted;
+use dsau_master::calls::events::AgentEvent;
 
 /// Files that are listed by name.
 const MAX_LISTED: usize = 10;
@@ -26,21 +27,27 @@ impl FirstRun {
     /// Reads the JSON lines of failed promises and of `cfagent --history RUN`, and ignores all others.
     pub(super) fn parse(output: &[u8]) -> FirstRun {
         let mut run = FirstRun::default();
-        for line in output
-            .lines()
-            .filter_map(|line| serde_json::from_slice::<Value>(line).ok())
-        {
-            let text = |name: &str| clean(line[name].as_str().unwrap_or_default());
-            if line["outcome"] == "failed" && line["phase"] == "update" && line["action"] == "copy" {
-                run.cannot_fetch.get_or_insert(text("why"));
-            } else if line["outcome"] == "failed" {
-                run.failures.push(text("why"));
-            } else if line["before"]["kind"].is_string() && !text("path").contains("/var/opt/dsau/cfengine/") {
-                run.replaced.push(text("path"));
-                run.number = line["run"].as_u64().unwrap_or_default();
+        for line in output.lines() {
+            match AgentEvent::parse(line) {
+                Some(AgentEvent::Promise(promise)) if promise.outcome == "failed" => {
+                    if promise.phase == "update" && promise.action == "copy" {
+                        run.cannot_fetch.get_or_insert(clean(&promise.why));
+                    } else {
+                        run.failures.push(clean(&promise.why));
+                    }
+                }
+                _ => run.add_replaced(&serde_json::from_slice(line).unwrap_or_default()),
             }
         }
         run
+    }
+
+    fn add_replaced(&mut self, entry: &Value) {
+        let path = clean(entry["path"].as_str().unwrap_or_default());
+        if entry["before"]["kind"].is_string() && !path.contains("/var/opt/dsau/cfengine/") {
+            self.replaced.push(path);
+            self.number = entry["run"].as_u64().unwrap_or_default();
+        }
     }
 
     /// The closing lines about a host. `login`: none for this system.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::client;
 use super::cluster::ThisNode;
-use super::menu::Wizard;
+use super::context::Wizard;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_master::calls::{FailureKind, Progress, Run};
@@ -36,7 +36,6 @@ pub(super) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
         offers_revisions: false,
         paths: paths.clone(),
         list: &list,
-        own_address: None,
         at_once: AT_ONCE,
         on_old_host: &|_, _| {},
         note: &|_, _| {},

@@ -44,6 +44,8 @@ pub struct CfrunHost {
     pub file: PathBuf,
     /// Counted from 1.
     pub line: usize,
+    /// Only for a master that has no line: the address to call, because its name may resolve to a loopback address.
+    pub own_address: Option<IpAddr>,
 }
 
 /// A `cfrun.hosts` file with everything it includes.
@@ -133,6 +135,7 @@ impl Reader<'_> {
                     options: options.into(),
                     file: path.to_path_buf(),
                     line: number,
+                    own_address: None,
                 }),
                 ParsedLine::Setting { key: "include", value } => self.include(path, number, value)?,
                 ParsedLine::Setting { key, value } => self.setting(path, number, key, value)?,

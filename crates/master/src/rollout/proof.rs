@@ -151,10 +151,8 @@ impl<'a> Proofs<'a> {
 
 /// Whether a run has a failure that the host did not have before. Rules are not compared: their line numbers change.
 fn has_new_failure(result: &CallResult, before: Option<&RunReport>) -> bool {
-    let Some(report) = &result.report else {
-        return result.ran.as_ref().is_some_and(|ran| ran.failed > 0);
-    };
-    let Some(before) = before else {
+    let report = result.run();
+    let Some(before) = before.filter(|_| result.report.is_some()) else {
         return report.has_failed();
     };
     // A summary changes with line numbers and partial repairs. An agent that can compares each error itself.

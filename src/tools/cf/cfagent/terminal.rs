@@ -14,6 +14,7 @@ use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::ListingObserver;
 use dsau_agent::{Event, Sink};
 use dsau_base::diag::{Exit, Fail, harmless};
+use dsau_master::calls::events::{AgentEvent, Change};
 use dsau_policy::Phase;
 
 /// Bytes of a diff in one event. Escaped, they still fit into the lines that cfservd reads whole.
@@ -151,22 +152,23 @@ impl Sink for Terminal {
         let (true, What::Change(change)) = (self.json, &finding.what) else {
             return;
         };
-        self.json(&serde_json::json!({
-            "event": "change",
-            "phase": if finding.in_update_phase { "update" } else { "main" },
-            "action": finding.action,
-            "object": finding.object,
-            "kind": change.kind.name(),
-            "text": change.to_string(),
-            "may_follow": change.may_follow,
-            "private": change.private,
+        let private = change.private;
+        self.json(&AgentEvent::Change(Change {
+            phase: if finding.in_update_phase { "update" } else { "main" }.into(),
+            action: finding.action.into(),
+            object: finding.object.clone(),
+            kind: change.kind.name().into(),
+            text: change.to_string(),
+            may_follow: change.may_follow,
+            private,
         }));
         let text = bstr::join("\n", &change.diff);
         let mut rest = &*text.to_str_lossy();
         while !rest.is_empty() {
             let end = (0..=DIFF_PIECE.min(rest.len())).rfind(|at| rest.is_char_boundary(*at));
             let (piece, later) = rest.split_at(end.unwrap_or(rest.len()));
-            self.json(&serde_json::json!({ "event": "diff", "private": change.private, "text": piece }));
+            let text = piece.into();
+            self.json(&AgentEvent::Diff { private, text });
             rest = later;
         }
     }

@@ -42,7 +42,9 @@ impl<'a> Call<'a> {
         let file = hosts_file(given.file.as_ref(), paths)?;
         let mut list = CfrunHosts::read(&file).map_err(|e| Fail::new(Exit::Policy, e))?;
         permitted(&list)?;
-        let own_address = given.file.is_none().then(|| own_host::add(&mut list, paths)).flatten();
+        if given.file.is_none() {
+            own_host::add(&mut list, paths);
+        }
         let output_dir = output_dir(given.output_dir.as_ref(), &list)?;
         let staging = self.master.map(|(master, lock)| Staging::open(master, lock));
         let staging = staging
@@ -76,19 +78,7 @@ impl<'a> Call<'a> {
         // Scripts and logs get the output of the agents as it is.
         let is_readable =
             is_staged && io::stdout().is_terminal() && options.is_empty() && !(given.verbose || given.debug);
-        if given.preview {
-            options.extend(["--dry-run", "--diff"].map(BString::from));
-        }
-        let json = given.json || options.iter().any(|option| option == "--json");
-        // The condensed display is made of the agents' events.
-        let is_condensed = (given.preview || is_readable) && !json && !given.silent && output_dir.is_none();
-        if is_condensed && !given.preview {
-            options.push("--diff".into());
-        }
-        let needs_events = json || is_condensed;
-        if needs_events && !options.iter().any(|option| option == "--json") {
-            options.push("--json".into());
-        }
+        let form = self.form(&mut options, output_dir, is_readable);
         let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
         let (new_rule, old_hosts) = (OnceLock::new(), Mutex::new(Vec::new()));
         let warn_of_old_host = |host: &CfrunHost, lacks_services: bool| {
@@ -115,20 +105,11 @@ impl<'a> Call<'a> {
             preview: given.preview,
             offers_revisions: self.is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
             list: &list,
-            own_address,
             at_once: at_once.map_or(default_parallel(hosts.len()), |at_once| {
                 at_once.min(MAX_PARALLEL).into()
             }),
             paths: paths.clone(),
             note: &|host, note| stderr_line(&format!("cfrun:{}: {note}", host.name)),
-        };
-        let form = match output_dir {
-            Some(dir) => Form::Files(dir),
-            None if json => Form::Json,
-            None if given.silent => Form::Bare,
-            None if given.preview => Form::Preview,
-            None if is_condensed => Form::Changes,
-            None => Form::Text,
         };
         let records = Some(self.records.as_path()).filter(|_| !self.is_dry);
         let printer = Printer::new(form, &hosts).show_private(given.show_private);
@@ -152,6 +133,24 @@ impl<'a> Call<'a> {
             policy_check::warn_of_hosts_without_values(paths, &old_hosts);
         }
         exit
+    }
+
+    /// How the output is shown. Adds the options of the agents that this needs.
+    fn form(&self, options: &mut Vec<BString>, output_dir: Option<PathBuf>, is_readable: bool) -> Form {
+        let (given, has_json) = (&self.given, options.iter().any(|option| option == "--json"));
+        let form = match output_dir {
+            Some(dir) => Form::Files(dir),
+            None if given.json || has_json => Form::Json,
+            None if given.silent => Form::Bare,
+            None if given.preview => Form::Preview,
+            None if is_readable => Form::Changes,
+            None => Form::Text,
+        };
+        options.extend(given.preview.then(|| "--dry-run".into()));
+        options.extend((given.preview || form == Form::Changes).then(|| "--diff".into()));
+        let needs_events = given.json || matches!(form, Form::Preview | Form::Changes);
+        options.extend((needs_events && !has_json).then(|| "--json".into()));
+        form
     }
 
     /// `None`: there is nothing to retry.
@@ -220,7 +219,7 @@ impl<'a> Call<'a> {
         let usual = (given.file.is_some() && staging.is_some()).then(|| self.usual_hosts(&names));
         let usual = usual.transpose()?;
         let managed: Vec<&CfrunHost> = usual.as_ref().unwrap_or(list).hosts.iter().collect();
-        let clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.line > 0).count();
+        let clients = |hosts: &[&CfrunHost]| hosts.iter().filter(|host| host.own_address.is_none()).count();
         let request = Request {
             kind: self.kind(),
             hosts: &names,

@@ -6,7 +6,7 @@ use super::calls::{CallResult, FailureKind};
 use super::select::folded;
 use dsau_base::hosts::CfrunHost;
 use dsau_base::text::counted;
-use dsau_master::fleet::{PromiseNote, RunReport};
+use dsau_master::fleet::PromiseNote;
 
 /// The summary names the hosts with a policy if there are at most this many.
 const MAX_NAMED_HOSTS: usize = 5;
@@ -43,18 +43,14 @@ fn add<T: PartialEq>(groups: &mut Vec<(T, Vec<usize>)>, key: T, number: usize) {
 impl Outcome {
     /// Counts a result; `true` if the host did what was asked.
     pub fn add(&mut self, number: usize, host: &CfrunHost, result: &CallResult) -> bool {
-        let report = result.report.as_ref();
-        let (failed, has_changed) = match (report, &result.ran) {
-            (Some(report), _) => (report.failed + report.owed.len() as u64, report.has_changed()),
-            (None, Some(ran)) => (ran.failed.into(), ran.repaired > 0),
-            (None, None) => (0, false),
-        };
+        let report = result.run();
+        let (failed, has_changed) = (report.failed + report.owed.len() as u64, report.has_changed());
         self.changed += usize::from(has_changed);
         if let Some(ran) = result.ran.as_ref().filter(|ran| !ran.policy.is_empty()) {
             let policy = dsau_base::log::clean(&ran.policy.to_string());
             self.policies.entry(policy).or_default().push(number);
         }
-        let notes = report.map_or(Vec::new(), |report| [&report.failures[..], &report.owed].concat());
+        let notes = [&report.failures[..], &report.owed].concat();
         if failed > 0 || !notes.is_empty() {
             add(&mut self.unkept, (failed, notes), number);
         }
@@ -70,7 +66,7 @@ impl Outcome {
             self.failed.push(number);
             return false;
         }
-        if report.is_some_and(|report| report.not_concerned) {
+        if report.not_concerned {
             self.not_concerned += 1
         } else {
             self.done += 1;
@@ -205,24 +201,11 @@ pub fn names(hosts: &[&CfrunHost], numbers: &[usize]) -> String {
     folded(&names)
 }
 
-/// The report of a host that sends none, as far as it is known.
-pub fn report_of(result: &CallResult) -> RunReport {
-    result.report.clone().unwrap_or_else(|| {
-        let ran = result.ran.clone().unwrap_or_default();
-        RunReport {
-            kept: ran.kept.into(),
-            repaired: ran.repaired.into(),
-            failed: ran.failed.into(),
-            policy: ran.policy.to_string(),
-            ..RunReport::default()
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use dsau_base::hosts::CfrunHosts;
+    use dsau_master::fleet::RunReport;
 
     fn hosts(count: usize) -> CfrunHosts {
         let lines: String = (1..=count).map(|number| format!("c{number}.x.y\n")).collect();

@@ -11,10 +11,11 @@ use bstr::{BString, ByteSlice};
 use serde_json::{Value, json};
 
 use super::calls::{CallResult, FailureKind};
-use super::outcome::{names, report_of};
+use super::outcome::names;
 use crate::tools::fan::output::options::with_mark;
 use dsau_base::diag::{Out, harmless};
 use dsau_base::hosts::CfrunHost;
+use dsau_master::calls::events::AgentEvent;
 use preview::Preview;
 
 /// Output that waits for equal output of other hosts, in bytes. Beyond that it is printed.
@@ -96,23 +97,17 @@ impl<'a> Printer<'a> {
         let host = self.hosts[number];
         result.lines = changes::join_events(std::mem::take(&mut result.lines));
         if !self.show_private {
-            let is_private = |event: Value| event["event"] == "diff" && event["private"] == true;
-            result
-                .lines
-                .retain(|line| !changes::event_of(line).is_some_and(is_private));
+            let is_private =
+                |line: &[u8]| matches!(AgentEvent::parse(line), Some(AgentEvent::Diff { private: true, .. }));
+            result.lines.retain(|line| !is_private(line));
         }
         match &self.form {
-            Form::Preview => {
+            Form::Preview | Form::Changes => {
                 result.lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
                 // Why a promise could not be kept is reported with the other failures.
-                if result.report.as_ref().is_none_or(|report| report.has_changed()) {
+                if self.form == Form::Changes || result.report.as_ref().is_none_or(|report| report.has_changed()) {
                     self.preview.add(number, &result.lines, self.show_private);
                 }
-                Ok(())
-            }
-            Form::Changes => {
-                result.lines.retain(|line| !line.starts_with(ANNOUNCEMENT));
-                self.preview.add(number, &result.lines, self.show_private);
                 Ok(())
             }
             Form::Text => {
@@ -209,7 +204,7 @@ fn objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         object.extend(event);
         all.push(Value::Object(object));
     }
-    let report = report_of(result);
+    let report = result.run();
     let outcome = match &result.failure {
         Some((FailureKind::Unreachable, _)) => "unreachable",
         Some((FailureKind::Unable, _)) => "unable",

@@ -10,10 +10,13 @@ use dsau_base::sys::Paths;
 use dsau_transfer::keys::KeyStore;
 use dsau_wizard::names::{self, NameService, ResolvedHost, SystemNameService};
 
-/// Adds this machine to the list if csync_wizard has made it a master and it is not listed. Returns the address to call,
-/// because its name may resolve to a loopback address, where no key is trusted. On a site that was set up by hand, only listed
-/// hosts are called.
-pub fn add(list: &mut CfrunHosts, paths: &Paths) -> Option<IpAddr> {
+/// Adds this machine to the list if csync_wizard has made it a master and it is not listed. On a site that was set up by hand,
+/// only listed hosts are called.
+pub fn add(list: &mut CfrunHosts, paths: &Paths) {
+    list.hosts.extend(unlisted_master(list, paths));
+}
+
+fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
     let by_wizard = paths.wizard_answers().exists();
     if list.hosts.is_empty() || !by_wizard || !policy_check::is_master(paths) {
         return None;
@@ -29,23 +32,22 @@ pub fn add(list: &mut CfrunHosts, paths: &Paths) -> Option<IpAddr> {
     {
         return None;
     }
-    let address = trusted_address(&own, paths)?;
-    list.hosts.push(CfrunHost {
+    Some(CfrunHost {
+        own_address: Some(trusted_address(&own, paths)?),
         written: own.name.clone(),
         name: own.name,
         port: None,
         options: BString::default(),
         file: paths.cfrun_hosts(),
         line: 0,
-    });
-    Some(address)
+    })
 }
 
 /// The position of this machine among some hosts.
 pub fn position(hosts: &[&CfrunHost]) -> Option<usize> {
     let names = SystemNameService;
     let (own, interfaces) = (names.own()?, names.interfaces());
-    let added = hosts.iter().position(|host| host.line == 0);
+    let added = hosts.iter().position(|host| host.own_address.is_some());
     added.or_else(|| hosts.iter().position(|host| is_own(host, &own, &interfaces)))
 }
 

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use bstr::{BString, ByteSlice};
-use serde_json::Value;
 
+use dsau_master::calls::events::{AgentEvent, Change, Promise};
 use dsau_transfer::wire::MAX_TEXT;
 
 /// One change as a preview shows it.
@@ -18,11 +18,6 @@ pub(super) struct Block {
 /// Stands for the content of a private file.
 pub(super) const HIDDEN: &str = "(private content; --show-private prints it)";
 
-pub(super) fn event_of(line: &[u8]) -> Option<Value> {
-    let event: Value = serde_json::from_slice(line.starts_with(b"{").then_some(line)?).ok()?;
-    event.get("event").is_some().then_some(event)
-}
-
 /// Joins the pieces of events that were longer than a line of the protocol.
 pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
     let mut joined: Vec<BString> = Vec::with_capacity(lines.len());
@@ -33,7 +28,7 @@ pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
             Some(last) => last.extend_from_slice(&line),
             None => joined.push(line),
         }
-        let is_cut = |last: &BString| last.starts_with(b"{\"") && event_of(last).is_none();
+        let is_cut = |last: &BString| last.starts_with(b"{\"") && AgentEvent::parse(last).is_none();
         is_open = is_full && joined.last().is_some_and(is_cut);
     }
     joined
@@ -46,8 +41,8 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
         ..Reader::default()
     };
     for line in lines {
-        match event_of(line) {
-            Some(event) => reader.event(&event),
+        match AgentEvent::parse(line) {
+            Some(event) => reader.event(event),
             None => reader.line(line),
         }
     }
@@ -108,36 +103,38 @@ struct Reader {
 }
 
 impl Reader {
-    fn event(&mut self, event: &Value) {
+    fn event(&mut self, event: AgentEvent) {
         self.has_events = true;
-        let text = |name: &str| event[name].as_str().unwrap_or_default();
-        if text("event") == "diff" {
-            return self.diff.iter_mut().for_each(|diff| diff.push_str(text("text")));
+        if let AgentEvent::Diff { text, .. } = &event {
+            return self.diff.iter_mut().for_each(|diff| diff.push_str(text));
         }
         self.end_diff();
-        let is_main = text("phase") == "main";
-        if text("event") == "change" && is_main {
-            self.described.insert(text("action").into());
-            self.objects.insert(text("object").into());
-            let suffix = if event["may_follow"] == true {
-                " (may follow)"
-            } else {
-                ""
-            };
-            self.blocks.push(Block {
-                title: format!("{}: {}{suffix}", text("object"), text("text")),
-                lines: Vec::from_iter((event["private"] == true).then(|| HIDDEN.into())),
-            });
-            self.diff = Some(String::new());
-        } else if text("event") == "promise" {
-            let lines = std::mem::take(&mut self.messages);
-            let has_changed = text("outcome") == "repaired" || event["objects"]["repaired"].as_u64() > Some(0);
-            if is_main && has_changed && !self.described.contains(text("action")) && !lines.is_empty() {
-                let title = String::new();
-                self.blocks.push(Block { title, lines });
-            } else if self.is_real && text("outcome") != "failed" {
-                self.add_output(text("action"), lines);
-            }
+        match event {
+            AgentEvent::Change(change) if change.phase == "main" => self.change(change),
+            AgentEvent::Promise(promise) => self.promise(&promise),
+            _ => {}
+        }
+    }
+
+    fn change(&mut self, change: Change) {
+        let suffix = if change.may_follow { " (may follow)" } else { "" };
+        self.blocks.push(Block {
+            title: format!("{}: {}{suffix}", change.object, change.text),
+            lines: Vec::from_iter(change.private.then(|| HIDDEN.into())),
+        });
+        self.described.insert(change.action);
+        self.objects.insert(change.object);
+        self.diff = Some(String::new());
+    }
+
+    fn promise(&mut self, promise: &Promise) {
+        let lines = std::mem::take(&mut self.messages);
+        let has_changed = promise.outcome == "repaired" || promise.objects.repaired > 0;
+        if promise.phase == "main" && has_changed && !self.described.contains(&promise.action) && !lines.is_empty() {
+            let title = String::new();
+            self.blocks.push(Block { title, lines });
+        } else if self.is_real && promise.outcome != "failed" {
+            self.add_output(&promise.action, lines);
         }
     }
 

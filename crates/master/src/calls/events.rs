@@ -1,0 +1,54 @@
+//! The lines of `cfagent --json` that the master acts on: cfagent(8), "Events". Older agents send fewer fields.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "lowercase")]
+pub enum AgentEvent {
+    Change(Change),
+    /// A piece of the diff of the last change.
+    Diff {
+        #[serde(default)]
+        private: bool,
+        text: String,
+    },
+    #[serde(skip_serializing)]
+    Promise(Promise),
+    #[serde(other, skip_serializing)]
+    Other,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Change {
+    pub phase: String,
+    pub action: String,
+    pub object: String,
+    pub kind: String,
+    pub text: String,
+    pub may_follow: bool,
+    pub private: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Promise {
+    pub phase: String,
+    pub action: String,
+    pub outcome: String,
+    pub why: String,
+    pub objects: Objects,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Objects {
+    pub repaired: u64,
+}
+
+impl AgentEvent {
+    /// `None`: the line is a message.
+    pub fn parse(line: &[u8]) -> Option<AgentEvent> {
+        serde_json::from_slice(line.starts_with(b"{").then_some(line)?).ok()
+    }
+}
