@@ -6,11 +6,11 @@ use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
 
 use super::answers::{Action, Answers};
+use super::context::{Wizard, worst_exit};
 use super::current_config::{CurrentConfig, followed_master};
 use super::error::WizardError;
 use super::fleet::Fleet;
 use super::journal::Journal;
-use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::text;
 use super::transaction::Run;

@@ -15,12 +15,12 @@ use dsau_transfer::keys::{KeyStore, Location};
 
 use super::client::{self, ClientError};
 use super::cluster::ThisNode;
+use super::context::{Wizard, worst_exit};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files;
 use super::first_run::FirstRun;
 use super::fleet::Fleet;
-use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::staging;
 use dsau_base::sys::clock;

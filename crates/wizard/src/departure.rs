@@ -7,10 +7,10 @@ use dsau_base::diag::Exit;
 use dsau_transfer::keys::KeyStore;
 
 use super::client::{self, Standing};
+use super::context::{Wizard, worst_exit};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
-use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::trust::Trust;
 

@@ -9,11 +9,11 @@ use bstr::ByteSlice;
 use dsau_base::diag::Exit;
 use dsau_base::sys;
 
+use super::context::Wizard;
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files::MODE;
 use super::local;
-use super::menu::Wizard;
 use super::{secrets, staging, trust};
 
 /// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::client::{self, ClientError};
 use super::cluster::ThisNode;
+use super::context::Wizard;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::logins;
-use super::menu::Wizard;
 use dsau_base::hosts::{self, Host};
 use dsau_base::log::clean;
 

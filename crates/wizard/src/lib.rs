@@ -22,6 +22,7 @@
 //! | `journal`, `recover` | the journal of a run, rollback and recovery |
 //! | `revert` | edits that were made since, kept when a run is taken back |
 //! | `local` | programs, services and keys on the master |
+//! | `context` | the wizard's connections to the outside, and its options |
 //! | `menu` | the menu, and the replay of an answer file |
 //! | `master`, `add`, `remove`, `rekey` | choices 1 to 4 of the menu |
 //! | `leftovers` | what remains of a removed client |
@@ -40,6 +41,7 @@ mod bundle;
 mod check;
 pub mod client;
 mod cluster;
+mod context;
 pub mod csync;
 mod current_config;
 mod departure;
@@ -75,11 +77,11 @@ pub use answers::{Action, Answers};
 pub use client::ClientError;
 pub use cluster::{ClusterError, ClusterHost, PackageSettings, SystemClusterHost};
 pub use cluster::{member_files, package_master};
+pub use context::{Options, Wizard};
 pub use current_config::CurrentConfig;
 pub use error::WizardError;
 pub use examples::switch as switch_example;
 pub use install::Package;
 pub use logins::remembered_logins;
-pub use menu::{Options, Wizard};
 pub use names::{NameError, NameService, SystemNameService};
 pub use reach::PushFailure;

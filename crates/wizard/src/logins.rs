@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use bstr::ByteSlice;
 
-use super::menu::Wizard;
+use super::context::Wizard;
 use super::names::{self, is_name};
 use dsau_base::hosts::Host;
 use dsau_base::sys::Paths;

@@ -8,13 +8,13 @@ use dsau_master::Master;
 
 use super::answers::{Action, Answers};
 use super::client;
+use super::context::{Wizard, worst_exit};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files::{self, PolicyFile, PolicyValues};
 use super::fleet::{Fleet, Member};
 use super::journal::Journal;
 use super::local;
-use super::menu::{Wizard, worst_exit};
 use super::names::{ResolvedHost, domain_list};
 use super::question;
 use super::staging;

@@ -5,45 +5,21 @@ use std::net::IpAddr;
 
 use dsau_base::diag::Exit;
 use dsau_base::hosts;
-use dsau_base::sys::Paths;
 
 use super::answers::{Action, Answers};
 use super::client;
-use super::cluster::{self, ClusterHost};
+use super::cluster;
+use super::context::{Wizard, worst_exit};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
-use super::install::Package;
 use super::local;
 use super::logins;
-use super::names::{self, NameError, NameService, ResolvedHost};
+use super::names::{self, NameError, ResolvedHost};
 use super::question;
 use super::remove::IfUnreachable;
 use super::{text, trust};
-use dsau_setup::dialog::Question;
-use dsau_setup::dialog::{Dialog, DialogError};
-use dsau_setup::remote::ScriptRunner;
-
-/// The wizard and its connections to the outside.
-pub struct Wizard<'a> {
-    pub paths: &'a Paths,
-    pub names: &'a dyn NameService,
-    pub remote: &'a dyn ScriptRunner,
-    pub host: &'a dyn ClusterHost,
-    pub dialog: &'a mut dyn Dialog,
-    pub options: Options,
-}
-
-/// How clients are added.
-#[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// Install dsau where it is missing or older.
-    pub install: bool,
-    /// What to install; without any, the programs of this system.
-    pub packages: Vec<Package>,
-    /// Leave out the first run of cfagent.
-    pub no_run: bool,
-}
+use dsau_setup::dialog::{DialogError, Question};
 
 impl Wizard<'_> {
     /// Runs the menu until choice 9 or the end of input, and returns the worst status. An error of one choice is reported,
@@ -333,11 +309,6 @@ impl Wizard<'_> {
         self.dialog.say(&format!("\n{text}"))?;
         Ok(Exit::Done)
     }
-}
-
-/// The first status that is not 0.
-pub(super) fn worst_exit(a: Exit, b: Exit) -> Exit {
-    if a == Exit::Done { b } else { a }
 }
 
 /// The owner of each address. Keys are trusted by address, so two systems cannot share one.

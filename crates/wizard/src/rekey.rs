@@ -12,11 +12,11 @@ use dsau_transfer::keys::{KeyStore, PrivateKey, PublicKey};
 
 use super::answers::{Action, Answers};
 use super::client;
+use super::context::Wizard;
 use super::error::WizardError;
 use super::fleet::Fleet;
 use super::journal::Journal;
 use super::local;
-use super::menu::Wizard;
 use super::names::ResolvedHost;
 use super::question;
 use super::recover::Interrupted;

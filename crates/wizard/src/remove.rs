@@ -10,13 +10,13 @@ use dsau_master::fleet::Archive;
 
 use super::answers::{Action, Answers};
 use super::client::{self, ClientError};
+use super::context::{Wizard, worst_exit};
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::journal::Journal;
 use super::leftovers;
 use super::local;
-use super::menu::{Wizard, worst_exit};
 use super::names::ResolvedHost;
 use super::question;
 use super::text;

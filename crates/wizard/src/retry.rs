@@ -13,12 +13,12 @@ use dsau_base::rcconf::{RcFile, UnknownLines};
 
 use super::answers::{Action, Answers};
 use super::cluster::PackageSettings;
+use super::context::{Wizard, worst_exit};
 use super::error::WizardError;
 use super::fleet::Fleet;
 use super::install::Package;
 use super::local;
 use super::logins;
-use super::menu::{Wizard, worst_exit};
 use super::names::{NameError, ResolvedHost};
 use super::text;
 

@@ -3,8 +3,8 @@
 use dsau_base::sys::Paths;
 use dsau_master::{Master, secrets};
 
+use super::context::Wizard;
 use super::error::WizardError;
-use super::menu::Wizard;
 use super::{client, staging};
 
 /// The name for `--enable`.

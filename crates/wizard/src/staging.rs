@@ -10,11 +10,11 @@ use dsau_base::sys::Paths;
 use dsau_master::{Master, secrets, staging};
 
 use super::client;
+use super::context::Wizard;
 use super::current_config::{CurrentConfig, value};
 use super::error::WizardError;
 use super::files::{self, own_setting, set_line};
 use super::local;
-use super::menu::Wizard;
 
 /// The name for `--enable` and `--disable`.
 pub(super) const NAME: &str = "staging";

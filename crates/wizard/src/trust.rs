@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use bstr::ByteSlice;
 
+use super::context::Wizard;
 use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::local::{self, USER};
 use super::logins;
 use super::master::write_policy_file;
-use super::menu::Wizard;
 use super::names::ResolvedHost;
 use super::transaction::KEY_PREFIX;
 use dsau_base::hosts::CfrunHosts;

@@ -9,12 +9,12 @@ use dsau_base::text::read_file;
 
 use super::client;
 use super::cluster::ThisNode;
+use super::context::{Wizard, worst_exit};
 use super::current_config::{CurrentConfig, value};
 use super::error::WizardError;
 use super::fleet::Fleet;
 use super::journal::Journal;
 use super::local;
-use super::menu::{Wizard, worst_exit};
 use super::question;
 use super::staging;
 use super::transaction::{KEY_PREFIX, addresses};

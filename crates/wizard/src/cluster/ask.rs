@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::WizardError;
 use crate::client::ClientError;
-use crate::menu::Wizard;
+use crate::context::Wizard;
 use crate::names::{self, ResolvedHost};
 use dsau_setup::dialog::Question;
 

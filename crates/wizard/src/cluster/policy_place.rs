@@ -7,9 +7,9 @@ use bstr::ByteSlice;
 
 use crate::WizardError;
 use crate::client;
+use crate::context::Wizard;
 use crate::files;
 use crate::local;
-use crate::menu::Wizard;
 use crate::recover::Interrupted;
 use crate::transaction::KEY_PREFIX;
 use dsau_setup::backup::SavedFile;

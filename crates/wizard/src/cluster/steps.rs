@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use crate::WizardError;
 use crate::client::{self, CONFIGURED, ClientError};
+use crate::context::Wizard;
 use crate::csync::TrustedKeys;
 use crate::files;
 use crate::fleet::Fleet;
 use crate::local;
 use crate::master::policy_values;
-use crate::menu::Wizard;
 use crate::recover::Interrupted;
 use crate::revert::{Revert, Versions, revert};
 use crate::staging;
