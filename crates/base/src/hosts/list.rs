@@ -44,8 +44,8 @@ const MAX_FILTERS: usize = 256;
 const MAX_GLOBS: usize = 10_000;
 
 /// Hosts that one expansion may process. Groups, files and operators can repeat each other's work, so that a short list
-/// could run for hours. Smaller in tests, to keep them fast.
-const MAX_WORK: u64 = if cfg!(test) { 3_000_000 } else { 50_000_000 };
+/// could run for hours.
+const MAX_WORK: u64 = 50_000_000;
 
 /// The minimum work counted for a file, and for a group, whose text is in memory.
 const WORK_PER_SOURCE: usize = 1000;

@@ -19,8 +19,7 @@ const PATH: [&str; 6] = [
 const LOCALES: [&str; 2] = ["/etc/locale.conf", "/etc/default/locale"];
 
 /// Adds what is missing: `HOME`, `USER` and `LOGNAME`, the usual directories at the end of `PATH`, and the locale of the machine.
-/// To be called first in `main`: other threads must not read the environment meanwhile.
-#[allow(unsafe_code)]
+/// To be called first in `main`; see [`set`].
 pub fn complete() {
     let mut missing: Vec<(&str, OsString)> = Vec::new();
     if std::env::var_os("HOME").is_none_or(|home| home.is_empty()) {
@@ -43,18 +42,22 @@ pub fn complete() {
     {
         missing.push(("LANG", lang.into()));
     }
-    for (name, value) in missing {
-        // SAFETY: the only thread of the process, as the caller has to see to.
-        unsafe { std::env::set_var(name, value) };
-    }
+    missing.into_iter().for_each(|(name, value)| set(name, value));
 }
 
 /// init(8) sets `HOME=/`, and ssh(1) looks there for the files that its configuration includes. To be called first in `main`.
-#[allow(unsafe_code)]
 pub fn correct_home() {
     if std::env::var_os("HOME").is_some_and(|home| home == "/") {
-        // SAFETY: the only thread of the process, as the caller has to see to.
-        unsafe { std::env::set_var("HOME", home_of(geteuid())) };
+        set("HOME", home_of(geteuid()));
+    }
+}
+
+/// Does nothing once there are other threads, which may be reading the environment.
+#[allow(unsafe_code)]
+fn set(name: &str, value: OsString) {
+    if std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count) == 1 {
+        // SAFETY: this is the only thread. Without /proc, the callers vouch for that.
+        unsafe { std::env::set_var(name, value) };
     }
 }
 

@@ -120,6 +120,7 @@ pub fn mount_point(run: &mut Run<'_>, target: &BString, mounts: &Mounts) -> io::
     Ok(true)
 }
 
+/// Not in the undo log: a revert leaves mounts alone, and would hang on the mount point of a dead server.
 fn make(path: &Path) -> io::Result<()> {
     let clean: std::path::PathBuf = path.components().collect();
     let made = time_limit::within(time_limit::LOOK, move || {
