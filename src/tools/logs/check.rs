@@ -1,6 +1,6 @@
 //! `clog --check`, and the warnings of a search about hosts whose logs are incomplete.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use super::failed;
 use super::selection::Selection;
 use dsau_base::diag::{Exit, Fail, Out, plain, stderr_line};
+use dsau_base::sys::wait;
 use dsau_logs::query::check::{HostStatus, Problem, host_status, server_problems};
 use dsau_logs::store::Store;
 
@@ -44,14 +45,9 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
     let listed = store.hosts().map_err(failed)?;
     let exit = selection.check(&listed.iter().map(|host| host.name.as_str()).collect::<Vec<_>>())?;
     let is_logging_in = |host: &HostStatus| matches!(host.problems.first(), Some(Problem::NotConnected));
-    let deadline = Instant::now() + LOGIN_TIME;
-    let hosts = loop {
-        let hosts = statuses(store, |name| selection.contains(name)).map_err(failed)?;
-        if !hosts.iter().any(is_logging_in) || !store.is_collecting() || Instant::now() > deadline {
-            break hosts;
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    };
+    let look = || statuses(store, |name| selection.contains(name));
+    let is_final = |hosts: &Result<Vec<_>, _>| !hosts.iter().flatten().any(is_logging_in) || !store.is_collecting();
+    let hosts = wait::poll(LOGIN_TIME, Duration::from_millis(200), look, is_final).map_err(failed)?;
     let width = hosts.iter().map(|host| host.name.len()).fold(4, usize::max);
     let mut out = Out::stdout();
     if !json {

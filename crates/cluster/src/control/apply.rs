@@ -1,6 +1,6 @@
 //! Putting a new configuration in force: on every node that is up, and in the running cluster, or nowhere.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::change::{Change, patch};
 use super::check::{CSYNC, is_csync};
@@ -13,6 +13,7 @@ use crate::engine::{Engine, EngineError, EngineState};
 use crate::node::Member;
 use crate::node::protocol::{ConfigFile, ConfigKind, MemberEvent, NodeInfo, Request};
 use crate::plan;
+use dsau_base::sys::wait;
 
 /// How long a new node may take to join a running cluster.
 const JOIN: Duration = Duration::from_secs(120);
@@ -104,18 +105,16 @@ pub fn apply(nodes: &ClusterNodes, change: &Change, say: Progress<'_>) -> Result
 /// Fails if a Corosync has not loaded a shorter timeout: its node would keep its packages after the others have taken them over.
 /// Corosync refuses a whole file in which a link has another address, and tells nobody.
 fn await_timeouts(nodes: &ClusterNodes) -> Result<(), ControlError> {
-    const LIMIT: Duration = Duration::from_secs(10);
-    let begun = Instant::now();
-    loop {
-        let mut infos = probe(nodes).into_iter().zip(&nodes.members);
-        let is_late = |info: &NodeInfo| info.pacemaker && info.has_longer_timeout;
-        match infos.find(|(info, _)| info.as_ref().is_ok_and(is_late)) {
-            None => return Ok(()),
-            Some((_, member)) if begun.elapsed() >= LIMIT => {
-                return Err(ControlError::OutdatedCorosync(member.name.clone()));
-            }
-            Some(_) => std::thread::sleep(Duration::from_millis(200)),
-        }
+    let is_late = |info: &NodeInfo| info.pacemaker && info.has_longer_timeout;
+    let late = || probe(nodes).iter().position(|info| info.as_ref().is_ok_and(is_late));
+    match wait::poll(
+        Duration::from_secs(10),
+        Duration::from_millis(200),
+        late,
+        Option::is_none,
+    ) {
+        None => Ok(()),
+        Some(index) => Err(ControlError::OutdatedCorosync(nodes.members[index].name.clone())),
     }
 }
 

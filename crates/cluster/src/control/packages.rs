@@ -7,7 +7,7 @@ use super::halt::{await_halt, not_halted};
 use super::obstacle::ClusterView;
 use crate::engine::{Engine, EngineState, Simulation, attributes};
 use crate::model::{ClusterConfig, PackageConfig, PackageType};
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, wait};
 
 /// How long a package may take when its scripts have no time-out: as long as Pacemaker waits for its agent.
 const UNLIMITED: Duration = Duration::from_secs(24 * 3600);
@@ -42,15 +42,14 @@ pub(super) fn halt_failed_on(state: &EngineState, package: &str) -> Option<Strin
 
 /// The state of the cluster, once this node is no longer joining it. A halted node, which only votes, is in standby.
 fn state_when_joined(engine: &Engine<'_>, node: &str) -> Result<EngineState, ControlError> {
-    let end = Instant::now() + JOIN;
-    loop {
-        let state = engine.state()?;
-        let joining = state.node(node).is_some_and(|node| node.pending && !node.standby);
-        if !joining || Instant::now() >= end {
-            return Ok(state);
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    let is_joining = |state: &EngineState| state.node(node).is_some_and(|node| node.pending && !node.standby);
+    let is_final = |state: &Result<_, _>| !state.as_ref().is_ok_and(is_joining);
+    Ok(wait::poll(
+        JOIN,
+        Duration::from_millis(200),
+        || engine.state(),
+        is_final,
+    )?)
 }
 
 /// Packages of a running cluster, with what was applied.

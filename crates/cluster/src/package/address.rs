@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ipnetwork::IpNetwork;
 use nix::ifaddrs::getifaddrs;
@@ -15,7 +15,7 @@ use super::state::StateDir;
 use super::tool::{self, ToolError};
 use crate::configuration::Configuration;
 use dsau_base::sys::neighbour::{self, Ethernet};
-use dsau_base::sys::{Paths, replace};
+use dsau_base::sys::{Paths, replace, wait};
 
 /// How long the kernel may check that no other host has an IPv6 address. It takes up to two seconds.
 const DAD_TIMEOUT: Duration = Duration::from_secs(6);
@@ -292,15 +292,9 @@ pub fn restore(paths: &Paths, package: &str) -> Result<Vec<IpAddr>, (IpAddr, Add
         if marked.package != package || is_here(ip).unwrap_or(true) {
             continue;
         }
-        let end = Instant::now() + NETWORK_RESTART;
-        let added = loop {
-            match add(paths, ip, marked.subnet, package) {
-                Err(AddressError::NoInterface(_)) if Instant::now() < end => {
-                    std::thread::sleep(Duration::from_millis(200));
-                }
-                added => break added,
-            }
-        };
+        let attempt = || add(paths, ip, marked.subnet, package);
+        let is_final = |added: &Result<_, _>| !matches!(added, Err(AddressError::NoInterface(_)));
+        let added = wait::poll(NETWORK_RESTART, Duration::from_millis(200), attempt, is_final);
         added.map_err(|error| (ip, error))?;
         restored.push(ip);
     }
@@ -407,24 +401,19 @@ fn ip_addr(verb: &'static str, ip: IpAddr, interface: &Interface) -> Result<(), 
 
 /// Waits until the kernel has made sure that no other host has the address.
 fn wait_for_dad(ip: Ipv6Addr) -> Result<(), AddressError> {
-    let deadline = Instant::now() + DAD_TIMEOUT;
-    loop {
-        let flags = dad_flags(&fs::read_to_string("/proc/net/if_inet6")?, ip).unwrap_or(DAD_FAILED);
-        if flags & DAD_FAILED != 0 {
-            return Err(AddressError::InUse {
-                ip: ip.into(),
-                owner: None,
-            });
-        }
-        if flags & TENTATIVE == 0 {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            let error = format!("no link: the kernel cannot detect whether another host has {ip}");
-            return Err(io::Error::other(error).into());
-        }
-        std::thread::sleep(Duration::from_millis(20));
+    let look = || fs::read_to_string("/proc/net/if_inet6").map(|table| dad_flags(&table, ip).unwrap_or(DAD_FAILED));
+    let is_final =
+        |flags: &io::Result<u32>| !matches!(flags, Ok(flags) if flags & (DAD_FAILED | TENTATIVE) == TENTATIVE);
+    let flags = wait::poll(DAD_TIMEOUT, Duration::from_millis(20), look, is_final)?;
+    if flags & DAD_FAILED != 0 {
+        let ip = ip.into();
+        return Err(AddressError::InUse { ip, owner: None });
     }
+    if flags & TENTATIVE != 0 {
+        let error = format!("no link: the kernel cannot detect whether another host has {ip}");
+        return Err(io::Error::other(error).into());
+    }
+    Ok(())
 }
 
 fn dad_flags(table: &str, ip: Ipv6Addr) -> Option<u32> {

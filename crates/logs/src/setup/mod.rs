@@ -14,12 +14,12 @@ mod transaction;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dsau_base::diag::Exit;
 use dsau_base::hosts::{self, Host, short_name};
 use dsau_base::rcconf;
-use dsau_base::sys::Paths;
+use dsau_base::sys::{Paths, wait};
 use dsau_base::text::same_host;
 use dsau_fanout::ssh::Cause;
 use dsau_fanout::ssh::known_hosts::PublicKey;
@@ -216,11 +216,11 @@ impl Wizard<'_> {
                 .and_then(|state| state.endpoint);
             used.is_none_or(|used| list.iter().any(|entry| entry.name == name && entry.endpoint() == used))
         };
-        let (deadline, mut connected) = (Instant::now() + CONNECT_TIMEOUT, Vec::new());
-        while !waiting.is_empty() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(100));
+        let mut connected = Vec::new();
+        wait::until(CONNECT_TIMEOUT, Duration::from_millis(100), || {
             connected.extend(waiting.extract_if(.., |name| is_current(name) && status(name).connected));
-        }
+            waiting.is_empty()
+        });
         for host in waiting {
             let problem = status(&host)
                 .problems

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::options::{HaltLimit, Options};
 use super::remote_command;
@@ -13,6 +13,7 @@ use crate::tools::fan::targets::{self, GroupsOf, SystemSources, Targets};
 use crate::tools::fan::{cannot_run, cannot_write, reports};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::Host;
+use dsau_base::sys::wait;
 use dsau_fanout::fan::{self, CommandWrapper, Job, Report, Sink, State, StopSignals, history, relay};
 
 /// What all commands of one `cexec` have in common; with `--interactive` there are many.
@@ -115,15 +116,8 @@ impl Invocation<'_> {
         let pause = Duration::from_secs(self.options.delay.unwrap_or(0).into());
         let mut results = Vec::with_capacity(jobs.len());
         for batch in jobs.chunks(size) {
-            let begin = Instant::now();
-            while !results.is_empty()
-                && begin.elapsed() < pause
-                && self.stop.signal().is_none()
-                && !sink.halted()
-                && !sink.draining()
-            {
-                std::thread::sleep(Duration::from_millis(50).min(pause - begin.elapsed().min(pause)));
-            }
+            let is_over = || results.is_empty() || self.stop.signal().is_some() || sink.halted() || sink.draining();
+            wait::until(pause, Duration::from_millis(50), is_over);
             sink.first_job = results.len();
             results.extend(if self.gateways.is_empty() || sink.draining() {
                 fan::run(batch, &targets.options, Some(&self.stop), sink)?

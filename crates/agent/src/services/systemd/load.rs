@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::Systemd;
 use crate::check::{Exit, Failed};
@@ -10,7 +10,7 @@ use crate::services::family;
 use crate::services::history::monotonic_now;
 use crate::services::manager::{Manager, Step};
 use crate::services::unit::{Kind, State, Unit};
-use dsau_base::sys::clock;
+use dsau_base::sys::{clock, wait};
 
 /// The wait between two looks at the jobs of a group.
 const JOB_INTERVAL: Duration = Duration::from_millis(100);
@@ -167,21 +167,16 @@ impl Systemd {
 
     /// systemctl does not wait for the jobs that a group passes on to its parts.
     fn await_parts(&mut self) -> Result<(), Failed> {
-        let deadline = Instant::now() + self.timeout;
-        while !self.family.parts.is_empty() {
-            self.status()?;
-            let Some(part) = self.family.parts.iter().find(|part| part.has_job()) else {
-                break;
-            };
-            if Instant::now() > deadline {
-                return Err(Failed {
-                    exit: Exit::Timeout(self.timeout.as_secs()),
-                    output: vec![format!("{} has not finished", part.id())],
-                });
-            }
-            std::thread::sleep(JOB_INTERVAL);
-        }
-        Ok(())
+        wait::try_until(self.timeout, JOB_INTERVAL, || {
+            Ok(self.family.parts.is_empty() || self.status().map(|_| !self.family.parts.iter().any(Unit::has_job))?)
+        })?;
+        let Some(part) = self.family.parts.iter().find(|part| part.has_job()) else {
+            return Ok(());
+        };
+        Err(Failed {
+            exit: Exit::Timeout(self.timeout.as_secs()),
+            output: vec![format!("{} has not finished", part.id())],
+        })
     }
 
     pub(super) fn reload(&mut self) -> Result<(), Failed> {
