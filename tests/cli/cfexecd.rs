@@ -73,6 +73,13 @@ fn run_leaves_a_private_output_file() {
 }
 
 #[test]
+fn library_path_reaches_the_agent() {
+    let host = Host::with_agent("echo $LD_LIBRARY_PATH");
+    host.cfexecd(&["-F", "-L", "/opt/lib"]).assert().success();
+    assert_eq!(fs::read_to_string(&host.outputs()[0]).unwrap(), "/opt/lib\n");
+}
+
+#[test]
 fn a_second_run_within_five_minutes_is_left_out_unless_told_otherwise() {
     let host = Host::with_agent("echo run");
     host.cfexecd(&["-F"]).assert().success();
