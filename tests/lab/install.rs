@@ -56,16 +56,17 @@ fn with_password(lab: &Lab, password: &str, command: &str) -> String {
 }
 
 #[test]
-fn client_without_a_full_name_is_in_the_groups_that_list_it() {
+fn hosts_without_a_full_name_get_their_files() {
     let Some(lab) = site(2) else { return };
     let short = "hosts=$(grep -v client1 /etc/hosts); printf '%s\\n' '127.0.1.1 client1' \"$hosts\" >/etc/hosts";
     lab.ok("client1", &format!("{short}; [ $(hostname -f) = client1 ]"));
+    lab.ok("master", &short.replace("client1", "master"));
     lab.ok(
         "master",
         &format!(
             "set -e; csync_wizard --enable files --enable staging client1
             install -D -m 644 /dev/stdin {FILES}/db/etc/motd <<<db
-            echo 'classes: any:: db = ( client1.{DOMAIN} )' >>{INPUTS}/cf.main; cfrun --exit-status @db"
+            echo 'classes: any:: db = ( client1.{DOMAIN} )' >>{INPUTS}/cf.main; cfrun --exit-status"
         ),
     );
     assert_eq!(lab.read("client1", "/etc/motd"), "db\n");

@@ -104,9 +104,9 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     if let Some(named) = &named {
         peer.names.retain(|name| *name != named.name);
         peer.names.insert(0, named.name.clone());
-    } else if peer.names.is_empty() && context.identity.public() == Some(key) && is_own_address(address) {
-        peer.names
-            .extend(Some(config.own_name.clone()).filter(|name| !name.is_empty()));
+    } else if context.identity.public() == Some(key) && !config.own_name.is_empty() && is_own_address(address) {
+        // DNS may know this host by another name than it knows itself.
+        peer.names.push(config.own_name.clone());
     }
     let connection = Connection {
         context,

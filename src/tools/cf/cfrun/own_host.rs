@@ -7,6 +7,7 @@ use bstr::BString;
 use crate::tools::cf::policy_check;
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
+use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_wizard::names::{self, NameService, ResolvedHost, SystemNameService};
 
@@ -22,7 +23,11 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
         return None;
     }
     let names = SystemNameService;
-    let own = names::find(&names, &names.own()?, true).ok()?;
+    let mut own = names::find(&names, &names.own()?, true).ok()?;
+    if !own.name.contains('.') {
+        // The agent remembers its name while DNS is down.
+        own.name = HostFacts::detect().full.to_ascii_lowercase();
+    }
     let interfaces = names.interfaces();
     let is_loopback = |host: &CfrunHost| host.name.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     if list
