@@ -43,10 +43,6 @@ const MAX_FILTERS: usize = 256;
 /// Wildcard words in one list after expansion of their ranges.
 const MAX_GLOBS: usize = 10_000;
 
-/// Hosts that one expansion may process. Groups, files and operators can repeat each other's work, so that a short list
-/// could run for hours.
-const MAX_WORK: u64 = 50_000_000;
-
 /// The minimum work counted for a file, and for a group, whose text is in memory.
 const WORK_PER_SOURCE: usize = 1000;
 const WORK_PER_GROUP: usize = 100;
@@ -200,15 +196,14 @@ impl<'a> Expander<'a> {
         tokens(text, &|name| self.sources.is_file(name))
     }
 
-    /// Fails above [`MAX_WORK`].
+    /// Fails above [`ListSources::max_work`].
     fn count_work(&mut self, amount: usize) -> Result<(), ListError> {
         self.work = self.work.saturating_add(amount as u64);
-        match self.work {
-            0..=MAX_WORK => Ok(()),
-            _ => Err(ListError::limit(
-                "the list is too complex: it processes the same hosts too many times",
-            )),
+        if self.work > self.sources.max_work() {
+            let text = "the list is too complex: it processes the same hosts too many times";
+            return Err(ListError::limit(text));
         }
+        Ok(())
     }
 
     fn text(&mut self, text: &str, selection: &mut Selection) -> Result<(), ListError> {

@@ -183,6 +183,9 @@ fn errors_name_the_limit() {
 struct CyclicGroups;
 
 impl ListSources for CyclicGroups {
+    fn max_work(&self) -> u64 {
+        3_000_000
+    }
     fn file(&mut self, name: &str) -> Result<Vec<u8>, ListError> {
         let deep: usize = name.parse().unwrap();
         Ok(format!("^{} ", deep + 1).repeat(10_000).into())
@@ -222,6 +225,9 @@ fn circular_references_end() {
 struct Wide;
 
 impl ListSources for Wide {
+    fn max_work(&self) -> u64 {
+        3_000_000
+    }
     fn file(&mut self, name: &str) -> Result<Vec<u8>, ListError> {
         let deep: usize = name.parse().unwrap();
         match deep {

@@ -72,6 +72,11 @@ pub trait ListSources {
     fn all(&mut self, _source: Option<&str>) -> Result<Option<GroupText>, ListError> {
         Ok(None)
     }
+    /// Hosts that one expansion may process. Groups, files and operators can repeat each other's work, so that a short list
+    /// could run for hours.
+    fn max_work(&self) -> u64 {
+        50_000_000
+    }
     /// Whether a file exists. It decides where a file name with blanks ends.
     fn is_file(&self, _name: &str) -> bool {
         false
