@@ -256,9 +256,6 @@ pub fn expand(input: &[u8]) {
         let texts = context.iterate(text);
         assert!(!texts.is_empty() && texts.len() <= MAX_PRODUCTS);
         assert!(texts.iter().map(|text| text.len()).sum::<usize>() <= MOST_BYTES);
-        if let Ok(all) = context.try_iterate(text) {
-            assert_eq!(all, texts);
-        }
     }
     let pairs = context.iterate_tied(text, other);
     assert!(!pairs.is_empty() && pairs.len() <= MAX_PRODUCTS);

@@ -23,21 +23,6 @@ const MAX_NAMES: usize = 1_000;
 /// Bytes of all texts of one iteration.
 const MAX_BYTES: usize = 64 << 20;
 
-/// The lists in a text have more than [`MAX_PRODUCTS`] combinations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooMany;
-
-impl std::fmt::Display for TooMany {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "the lists in this string expand to more than {MAX_PRODUCTS} combinations"
-        )
-    }
-}
-
-impl std::error::Error for TooMany {}
-
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
     /// For use: everything is expanded.
@@ -136,21 +121,9 @@ impl Context {
 
     /// Expands a text to every combination of its lists; the left list changes slowest. Empty elements count, `\:` is a
     /// literal separator, and a separator counts only within one fragment. Returns at most [`MAX_PRODUCTS`] texts;
-    /// [`Context::try_iterate`] reports the excess.
+    /// the check of a policy reports the excess.
     pub fn iterate(&self, text: &BStr) -> Vec<BString> {
         product(&self.fragments(text), MAX_PRODUCTS)
-    }
-
-    /// [`Context::iterate`] with an error for too many combinations.
-    pub fn try_iterate(&self, text: &BStr) -> Result<Vec<BString>, TooMany> {
-        let fragments = self.fragments(text);
-        match count(&fragments) {
-            Some(count) if count <= MAX_PRODUCTS => {
-                let texts = product(&fragments, MAX_PRODUCTS);
-                if texts.len() == count { Ok(texts) } else { Err(TooMany) }
-            }
-            _ => Err(TooMany),
-        }
     }
 
     /// Iterates over the source and destination of a copy. A list that both name advances in step; so do lists of equal

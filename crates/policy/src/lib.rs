@@ -77,7 +77,7 @@ pub use class::{ClassExpr, ClassExprError, canonify};
 pub use context::{Context, Scope, class_list};
 pub use criterion::Criterion;
 pub use ere::{Ere, EreError};
-pub use expand::{MAX_PRODUCTS, TooMany, split_list};
+pub use expand::{MAX_PRODUCTS, split_list};
 pub use explain::{About, Explained, Mention, class_dirs, explain};
 pub use lint::{
     CHECKS, Check, Finding, GoldenFile, Severity, SiteNames, golden_files, lint, lint_in_site, uncopied_golden_files,

@@ -5,7 +5,7 @@ use std::path::Path;
 use bstr::BString;
 
 use crate::report::{Listing, ListingObserver};
-use dsau_transfer::fsx::{BasisFiles, Deliver, Entry, OwnerNames, Revision, Select, Source, SourceError};
+use dsau_transfer::fsx::{BasisFiles, Deliver, Entry, Select, Source, SourceError};
 
 /// A source whose manifests are observed.
 pub(super) struct Observed<'s> {
@@ -16,9 +16,7 @@ pub(super) struct Observed<'s> {
 }
 
 impl Source for Observed<'_> {
-    fn name(&self) -> &str {
-        self.source.name()
-    }
+    dsau_transfer::forward_source!(self, self.source);
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
         self.manifest_while(root, select, &mut |_| ())
@@ -46,28 +44,8 @@ impl Source for Observed<'_> {
         result
     }
 
-    fn revision(&self) -> Option<&Revision> {
-        self.source.revision()
-    }
-
-    fn serves_values(&self) -> bool {
-        self.source.serves_values()
-    }
-
-    fn vouches(&self) -> bool {
-        self.source.vouches()
-    }
-
     fn unread(&self) -> &[(BString, String)] {
         self.source.unread()
-    }
-
-    fn owner_names(&mut self, users: &[u32], groups: &[u32]) -> Result<OwnerNames, SourceError> {
-        self.source.owner_names(users, groups)
-    }
-
-    fn was_disconnected(&self) -> bool {
-        self.source.was_disconnected()
     }
 
     fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {

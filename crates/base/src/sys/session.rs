@@ -69,31 +69,21 @@ pub fn identify(pid: u32) -> Option<ProcessId> {
 /// Kills every process of a session and what these started, this process excepted. False: some did not go in time.
 /// Nothing is done when the number of the session's leader belongs to a later process by now.
 pub fn kill_session(leader: ProcessId) -> bool {
-    let here = getpid().as_raw();
-    kill_all(|table| {
-        let reused = |process: &Stat| process.pid == leader.pid && process.start != leader.start;
-        if table.iter().any(reused) {
-            BTreeSet::new()
-        } else {
-            with_descendants(table, |process| process.session == leader.pid, here)
-        }
-    })
+    kill_members(leader, |process| process.session == leader.pid)
 }
 
 /// Kills every process of a process group, its founder, and what these started, as [`kill_session`] does it.
 pub fn kill_group(leader: ProcessId) -> bool {
-    let here = getpid().as_raw();
+    kill_members(leader, |process| [process.group, process.pid].contains(&leader.pid))
+}
+
+fn kill_members(leader: ProcessId, is_member: impl Fn(&Stat) -> bool) -> bool {
+    let is_reused = |process: &Stat| process.pid == leader.pid && process.start != leader.start;
     kill_all(|table| {
-        let reused = |process: &Stat| process.pid == leader.pid && process.start != leader.start;
-        if table.iter().any(reused) {
-            BTreeSet::new()
-        } else {
-            with_descendants(
-                table,
-                |process| [process.group, process.pid].contains(&leader.pid),
-                here,
-            )
+        if table.iter().any(is_reused) {
+            return BTreeSet::new();
         }
+        with_descendants(table, &is_member, getpid().as_raw())
     })
 }
 

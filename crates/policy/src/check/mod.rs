@@ -23,7 +23,11 @@ pub(super) fn rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, S
         }
     }
     if iterates(rule.section) && context.too_many(rule.promiser.as_ref()) {
-        report(rule.pos.clone(), super::TooMany.to_string(), None);
+        let text = format!(
+            "the lists in this string expand to more than {} combinations",
+            crate::MAX_PRODUCTS
+        );
+        report(rule.pos.clone(), text, None);
     }
     cut_in_two(rule, context, report);
     let missing = |name: &str| rule.attrs.get(name).is_none();

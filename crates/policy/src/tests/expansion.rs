@@ -153,9 +153,8 @@ fn too_many_combinations_are_an_error() {
     assert_eq!(errors(&policy).len(), 1 + 1, "160,000 and 64,000,000 are both too many");
     let policy = format!("control:\n  l = ( \"{list}\" )\nfiles:\n  /a$(l)\n");
     let program = loaded(&policy);
-    assert_eq!(program.context.try_iterate("$(l)$(l)$(l)".into()), Err(TooMany));
     assert_eq!(program.context.iterate("$(l)$(l)$(l)".into()).len(), MAX_PRODUCTS);
-    assert_eq!(program.context.try_iterate("$(l)".into()).unwrap().len(), 400);
+    assert_eq!(program.context.iterate("$(l)".into()).len(), 400);
 }
 
 #[test]

@@ -323,10 +323,23 @@ pub trait Source {
     }
 }
 
+/// The methods that a [`Source`] around another one passes on unchanged.
+#[macro_export]
+macro_rules! forward_source {
+    ($this:ident, $inner:expr) => {
+        fn name(&$this) -> &str { $inner.name() }
+        fn revision(&$this) -> Option<&$crate::fsx::Revision> { $inner.revision() }
+        fn serves_values(&$this) -> bool { $inner.serves_values() }
+        fn vouches(&$this) -> bool { $inner.vouches() }
+        fn was_disconnected(&$this) -> bool { $inner.was_disconnected() }
+        fn owner_names(&mut $this, users: &[u32], groups: &[u32]) -> Result<$crate::fsx::OwnerNames, SourceError> {
+            $inner.owner_names(users, groups)
+        }
+    };
+}
+
 impl<S: Source + ?Sized> Source for &mut S {
-    fn name(&self) -> &str {
-        (**self).name()
-    }
+    crate::forward_source!(self, **self);
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
         (**self).manifest(root, select)
@@ -341,28 +354,8 @@ impl<S: Source + ?Sized> Source for &mut S {
         (**self).manifest_while(root, select, meanwhile)
     }
 
-    fn revision(&self) -> Option<&Revision> {
-        (**self).revision()
-    }
-
-    fn serves_values(&self) -> bool {
-        (**self).serves_values()
-    }
-
-    fn vouches(&self) -> bool {
-        (**self).vouches()
-    }
-
     fn unread(&self) -> &[(BString, String)] {
         (**self).unread()
-    }
-
-    fn owner_names(&mut self, users: &[u32], groups: &[u32]) -> Result<OwnerNames, SourceError> {
-        (**self).owner_names(users, groups)
-    }
-
-    fn was_disconnected(&self) -> bool {
-        (**self).was_disconnected()
     }
 
     fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {

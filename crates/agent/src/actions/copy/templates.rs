@@ -13,9 +13,7 @@ use crate::{BytesPath, Job};
 use dsau_base::template::{self, GoldenTemplate};
 use dsau_policy::data::{Origin, Rendering, TEMPLATE_SUFFIX, TemplateInput};
 use dsau_policy::{Context, inert, variables_in};
-use dsau_transfer::fsx::{
-    BasisFiles, ContentReader, Deliver, Entry, Kind, OwnerNames, Revision, Select, Source, SourceError,
-};
+use dsau_transfer::fsx::{BasisFiles, ContentReader, Deliver, Entry, Kind, Select, Source, SourceError};
 
 /// A source whose templates are rendered.
 pub(super) struct Rendered<'s> {
@@ -94,9 +92,7 @@ impl<'s> Rendered<'s> {
 }
 
 impl Source for Rendered<'_> {
-    fn name(&self) -> &str {
-        self.source.name()
-    }
+    dsau_transfer::forward_source!(self, self.source);
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {
         self.manifest_while(root, select, &mut |_| ())
@@ -170,24 +166,8 @@ impl Source for Rendered<'_> {
         Ok(entries)
     }
 
-    fn revision(&self) -> Option<&Revision> {
-        self.source.revision()
-    }
-
-    fn vouches(&self) -> bool {
-        self.source.vouches()
-    }
-
     fn unread(&self) -> &[(BString, String)] {
         &self.unread
-    }
-
-    fn owner_names(&mut self, users: &[u32], groups: &[u32]) -> Result<OwnerNames, SourceError> {
-        self.source.owner_names(users, groups)
-    }
-
-    fn was_disconnected(&self) -> bool {
-        self.source.was_disconnected()
     }
 
     fn fetch(&mut self, root: &Path, wanted: &[&Entry], deliver: &mut Deliver<'_>) -> Result<(), SourceError> {
