@@ -71,7 +71,7 @@ fn stamp(paths: &Paths, packages: &[(&PackageConfig, Vec<Part>)]) -> String {
     packages.iter().map(line).collect::<String>() + &Owner::Package.guarded(paths).join("\n")
 }
 
-/// Adds the drop-ins of a package. Returns its units that are running.
+/// Adds the drop-ins of a package. Returns its units.
 fn add_drop_ins(
     drop_ins: &mut BTreeMap<String, String>,
     state: &StateDir,
@@ -88,7 +88,7 @@ fn add_drop_ins(
             drop_ins.insert(name, guard::condition(&starter, &state.file("mount")));
         }
     }
-    let mut running = Vec::new();
+    let mut units = Vec::new();
     for (index, part) in parts.iter().enumerate() {
         let Some(name) = names(std::slice::from_ref(part)).pop() else {
             continue;
@@ -103,10 +103,10 @@ fn add_drop_ins(
                 let supervision = guard::supervision(&member, is_named || unit.is_wrapper());
                 drop_ins.insert(member.id().to_string(), condition.clone() + &supervision);
             }
-            running.extend((!member.is_stopped()).then(|| member.id().to_string()));
+            units.push(member.id().to_string());
         }
     }
-    Ok(running)
+    Ok(units)
 }
 
 /// Makes the guards on this node match a configuration, and stops units that run outside of their package. Without `force`, this
@@ -131,11 +131,11 @@ pub fn guard_units(
     for (package, parts) in &packages {
         let state = StateDir::new(paths, &package.name);
         let package_lock = state.try_lock()?;
-        let running = add_drop_ins(&mut drop_ins, &state, &package.name, parts)?;
+        let units = add_drop_ins(&mut drop_ins, &state, &package.name, parts)?;
         match (package_lock, state.read()?.and(Running::load(&state))) {
             // A package that is starting or halting sees to its units itself.
             (None, _) => is_complete = false,
-            (Some(lock), None) => strays.push((lock, &package.name, running)),
+            (Some(lock), None) => strays.push((lock, &package.name, units)),
             // An earlier version may have started it.
             (Some(_), Some(started)) => {
                 let mut units = names(&started.parts).into_iter();
@@ -146,6 +146,10 @@ pub fn guard_units(
     let installed = Owner::Package.install(paths, &drop_ins);
     for (_lock, package, units) in strays {
         for name in units {
+            // Only now: until its guard was in force, it could still be started.
+            if Unit::show(&name)?.is_stopped() {
+                continue;
+            }
             dsau_base::log::notice(
                 c"cmcld",
                 &format!("stopping {name}: it belongs to the package {package}"),
