@@ -321,10 +321,7 @@ impl User<'_, '_> {
             .is_some_and(|(account, home)| account.home != home);
         if let Some(account) = &account {
             if let Some(keys) = keys.as_ref().filter(|keys| keys.is_managed()) {
-                // Keys are added after a change of the user ID, so that a revert does not restore the old owner of their file.
-                let uid = self.run.query.value(self.job, "uid").filter(|_| self.changes());
-                let keeps_uid = uid.is_none_or(|uid| uid == account.uid.to_string());
-                self.converge_keys(&database, account, keys, is_agreed && !moves && keeps_uid);
+                self.converge_keys(&database, account, keys, is_agreed && !moves);
             }
             if closes {
                 self.lock(account)
