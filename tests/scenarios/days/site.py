@@ -133,6 +133,9 @@ class Site(Lab):
         return {row["host"].split(".")[0] for row in rows if row.get("state") == "in sync" and "host" in row}
 
     def begin_cfrun(self, arguments: str) -> Command:
+        # The master remembers that a file was private, also after the rollback of that mode. The model does not.
+        if "--rollback" not in arguments:
+            arguments = f"--allow-readable {arguments}"
         self.note(f"    {self.master}# cfrun {arguments}")
         return self.start(self.master, f"echo $$ >/run/cfrun.pid; exec cfrun {arguments}")
 
