@@ -156,10 +156,10 @@ fn content(old: &[u8], domain: Option<&BStr>, servers: &[BString], keep: bool) -
         }
     }
     if keep {
+        let sets_search = |line: &[u8]| matches!(line.fields().next(), Some(b"domain" | b"search"));
+        let has_search = lines.iter().any(|line| sets_search(line));
         for line in old.lines() {
-            let word = line.fields().next().unwrap_or_default();
-            let ours =
-                domain.is_some() && (word == b"domain" || word == b"search") || lines.iter().any(|known| known == line);
+            let ours = has_search && sets_search(line) || lines.iter().any(|known| known == line);
             if !ours {
                 lines.push(line.into());
             }
@@ -186,6 +186,8 @@ mod tests {
     fn search_line_stays_without_a_domain() {
         let new = content(b"search a b\n", None, &["10.0.0.1".into()], true);
         assert_eq!(new.as_bstr(), "nameserver 10.0.0.1\nsearch a b\n");
+        let new = content(b"search a b\n", None, &["search c".into()], true);
+        assert_eq!(new.as_bstr(), "search c\n");
     }
 
     #[test]
