@@ -26,7 +26,8 @@ put() { # skip, length, mode, file
 put 0 "$1" 600 "$work/inputs/update.conf"
 put "$1" "$2" 600 "$work/inputs/cfservd.conf"
 put $(($1 + $2)) "$3" 644 "$R/etc/rc.config.d/cfservd"
-printf '%s\n' "$4" >"$work/host-name"
+printf '%s\n' "$4" >"$all"
+put 0 "$(wc -c <"$all")" 644 "$work/host-name"
 for tool in cfagent cfexecd cfservd cfrun cfkey; do
     [ -e "$work/bin/$tool" ] || ln -sfn "$R/opt/dsau/sbin/$tool" "$work/bin/$tool"
 done
