@@ -57,6 +57,10 @@ fn members_and_clients_get_keys_and_policy() {
         assert_eq!(site.read(member, key), site.read("m", key));
         assert!(site.runs(member) && site.exists(member, "etc/cmcluster/csync/csync"));
     }
+    for host in ["n2", "n3", "c1"] {
+        let recorded = site.read(host, "var/opt/dsau/cfengine/host-name");
+        assert_eq!(recorded, format!("{host}.example.com\n"));
+    }
     let hosts = site.read("m", HOSTS);
     for host in ["m", "n2", "n3", "c1"] {
         assert!(hosts.contains(&format!("\n{host}.example.com\n")), "{hosts}");

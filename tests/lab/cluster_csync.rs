@@ -199,7 +199,12 @@ fn master_survives_power_cut_and_new_member_takes_over() {
     let copy = "cd /var/opt/dsau/cfengine/ppkeys; cp root-10.78.1.1.pub root-10.78.1.4.pub";
     lab.ok("client1", copy);
     lab.ok("n4", "cfrun --exit-status client1");
+    lab.ok(
+        "n1",
+        "h=$(sed 's/\\(n1.lab.example.com\\) n1/n1 \\1/' /etc/hosts); echo \"$h\" >/etc/hosts; [ $(hostname -f) = n1 ]",
+    );
     lab.ok("n4", "/opt/dsau/bin/csync_dispatcher MEMBER_ADDED: n1");
+    lab.ok("n1", "grep -x n1.lab.example.com /var/opt/dsau/cfengine/host-name");
     lab.ok("n4", &policy("three"));
 
     lab.kill("n4");

@@ -14,7 +14,7 @@ use dsau_transfer::keys::PublicKey;
 
 use super::first_run::FirstRun;
 use super::install::{Installed, System};
-use super::names::ResolvedHost;
+use super::names::{ResolvedHost, domain_of};
 use super::scripts;
 use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 pub use error::ClientError;
@@ -318,9 +318,11 @@ pub(super) fn replay(host: &str, answers: &[u8], no_run: bool) -> ClientStep<(St
     }
 }
 
-/// Installs the first policy, starts cfservd now and at boot, and does [`first_run`]. `rc`: its current start-up file.
+/// Installs the first policy, starts cfservd now and at boot, and does [`first_run`]. `listed`: its name in cfrun.hosts.
+/// `rc`: its current start-up file.
 pub fn set_up(
     host: &str,
+    listed: &str,
     [update, server]: [&[u8]; 2],
     rc: &[u8],
     no_run: bool,
@@ -330,7 +332,7 @@ pub fn set_up(
     step.call
         .args
         .extend([update, server, &rc].map(|part| part.len().to_string()));
-    step.call.args.push(host.to_string());
+    step.call.args.extend(domain_of(listed).map(|_| listed.to_string()));
     (step.call.script, step.call.stdin) = (scripts::SET_UP, [update, server, &rc].concat().into());
     Ok(step)
 }

@@ -359,15 +359,24 @@ pub(super) fn all_clients(old: &[String], fleet: &Fleet<'_>) -> Vec<String> {
     all
 }
 
-/// Runs [`client::set_up`] on all clients.
-pub(super) fn roll_out(fleet: &mut Fleet<'_>, made: &[PolicyFile], no_run: bool) {
+/// Runs [`client::set_up`] on all clients. A member of the cluster is reached by its node name, and has its full name in `members`.
+pub(super) fn roll_out(fleet: &mut Fleet<'_>, members: &[String], made: &[PolicyFile], no_run: bool) {
     let file = |name: &str| {
         let found = made.iter().find(|made| made.name == name);
         found.map_or(&[][..], |made| &made.bytes)
     };
     let (update, server) = (file("update.conf"), file("cfservd.conf"));
     fleet.each(
-        |member| client::set_up(&member.host.name, [update, server], &member.rc, no_run),
+        |member| {
+            let name = &member.host.name;
+            let is_own = |full: &&String| {
+                full.split('.')
+                    .next()
+                    .is_some_and(|short| short.eq_ignore_ascii_case(name))
+            };
+            let listed = members.iter().find(is_own).unwrap_or(name);
+            client::set_up(name, listed, [update, server], &member.rc, no_run)
+        },
         |member, result| (member.first_run, member.warning) = result,
     );
 }

@@ -290,10 +290,10 @@ fn start_service(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wizar
 /// Installs the first policy on members and clients. A client that fails is left out; a member that fails ends the run.
 fn configure_clients(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), WizardError> {
     if !run.nodes.members.is_empty() {
-        roll_out(&mut run.nodes, &run.made, wizard.options.no_run);
+        roll_out(&mut run.nodes, &run.members, &run.made, wizard.options.no_run);
         cluster::all_done(&mut run.nodes)?;
     }
-    roll_out(&mut run.clients, &run.made, wizard.options.no_run);
+    roll_out(&mut run.clients, &[], &run.made, wizard.options.no_run);
     wizard.drop_failed(&run.master, &run.clients)
 }
 

@@ -92,17 +92,21 @@ impl Members<'_> {
         let read = |name| staging::served_policy(self.paths, None, name);
         let (update, server) = (read("update.conf")?, read("cfservd.conf")?);
         self.list(host, true)?;
-        let (_, warning) = client::set_up(host, [&update, &server], &rc, false)
+        let (_, warning) = client::set_up(host, &self.listed_name(host), [&update, &server], &rc, false)
             .and_then(|step| step.run(self.remote))
             .map_err(at_host)?;
         errors.extend(warning.map(at_host));
         Ok(())
     }
 
+    fn listed_name(&self, host: &str) -> String {
+        names::find(self.names, host, false).map_or_else(|_| host.to_string(), |found| found.name)
+    }
+
     /// Adds a member to cfrun.hosts, so that cfrun and `csync_wizard --check` know it, or removes it.
     fn list(&self, host: &str, is_member: bool) -> Result<(), MemberError> {
         let inputs = self.paths.master().join("inputs");
-        let full = names::find(self.names, host, false).map_or_else(|_| host.to_string(), |found| found.name);
+        let full = self.listed_name(host);
         let listed = if is_member {
             files::with_client(&inputs, &full)
         } else {
