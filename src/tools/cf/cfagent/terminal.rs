@@ -153,7 +153,9 @@ impl Sink for Terminal {
             return;
         };
         let private = change.private;
-        self.json(&AgentEvent::Change(Change {
+        // A JSON value has its keys in alphabetical order, as in earlier versions.
+        let print = |event: AgentEvent| self.json(&serde_json::json!(event));
+        print(AgentEvent::Change(Change {
             phase: if finding.in_update_phase { "update" } else { "main" }.into(),
             action: finding.action.into(),
             object: finding.object.clone(),
@@ -168,7 +170,7 @@ impl Sink for Terminal {
             let end = (0..=DIFF_PIECE.min(rest.len())).rfind(|at| rest.is_char_boundary(*at));
             let (piece, later) = rest.split_at(end.unwrap_or(rest.len()));
             let text = piece.into();
-            self.json(&AgentEvent::Diff { private, text });
+            print(AgentEvent::Diff { private, text });
             rest = later;
         }
     }
