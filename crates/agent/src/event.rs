@@ -48,9 +48,9 @@ pub struct PromiseEvent {
     /// Why it failed or was skipped, in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Its errors after the first.
+    /// Its errors, up to a limit.
     #[serde(skip)]
-    pub later_errors: Vec<String>,
+    pub errors: Vec<String>,
     /// It was skipped because of its lock (`IfElapsed`).
     #[serde(skip)]
     pub locked: bool,
@@ -268,7 +268,7 @@ impl PromiseLog {
             let last = self.last.as_ref().or(self.lines.last());
             told.why = self.errors.first().cloned().or(last.map(BString::to_string));
         }
-        told.later_errors = self.errors.into_iter().skip(1).collect();
+        told.errors = self.errors;
         told.messages = self.lines.iter().map(|line| line.to_str_lossy().into_owned()).collect();
         told.left_out = self.left_out;
         match self.changes.as_slice() {

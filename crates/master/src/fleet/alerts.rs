@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::names::Fold;
-use super::note::stable_words;
+use super::note::cause_digest;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_base::text::counted;
 use dsau_transfer::state::Store;
@@ -35,9 +35,10 @@ struct Failures {
 impl Failures {
     fn of(host: &HostView) -> Failures {
         let why = Some(digest(&host.why)).filter(|_| !host.why.is_empty());
+        let objects = host.failures.iter().filter_map(|note| note.more).map(u64::from);
         Failures {
             described: host.failures.iter().flat_map(identities).chain(why).collect(),
-            undescribed: host.failed.saturating_sub(host.failures.len() as u64),
+            undescribed: objects.fold(undescribed_rules(host), u64::saturating_add),
         }
     }
 
@@ -46,12 +47,26 @@ impl Failures {
     }
 }
 
-/// What makes two failures the same: the promise and the cause. Line numbers, a program's output, and the numbers in a cause change
-/// from run to run.
-fn identities(note: &PromiseNote) -> impl Iterator<Item = String> {
-    let first = stable_words(if note.cause.is_empty() { &note.text } else { &note.cause });
-    let causes = std::iter::once(first).chain(note.others.iter().map(u32::to_string));
-    causes.map(|cause| digest(&format!("{}\n{}\n{cause}", note.promise, note.object)))
+fn undescribed_rules(host: &HostView) -> u64 {
+    host.failed.saturating_sub(host.failures.len() as u64)
+}
+
+/// What makes two failures the same: the promise or its object, and the cause. Line numbers, a program's output, the numbers in a
+/// cause, and the position among the errors of a rule change from run to run.
+fn identities(note: &PromiseNote) -> Vec<String> {
+    let of_promise = |cause: &u32| digest(&format!("{}\n{cause}", note.promise));
+    let mut all: Vec<String> = note.errors.iter().map(of_promise).collect();
+    if !note.cause.is_empty() {
+        let action = note.promise.split(' ').next().unwrap_or_default();
+        all.push(digest(&format!(
+            "{action}\n{}\n{}",
+            note.object,
+            cause_digest(&note.cause)
+        )));
+    } else if all.is_empty() {
+        all.push(of_promise(&cause_digest(&note.text)));
+    }
+    all
 }
 
 /// A promise may have the arguments of a command, which are not stored.
@@ -122,9 +137,11 @@ fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
         return None;
     }
     let mut host = host.clone();
+    let (has_grown, has_undescribed_rules) = (now.undescribed > known.undescribed, undescribed_rules(&host) > 0);
+    let is_new = |note: &PromiseNote| identities(note).iter().any(|one| !known.described.contains(one));
     host.failures
-        .retain(|note| identities(note).any(|one| !known.described.contains(&one)));
-    if now.undescribed > known.undescribed {
+        .retain(|note| is_new(note) || has_grown && note.more.is_some());
+    if has_grown && has_undescribed_rules {
         host.why = format!(
             "{} in all",
             counted(usize::try_from(host.failed).unwrap_or(usize::MAX), "failure")
@@ -196,9 +213,15 @@ mod tests {
         let sshd = |output: &str| {
             PromiseNote::new("cf.main:9", "services ssh", "").about("ssh", "reload failed", vec![output.into()])
         };
-        let tree = |files: &[&str]| {
-            motd(2, "disk full").with_others(&Vec::from_iter(files.iter().map(ToString::to_string)), 2)
+        let tree = |files: std::ops::Range<u64>| {
+            let errors = Vec::from_iter(files.map(|file| format!("/etc/f{file}: is a directory")));
+            match errors.len() as u64 {
+                1 => motd(2, &errors[0]),
+                failed => motd(2, &format!("{} (and {} more)", errors[0], failed - 1)).with_errors(&errors, failed),
+            }
         };
+        let user =
+            |promise: &str, cause: &str| PromiseNote::new("cf.main:5", promise, "").about("user a", cause, vec![]);
         for (failures, failed, works, expected) in [
             (vec![motd(1, "missing for 3 s")], 1, true, "missing"),
             (vec![motd(2, "missing for 4 s")], 1, true, ""),
@@ -210,9 +233,15 @@ mod tests {
             (vec![motd(2, "disk full"), sshd("c")], 2, true, "reload failed"),
             (vec![motd(2, "disk full"), sshd("c")], 3, true, "3 failures in all"),
             (vec![motd(2, "disk full"), sshd("c")], 3, true, ""),
-            (vec![tree(&["/b", "/c"])], 1, true, "/etc/motd"),
-            (vec![tree(&["/b"])], 1, true, ""),
-            (vec![tree(&["/d"])], 1, true, "/etc/motd"),
+            (vec![tree(0..3)], 1, true, "/etc/motd"),
+            (vec![tree(1..3)], 1, true, ""),
+            (vec![tree(2..3)], 1, true, ""),
+            (vec![tree(3..4)], 1, true, "/etc/motd"),
+            (vec![tree(3..43)], 1, true, "/etc/motd"),
+            (vec![tree(3..42)], 1, true, ""),
+            (vec![tree(3..43)], 1, true, "/etc/motd"),
+            (vec![user("users user a", "no shell")], 1, true, "no shell"),
+            (vec![user("users a", "no shell")], 1, true, ""),
         ] {
             let host = HostView {
                 name: "a".into(),

@@ -2,14 +2,16 @@
 
 use std::fmt;
 
+use std::num::NonZeroU64;
+
 use serde::{Deserialize, Serialize};
 
 /// Characters of one text.
 const MAX_CHARS: usize = 400;
 /// Lines of a program's output.
 const MAX_OUTPUT: usize = 5;
-/// Further errors that are told apart. The last digest stands for the number of the rest.
-const MAX_OTHERS: usize = 30;
+/// Errors of one rule that are told apart.
+const MAX_ERRORS: usize = 30;
 
 /// Actions whose objects are paths, and whose messages quote neither commands nor content.
 const FILE_ACTIONS: &[&str] = &[
@@ -46,15 +48,21 @@ pub struct PromiseNote {
     /// The end of what a failed program printed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub output: Vec<String>,
-    /// Where several objects of a rule have failed: a digest for each further error, so that a new one is noticed.
+    /// Where several objects of a rule have failed: a digest of each of the first errors, so that a new one is noticed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub others: Vec<u32>,
+    pub errors: Vec<u32>,
+    /// Failed objects beyond those.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more: Option<NonZeroU64>,
 }
 
-/// The words of a cause that stay the same from run to run: those without digits, and paths.
-pub(super) fn stable_words(cause: &str) -> String {
+/// A digest of the words of a cause that stay the same from run to run: those without digits, and paths.
+pub(super) fn cause_digest(cause: &str) -> u32 {
     let is_stable = |word: &&str| word.contains('/') || !word.contains(|c: char| c.is_ascii_digit());
-    cause.split_whitespace().filter(is_stable).collect()
+    let kept: String = cause.chars().take(MAX_CHARS).collect();
+    let words: String = kept.split([' ', '\t', '\n', ':']).filter(is_stable).collect();
+    let [a, b, c, d, ..] = *blake3::hash(words.as_bytes()).as_bytes();
+    u32::from_be_bytes([a, b, c, d])
 }
 
 pub(super) fn shorten(text: &mut String) {
@@ -89,19 +97,19 @@ impl PromiseNote {
         self
     }
 
-    /// Adds the errors after the first, of `count` objects.
-    pub fn with_others(mut self, errors: &[String], count: u64) -> Self {
-        let digest = |error: &String| {
-            let [a, b, c, d, ..] = *blake3::hash(stable_words(error).as_bytes()).as_bytes();
-            u32::from_be_bytes([a, b, c, d])
-        };
-        self.others = errors.iter().take(MAX_OTHERS - 1).map(digest).collect();
-        self.others.extend((count >= MAX_OTHERS as u64).then_some(count as u32));
+    /// Adds the errors of a rule of which `failed` objects have failed.
+    pub fn with_errors(mut self, errors: &[String], failed: u64) -> Self {
+        self.errors = errors
+            .iter()
+            .take(MAX_ERRORS)
+            .map(|error| cause_digest(error))
+            .collect();
+        self.more = NonZeroU64::new(failed.saturating_sub(self.errors.len() as u64));
         self
     }
 
     pub(super) fn shorten(&mut self) {
-        self.others.truncate(MAX_OTHERS);
+        self.errors.truncate(MAX_ERRORS);
         self.output.truncate(MAX_OUTPUT);
         let texts = [
             &mut self.rule,

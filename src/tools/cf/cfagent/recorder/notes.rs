@@ -187,7 +187,7 @@ impl Notes {
         let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
         if others > 0 {
-            note = note.with_others(&promise.later_errors, others);
+            note = note.with_errors(&promise.errors, others + 1);
         }
         let open = &mut self.open_failures;
         let own = open.iter().position(|found| found.object == object);
