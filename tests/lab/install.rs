@@ -70,6 +70,17 @@ fn hosts_without_a_full_name_get_their_files() {
         ),
     );
     assert_eq!(lab.read("client1", "/etc/motd"), "db\n");
+    lab.ok(
+        "master",
+        &format!(
+            "set -e; echo 10.78.1.2 www.{DOMAIN} >>/etc/hosts; ssh-keyscan www.{DOMAIN} >>/root/.ssh/known_hosts
+            csync_wizard --remove client1; csync_wizard www.{DOMAIN}"
+        ),
+    );
+    lab.ok(
+        "client1",
+        &format!("grep -x client1.{DOMAIN} /var/opt/dsau/cfengine/host-name"),
+    );
 }
 
 #[test]

@@ -14,7 +14,7 @@ use dsau_transfer::keys::PublicKey;
 
 use super::first_run::FirstRun;
 use super::install::{Installed, System};
-use super::names::{ResolvedHost, domain_of};
+use super::names::ResolvedHost;
 use super::scripts;
 use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 pub use error::ClientError;
@@ -332,7 +332,7 @@ pub fn set_up(
     step.call
         .args
         .extend([update, server, &rc].map(|part| part.len().to_string()));
-    step.call.args.extend(domain_of(listed).map(|_| listed.to_string()));
+    step.call.args.push(listed.to_string());
     (step.call.script, step.call.stdin) = (scripts::SET_UP, [update, server, &rc].concat().into());
     Ok(step)
 }

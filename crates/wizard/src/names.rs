@@ -24,7 +24,7 @@ impl ResolvedHost {
     }
 }
 
-pub(super) fn domain_of(name: &str) -> Option<&str> {
+fn domain_of(name: &str) -> Option<&str> {
     name.split_once('.').filter(|_| is_name(name)).map(|(_, domain)| domain)
 }
 

@@ -1,7 +1,6 @@
 # shellcheck shell=sh
 # Standard input has update.conf, cfservd.conf and the start-up file, $2, $3 and $4 bytes long. Replaces each
-# atomically, creates WORK/bin, and starts or restarts cfservd. $1 is for first_run.sh, which follows.
-# $5 is the name that the master lists, if that has a domain.
+# atomically, creates WORK/bin, and starts or restarts cfservd. $1 is for first_run.sh, which follows. $5 is the name that the master lists.
 set -eu
 mode=$1
 shift
@@ -27,10 +26,10 @@ put() { # skip, length, mode, file
 put 0 "$1" 600 "$work/inputs/update.conf"
 put "$1" "$2" 600 "$work/inputs/cfservd.conf"
 put $(($1 + $2)) "$3" 644 "$R/etc/rc.config.d/cfservd"
-if [ $# -gt 3 ]; then
-    printf '%s\n' "$4" >"$all"
-    put 0 "$(wc -c <"$all")" 644 "$work/host-name"
-fi
+# The agent ignores an alias, so that does not replace this host's own name.
+is_own() { grep -qsi "^$(uname -n | cut -d . -f 1)\." "$1"; }
+printf '%s\n' "$4" >"$all"
+if is_own "$all" || ! is_own "$work/host-name"; then put 0 "$(wc -c <"$all")" 644 "$work/host-name"; fi
 for tool in cfagent cfexecd cfservd cfrun cfkey; do
     [ -e "$work/bin/$tool" ] || ln -sfn "$R/opt/dsau/sbin/$tool" "$work/bin/$tool"
 done
