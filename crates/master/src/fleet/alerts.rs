@@ -8,7 +8,6 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::names::Fold;
-use super::note::cause_digest;
 use super::{HostState, HostView, Overview, PromiseNote, problems};
 use dsau_base::text::counted;
 use dsau_transfer::state::Store;
@@ -30,25 +29,29 @@ struct Failures {
     described: BTreeSet<String>,
     /// A report describes only the first failures, and counts the rest.
     undescribed: u64,
+    /// By the digest of a promise: its failed objects after the first.
+    more: BTreeMap<String, u64>,
 }
 
 impl Failures {
     fn of(host: &HostView) -> Failures {
         let why = Some(digest(&host.why)).filter(|_| !host.why.is_empty());
-        let objects = host.failures.iter().filter_map(|note| note.more).map(u64::from);
+        let mut more = BTreeMap::new();
+        for note in &host.failures {
+            let count = more.entry(digest(&note.promise)).or_default();
+            *count = note.first_and_more().1.max(*count);
+        }
         Failures {
             described: host.failures.iter().flat_map(identities).chain(why).collect(),
-            undescribed: objects.fold(undescribed_rules(host), u64::saturating_add),
+            undescribed: host.failed.saturating_sub(host.failures.len() as u64),
+            more,
         }
     }
 
-    fn has_news(&self, known: &Failures) -> bool {
-        !self.described.is_subset(&known.described) || self.undescribed > known.undescribed
+    fn lacks(&self, note: &PromiseNote) -> bool {
+        note.first_and_more().1 > self.more.get(&digest(&note.promise)).copied().unwrap_or(0)
+            || identities(note).iter().any(|one| !self.described.contains(one))
     }
-}
-
-fn undescribed_rules(host: &HostView) -> u64 {
-    host.failed.saturating_sub(host.failures.len() as u64)
 }
 
 /// What makes two failures the same: the promise or its object, and the cause. Line numbers, a program's output, the numbers in a
@@ -57,14 +60,18 @@ fn identities(note: &PromiseNote) -> Vec<String> {
     let of_promise = |cause: &u32| digest(&format!("{}\n{cause}", note.promise));
     let mut all: Vec<String> = note.errors.iter().map(of_promise).collect();
     if !note.cause.is_empty() {
-        let action = note.promise.split(' ').next().unwrap_or_default();
+        let owner = match note.promise.split(' ').next() {
+            // The object of a command is only its program.
+            Some("shellcommands" | "processes") | None => &note.promise,
+            Some(action) => action,
+        };
         all.push(digest(&format!(
-            "{action}\n{}\n{}",
+            "{owner}\n{}\n{}",
             note.object,
-            cause_digest(&note.cause)
+            note.digest_of(&note.cause)
         )));
     } else if all.is_empty() {
-        all.push(of_promise(&cause_digest(&note.text)));
+        all.push(of_promise(&note.digest_of(note.first_and_more().0)));
     }
     all
 }
@@ -133,15 +140,15 @@ fn describe(note: &PromiseNote) -> String {
 /// A host with only what it did not have before, or `None`.
 fn new_failures(host: &HostView, known: Option<&Failures>) -> Option<HostView> {
     let (now, known) = (Failures::of(host), known.cloned().unwrap_or_default());
-    if host.state != HostState::Failing || !now.has_news(&known) {
+    let has_news = !now.described.is_subset(&known.described)
+        || now.undescribed > known.undescribed
+        || host.failures.iter().any(|note| known.lacks(note));
+    if host.state != HostState::Failing || !has_news {
         return None;
     }
     let mut host = host.clone();
-    let (has_grown, has_undescribed_rules) = (now.undescribed > known.undescribed, undescribed_rules(&host) > 0);
-    let is_new = |note: &PromiseNote| identities(note).iter().any(|one| !known.described.contains(one));
-    host.failures
-        .retain(|note| is_new(note) || has_grown && note.more.is_some());
-    if has_grown && has_undescribed_rules {
+    host.failures.retain(|note| known.lacks(note));
+    if now.undescribed > known.undescribed {
         host.why = format!(
             "{} in all",
             counted(usize::try_from(host.failed).unwrap_or(usize::MAX), "failure")
@@ -214,12 +221,14 @@ mod tests {
             PromiseNote::new("cf.main:9", "services ssh", "").about("ssh", "reload failed", vec![output.into()])
         };
         let tree = |files: std::ops::Range<u64>| {
-            let errors = Vec::from_iter(files.map(|file| format!("/etc/f{file}: is a directory")));
+            let errors = Vec::from_iter(files.map(|file| format!("/etc/eth0:{file}: is a directory")));
             match errors.len() as u64 {
                 1 => motd(2, &errors[0]),
-                failed => motd(2, &format!("{} (and {} more)", errors[0], failed - 1)).with_errors(&errors, failed),
+                failed => motd(2, &errors[0]).with_errors(errors.iter(), failed - 1),
             }
         };
+        let command =
+            |line: &str| PromiseNote::new("", format!("shellcommands {line}"), "").about("sh", "exited", vec![]);
         let user =
             |promise: &str, cause: &str| PromiseNote::new("cf.main:5", promise, "").about("user a", cause, vec![]);
         for (failures, failed, works, expected) in [
@@ -242,6 +251,11 @@ mod tests {
             (vec![tree(3..43)], 1, true, "/etc/motd"),
             (vec![user("users user a", "no shell")], 1, true, "no shell"),
             (vec![user("users a", "no shell")], 1, true, ""),
+            (vec![command("sh a")], 1, true, "exited"),
+            (vec![command("sh a"), command("sh b")], 2, true, "exited"),
+            (vec![motd(2, "/inputs/cf.main:2: full (and 1 more)")], 1, true, "full"),
+            (vec![motd(2, "/inputs/cf.main:2: full (and 2 more)")], 1, true, "full"),
+            (vec![motd(3, "/inputs/cf.main:3: full")], 1, true, ""),
         ] {
             let host = HostView {
                 name: "a".into(),

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use std::num::NonZeroU64;
-
 use serde::{Deserialize, Serialize};
 
 /// Characters of one text.
@@ -48,21 +46,12 @@ pub struct PromiseNote {
     /// The end of what a failed program printed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub output: Vec<String>,
-    /// Where several objects of a rule have failed: a digest of each of the first errors, so that a new one is noticed.
+    /// Where several objects of a rule have failed: digests of the errors that have no note of their own, to notice a new one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<u32>,
-    /// Failed objects beyond those.
+    /// The number of failed objects after the first. Version 0.3 has it only in the text.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub more: Option<NonZeroU64>,
-}
-
-/// A digest of the words of a cause that stay the same from run to run: those without digits, and paths.
-pub(super) fn cause_digest(cause: &str) -> u32 {
-    let is_stable = |word: &&str| word.contains('/') || !word.contains(|c: char| c.is_ascii_digit());
-    let kept: String = cause.chars().take(MAX_CHARS).collect();
-    let words: String = kept.split([' ', '\t', '\n', ':']).filter(is_stable).collect();
-    let [a, b, c, d, ..] = *blake3::hash(words.as_bytes()).as_bytes();
-    u32::from_be_bytes([a, b, c, d])
+    pub more: Option<u64>,
 }
 
 pub(super) fn shorten(text: &mut String) {
@@ -97,15 +86,34 @@ impl PromiseNote {
         self
     }
 
-    /// Adds the errors of a rule of which `failed` objects have failed.
-    pub fn with_errors(mut self, errors: &[String], failed: u64) -> Self {
-        self.errors = errors
-            .iter()
-            .take(MAX_ERRORS)
-            .map(|error| cause_digest(error))
-            .collect();
-        self.more = NonZeroU64::new(failed.saturating_sub(self.errors.len() as u64));
+    /// Adds the errors of a rule of which `more` objects have failed after the first.
+    pub fn with_errors<'a>(mut self, errors: impl Iterator<Item = &'a String>, more: u64) -> Self {
+        self.errors = errors.take(MAX_ERRORS).map(|error| self.digest_of(error)).collect();
+        self.text = format!("{} (and {more} more)", self.text);
+        self.more = Some(more);
+        self.shorten();
         self
+    }
+
+    /// The first error, and the number of failed objects after it.
+    pub(super) fn first_and_more(&self) -> (&str, u64) {
+        let parts = self
+            .text
+            .strip_suffix(" more)")
+            .and_then(|text| text.rsplit_once(" (and "));
+        let parts = parts.and_then(|(first, more)| Some((first, more.parse().ok()?)));
+        parts.unwrap_or((&self.text, self.more.unwrap_or(0)))
+    }
+
+    /// A digest of the words of a cause that stay the same from run to run: those without digits, and paths other than the rule's.
+    pub(super) fn digest_of(&self, cause: &str) -> u32 {
+        let is_place = |word: &str| !self.rule.is_empty() && word.trim_end_matches(':').ends_with(&self.rule);
+        let is_stable =
+            |word: &&str| word.contains('/') && !is_place(word) || !word.contains(|c: char| c.is_ascii_digit());
+        let kept: String = cause.chars().take(MAX_CHARS).collect();
+        let words: String = kept.split_whitespace().filter(is_stable).collect();
+        let [a, b, c, d, ..] = *blake3::hash(words.as_bytes()).as_bytes();
+        u32::from_be_bytes([a, b, c, d])
     }
 
     pub(super) fn shorten(&mut self) {

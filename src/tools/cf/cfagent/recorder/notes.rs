@@ -179,17 +179,19 @@ impl Notes {
     }
 
     fn failure(&mut self, promise: &PromiseEvent) {
-        let mut why = promise.why.clone().unwrap_or_else(|| "no reason was given".into());
-        let others = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
-        if others > 0 {
-            why = format!("{why} (and {others} more)");
-        }
+        let why = promise.why.as_deref().unwrap_or("no reason was given");
         let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
-        if others > 0 {
-            note = note.with_errors(&promise.errors, others + 1);
-        }
         let open = &mut self.open_failures;
+        if let Some(objects) = promise.objects.filter(|objects| objects.failed > 1) {
+            // An error that has a note of its own may quote a program's output.
+            let has_note = |error: &str| {
+                let mut words = error.split_whitespace().map(|word| word.trim_end_matches(':'));
+                words.any(|word| open.iter().any(|found| found.rule == note.rule && found.object == word))
+            };
+            let errors = Vec::from_iter(promise.errors.iter().filter(|error| !has_note(error)));
+            note = note.with_errors(errors.into_iter(), objects.failed - 1);
+        }
         let own = open.iter().position(|found| found.object == object);
         if let Some(at) = own.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
             let found = open.remove(at);
