@@ -91,6 +91,32 @@ fn alert_is_repeated_until_its_command_succeeds() {
     assert_eq!(master.read("spool/alerts").matches("1 host silent").count(), 1);
 }
 
+#[test]
+fn each_failing_file_of_a_rule_is_alerted_once() {
+    for rule in [
+        "editfiles: { W/files\nRecurse \"inf\"\nAppendIfNoSuchLine \"x\"\n}",
+        "copy: W/files dest=W/copies recurse=inf validate=\"W/check %s\"",
+    ] {
+        let master = master(&format!(
+            "control: actionsequence = ( copy editfiles ) IfElapsed = ( 60 ) EditfileSize = ( 1 )\n\
+             FleetAlertCommand = ( \"echo >>W/alerts\" )\n{rule}\n"
+        ));
+        master.file(
+            "check",
+            "#!/bin/sh\ntr -dc a-z </dev/urandom | head -c 9; exit 1\n",
+            0o700,
+        );
+        for (known, name) in ["a", "b c", "d"].into_iter().enumerate() {
+            master.file(&format!("files/{name}"), "too long\n", 0o600);
+            for option in ["-qK", "-q", "-qK"] {
+                master.run(&[option]);
+                assert_eq!(fleet(&master, &["--alert"]), (0, String::new()));
+                assert_eq!(master.read("alerts").len(), known + 1, "{rule}: {name} {option}");
+            }
+        }
+    }
+}
+
 /// A master whose agent copies its policy, except for the files that `exclude` matches.
 fn updating_master(policy: &str, exclude: &str) -> (Client, PathBuf) {
     let master = master(policy);

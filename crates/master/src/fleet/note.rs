@@ -89,9 +89,11 @@ impl PromiseNote {
     /// Adds the errors of a rule of which `more` objects have failed after the first.
     pub fn with_errors<'a>(mut self, errors: impl Iterator<Item = &'a String>, more: u64) -> Self {
         self.errors = errors.take(MAX_ERRORS).map(|error| self.digest_of(error)).collect();
-        self.text = format!("{} (and {more} more)", self.text);
-        self.more = Some(more);
-        self.shorten();
+        if more > 0 {
+            self.text = format!("{} (and {more} more)", self.text);
+            self.more = Some(more);
+            self.shorten();
+        }
         self
     }
 

@@ -12,7 +12,7 @@ use super::source::SourceDigest;
 /// The largest report, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// Promises that are described of each kind.
-const MAX_NOTES: usize = 40;
+pub const MAX_NOTES: usize = 40;
 /// Changes that a report keeps before it gives up its sources to fit.
 const MIN_CHANGES: usize = 10;
 /// Policy files that are named with their digests.

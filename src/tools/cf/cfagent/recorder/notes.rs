@@ -9,7 +9,7 @@ use dsau_agent::PromiseOutcome;
 use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
 use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
-use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest};
+use dsau_master::fleet::{MAX_NOTES, PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest};
 use dsau_policy::Phase;
 
 /// The last results of promises, by [`promise_name`]. A promise that its lock skips keeps them: it has neither recovered nor
@@ -18,6 +18,8 @@ use dsau_policy::Phase;
 #[serde(default)]
 pub(super) struct Results {
     failures: BTreeMap<String, PromiseNote>,
+    /// Those after the first of a promise, with its name.
+    further_failures: Vec<(String, PromiseNote)>,
     sources: BTreeMap<String, Vec<SourceDigest>>,
     revisions: BTreeMap<String, ReportedRevision>,
     /// See [`RunReport::classes`].
@@ -183,21 +185,27 @@ impl Notes {
         let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
         let open = &mut self.open_failures;
-        if let Some(objects) = promise.objects.filter(|objects| objects.failed > 1) {
+        let own_notes = Vec::from_iter(open.iter().filter(|found| found.rule == note.rule));
+        let more = promise.objects.map_or(0, |objects| objects.failed.saturating_sub(1));
+        // A recursive edit counts as one object.
+        if more > 0 || own_notes.is_empty() && promise.errors.len() > 1 {
             // An error that has a note of its own may quote a program's output.
-            let has_note = |error: &str| {
-                let mut words = error.split_whitespace().map(|word| word.trim_end_matches(':'));
-                words.any(|word| open.iter().any(|found| found.rule == note.rule && found.object == word))
-            };
-            let errors = Vec::from_iter(promise.errors.iter().filter(|error| !has_note(error)));
-            note = note.with_errors(errors.into_iter(), objects.failed - 1);
+            let has_note = |error: &str| own_notes.iter().any(|found| names(error, &found.object));
+            note = note.with_errors(promise.errors.iter().filter(|error| !has_note(error)), more);
         }
         let own = open.iter().position(|found| found.object == object);
         if let Some(at) = own.or_else(|| open.iter().position(|found| found.rule == note.rule)) {
             let found = open.remove(at);
             note = note.about(found.object, found.cause, found.output);
         }
-        self.results.failures.insert(promise_name(promise), note.clone());
+        let name = promise_name(promise);
+        let further = &mut self.results.further_failures;
+        for found in open.iter().filter(|found| found.rule == note.rule) {
+            if further.len() < MAX_NOTES && further.iter().all(|(_, known)| known != found) {
+                further.push((name.clone(), found.clone()));
+            }
+        }
+        self.results.failures.insert(name, note.clone());
         self.report.add_failure(note);
     }
 
@@ -205,6 +213,10 @@ impl Notes {
         if let Some(note) = self.earlier.failures.get(&name) {
             self.results.failures.insert(name.clone(), note.clone());
             self.report.add_owed(note.clone());
+        }
+        for further in self.earlier.further_failures.iter().filter(|further| further.0 == name) {
+            self.results.further_failures.push(further.clone());
+            self.report.add_owed(further.1.clone());
         }
         if let Some(revision) = self.earlier.revisions.get(&name) {
             self.results.revisions.insert(name.clone(), revision.clone());
@@ -244,6 +256,12 @@ impl Notes {
             .collect();
         report.policy_copies = Some(std::mem::take(&mut self.policy_copies));
     }
+}
+
+/// Whether a message has this object as a whole word, or as several.
+fn names(message: &str, object: &str) -> bool {
+    let message = format!(" {message} ");
+    message.contains(&format!(" {object} ")) || message.contains(&format!(" {object}: "))
 }
 
 /// `cf.main:12` for a file of the inputs directory.
