@@ -117,6 +117,23 @@ fn each_failing_file_of_a_rule_is_alerted_once() {
     }
 }
 
+#[test]
+fn locked_rules_with_one_name_do_not_multiply_their_failures() {
+    let master = master(
+        "control: actionsequence = ( copy ) IfElapsed = ( 60 )\n\
+         copy: W/files dest=W/copies recurse=inf include=*.conf validate=\"/bin/false %s\"\n\
+         W/files dest=W/copies recurse=inf include=*.key mode=600\n",
+    );
+    for name in ["a.conf", "b.conf", "c.key"] {
+        master.file(&format!("files/{name}"), "", 0o600);
+    }
+    for _ in 0..4 {
+        master.run(&["-q"]);
+        let stored = fs::read_to_string(master.work().join("state/results")).unwrap();
+        assert_eq!(stored.matches("copies/b.conf\",\"cause").count(), 1, "{stored}");
+    }
+}
+
 /// A master whose agent copies its policy, except for the files that `exclude` matches.
 fn updating_master(policy: &str, exclude: &str) -> (Client, PathBuf) {
     let master = master(policy);

@@ -26,6 +26,16 @@ pub(super) struct Results {
     classes: Vec<String>,
 }
 
+impl Results {
+    /// Returns whether it was added. Several promises may have one name, and each of them brings the same notes.
+    fn add_further_failure(&mut self, name: &str, note: &PromiseNote) -> bool {
+        let all = &mut self.further_failures;
+        let is_new = all.len() < MAX_NOTES && all.iter().all(|(_, known)| known != note);
+        all.extend(is_new.then(|| (name.to_string(), note.clone())));
+        is_new
+    }
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Notes {
     pub report: RunReport,
@@ -199,11 +209,8 @@ impl Notes {
             note = note.about(found.object, found.cause, found.output);
         }
         let name = promise_name(promise);
-        let further = &mut self.results.further_failures;
         for found in open.iter().filter(|found| found.rule == note.rule) {
-            if further.len() < MAX_NOTES && further.iter().all(|(_, known)| known != found) {
-                further.push((name.clone(), found.clone()));
-            }
+            self.results.add_further_failure(&name, found);
         }
         self.results.failures.insert(name, note.clone());
         self.report.add_failure(note);
@@ -214,9 +221,10 @@ impl Notes {
             self.results.failures.insert(name.clone(), note.clone());
             self.report.add_owed(note.clone());
         }
-        for further in self.earlier.further_failures.iter().filter(|further| further.0 == name) {
-            self.results.further_failures.push(further.clone());
-            self.report.add_owed(further.1.clone());
+        for (_, note) in self.earlier.further_failures.iter().filter(|(own, _)| *own == name) {
+            if self.results.add_further_failure(&name, note) {
+                self.report.add_owed(note.clone());
+            }
         }
         if let Some(revision) = self.earlier.revisions.get(&name) {
             self.results.revisions.insert(name.clone(), revision.clone());
