@@ -156,7 +156,7 @@ impl RunReport {
         self.failed > 0 || self.status != 0 || !self.failures.is_empty() || !self.owed.is_empty()
     }
 
-    /// As JSON of at most [`MAX_REPORT`] bytes: descriptions are dropped until it fits.
+    /// As JSON of at most [`MAX_REPORT`] bytes: descriptions are dropped until it fits, except the first of `failures` and of `owed`.
     pub fn encode(&self) -> Vec<u8> {
         let mut report = self.clone();
         loop {
@@ -168,11 +168,25 @@ impl RunReport {
                 report.classes.clear();
                 continue;
             }
-            let lists = [&mut report.owed, &mut report.failures, &mut report.changes];
-            match lists.into_iter().max_by_key(|notes| notes.len()).and_then(Vec::pop) {
+            let lists = [
+                (&mut report.owed, 1),
+                (&mut report.failures, 1),
+                (&mut report.changes, 0),
+            ];
+            let lists = lists.into_iter().filter(|(notes, least)| notes.len() > *least);
+            match lists
+                .map(|(notes, _)| notes)
+                .max_by_key(|notes| notes.len())
+                .and_then(Vec::pop)
+            {
                 Some(_) => report.left_out += 1,
                 None if report.policy_copies.take().is_some() => {}
-                None if report.files.is_empty() && report.classes.is_empty() => return bytes,
+                None if report.files.is_empty() && report.classes.is_empty() => {
+                    for note in report.owed.iter_mut().chain(&mut report.failures) {
+                        *note = PromiseNote::new(&note.rule, &note.promise, "");
+                    }
+                    return serde_json::to_vec(&report).unwrap_or_default();
+                }
                 None => (report.files, report.classes) = Default::default(),
             }
         }
@@ -229,6 +243,16 @@ mod tests {
         assert_eq!(described + back.left_out, 200);
         assert!(!back.failures.is_empty());
         assert_eq!(RunReport::decode(&[b' '; MAX_REPORT + 1]), None);
+    }
+
+    #[test]
+    fn cut_report_still_owes() {
+        let mut report = RunReport {
+            classes: vec!["a".repeat(100); 300],
+            ..RunReport::default()
+        };
+        report.add_owed(PromiseNote::new("cf.main:1", "services ssh", "reload is pending"));
+        assert!(RunReport::decode(&report.encode()).unwrap().has_failed());
     }
 
     #[test]
