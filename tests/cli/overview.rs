@@ -134,6 +134,33 @@ fn locked_rules_with_one_name_do_not_multiply_their_failures() {
     }
 }
 
+#[test]
+fn failure_lasts_as_long_as_its_lock() {
+    let is_failing = |master: &Client| {
+        master.run(&["-q"]);
+        fleet(master, &["--exit-status"]).0 == 1
+    };
+    for runs in [
+        &[&["-q", "--just", "shellcommands"][..]][..],
+        &[&["-q"], &["-q", "-Dmaintenance"]],
+        &[&["-q", "-Dkilled"]],
+    ] {
+        let master = master(
+            "control: actionsequence = ( shellcommands shellcommands.late ) IfElapsed = ( 60 )\n\
+             shellcommands: !maintenance:: \"/bin/cat W/repaired\"\n\
+             killed.late:: \"W/kill\" useshell=false\n",
+        );
+        master.file("kill", "#!/bin/sh\nkill $PPID\nsleep 1\n", 0o700);
+        for args in runs {
+            master.run(args);
+        }
+        assert!(is_failing(&master) && is_failing(&master), "{runs:?}");
+        master.file("repaired", "", 0o600);
+        master.run(&["-qK", "--just", "shellcommands"]);
+        assert!(!is_failing(&master), "{runs:?}");
+    }
+}
+
 /// A master whose agent copies its policy, except for the files that `exclude` matches.
 fn updating_master(policy: &str, exclude: &str) -> (Client, PathBuf) {
     let master = master(policy);

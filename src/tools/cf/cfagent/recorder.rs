@@ -1,6 +1,7 @@
 //! The report of a run: collected from its events, sent to the master, and printed for the cfservd that started the run.
 
 mod notes;
+mod results;
 
 use std::io::Write;
 use std::time::Instant;
@@ -14,7 +15,7 @@ use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
-use dsau_master::fleet::{Archive, PromiseNote, RunReport};
+use dsau_master::fleet::{Archive, MAX_NOTES, PromiseNote, RunReport};
 use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
@@ -36,6 +37,8 @@ pub(super) struct Recorder {
     started: Instant,
     /// The last line that was printed. It says why a run ended that did nothing.
     last_line: String,
+    /// How often the results were stored in this run.
+    stores: usize,
 }
 
 impl Recorder {
@@ -56,6 +59,7 @@ impl Recorder {
             address: address.map(|address| address.to_string()).next().unwrap_or_default(),
             started: Instant::now(),
             last_line: String::new(),
+            stores: 0,
         }
     }
 
@@ -65,7 +69,13 @@ impl Recorder {
 
     pub fn event(&mut self, event: &Event) {
         match event {
-            Event::Promise(promise) => self.notes.promise(promise),
+            Event::Promise(promise) => {
+                self.notes.promise(promise);
+                // Its lock is stored soon, and outlasts a run that is killed.
+                if !promise.dry && self.stores < MAX_NOTES && self.notes.is_new_failure(promise) {
+                    self.store_results(false);
+                }
+            }
             Event::Error(fault) => self.notes.fault(fault),
             _ => {}
         }
@@ -119,8 +129,23 @@ impl Recorder {
         }
         let encoded = self.notes.report.encode();
         print_for_cfservd(&encoded);
-        if !(self.notes.report.dry || self.notes.report.partial) {
+        let (is_dry, is_whole) = (self.notes.report.dry, !self.notes.report.partial);
+        if !is_dry && (is_whole || !did_nothing) {
+            self.store_results(is_whole);
+        }
+        if !is_dry && is_whole {
             self.send(&encoded, servers);
+        }
+    }
+
+    fn store_results(&mut self, is_whole_run: bool) {
+        let results = self.notes.results_to_store(is_whole_run);
+        if (self.stores > 0 || results != self.notes.earlier)
+            && let Ok(store) = Store::open(&self.paths.state())
+            && let Ok(json) = serde_json::to_vec(&results)
+        {
+            let _ = store.cache(RESULTS, &json);
+            self.stores += 1;
         }
     }
 
@@ -130,11 +155,6 @@ impl Recorder {
             Ok(store) => store,
             Err(_) => return,
         };
-        if self.notes.results != self.notes.earlier
-            && let Ok(json) = serde_json::to_vec(&self.notes.results)
-        {
-            let _ = store.cache(RESULTS, &json);
-        }
         if Master::find(&self.paths).is_ok()
             && let Ok(key) = KeyStore::at(self.paths.ppkeys()).load_local()
         {

@@ -1,46 +1,23 @@
 //! Turns the events and findings of a run into the changes, failures and sources of its report.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
-
+use super::results::Results;
 use dsau_agent::PromiseOutcome;
 use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
 use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
-use dsau_master::fleet::{MAX_NOTES, PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest};
+use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest};
 use dsau_policy::Phase;
-
-/// The last results of promises, by [`promise_name`]. A promise that its lock skips keeps them: it has neither recovered nor
-/// got newer files.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Results {
-    failures: BTreeMap<String, PromiseNote>,
-    /// Those after the first of a promise, with its name.
-    further_failures: Vec<(String, PromiseNote)>,
-    sources: BTreeMap<String, Vec<SourceDigest>>,
-    revisions: BTreeMap<String, ReportedRevision>,
-    /// See [`RunReport::classes`].
-    classes: Vec<String>,
-}
-
-impl Results {
-    /// Returns whether it was added. Several promises may have one name, and each of them brings the same notes.
-    fn add_further_failure(&mut self, name: &str, note: &PromiseNote) -> bool {
-        let all = &mut self.further_failures;
-        let is_new = all.len() < MAX_NOTES && all.iter().all(|(_, known)| known != note);
-        all.extend(is_new.then(|| (name.to_string(), note.clone())));
-        is_new
-    }
-}
 
 #[derive(Clone, Default)]
 pub(super) struct Notes {
     pub report: RunReport,
     pub earlier: Results,
-    pub results: Results,
+    results: Results,
+    /// The promises that were checked, or skipped by their locks.
+    met: HashSet<String>,
     /// Promises of the update phase that a dry run would repair.
     pub policy_updates: u64,
     inputs: PathBuf,
@@ -160,6 +137,9 @@ impl Notes {
 
     pub fn promise(&mut self, promise: &PromiseEvent) {
         self.note_policy_copy(promise);
+        if promise.locked || promise.outcome != PromiseOutcome::Skipped || !self.open_sources.is_empty() {
+            self.met.insert(promise_name(promise));
+        }
         if promise.locked {
             return self.keep_earlier(promise_name(promise));
         }
@@ -238,6 +218,15 @@ impl Notes {
             }
             self.results.sources.insert(name, sources.clone());
         }
+    }
+
+    /// Whether this promise has failed, and had not before.
+    pub fn is_new_failure(&self, promise: &PromiseEvent) -> bool {
+        promise.outcome == PromiseOutcome::Failed && !self.earlier.failures.contains_key(&promise_name(promise))
+    }
+
+    pub fn results_to_store(&self, is_whole_run: bool) -> Results {
+        self.results.over(&self.earlier, &self.met, is_whole_run)
     }
 
     /// Completes the report at the end of the run.

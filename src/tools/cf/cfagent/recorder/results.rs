@@ -1,0 +1,66 @@
+//! The last results of promises. A promise that its lock skips keeps them: it has neither recovered nor got newer files.
+//!
+//! So a result must last as long as the lock: only a run that checks the promise replaces it.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use serde::{Deserialize, Serialize};
+
+use dsau_master::fleet::{MAX_NOTES, PromiseNote, ReportedRevision, SourceDigest};
+
+/// Promises that keep their results while no run meets them. Most have been removed from the policy.
+const MAX_UNMET: usize = 500;
+
+/// By the names of the promises.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Results {
+    pub failures: BTreeMap<String, PromiseNote>,
+    /// Those after the first of a promise.
+    pub further_failures: Vec<(String, PromiseNote)>,
+    pub sources: BTreeMap<String, Vec<SourceDigest>>,
+    pub revisions: BTreeMap<String, ReportedRevision>,
+    /// See [`dsau_master::fleet::RunReport::classes`].
+    pub classes: Vec<String>,
+    /// The promises that the last whole run did not meet, those that were met most recently first.
+    unmet: Vec<String>,
+}
+
+impl Results {
+    /// Returns whether it was added. Several promises may have one name, and each of them brings the same notes.
+    pub fn add_further_failure(&mut self, name: &str, note: &PromiseNote) -> bool {
+        let all = &mut self.further_failures;
+        let is_new = all.len() < MAX_NOTES && all.iter().all(|(_, known)| known != note);
+        all.extend(is_new.then(|| (name.to_string(), note.clone())));
+        is_new
+    }
+
+    /// What to store after a run that has `met` these promises: its results, and the earlier ones of all others.
+    pub fn over(&self, earlier: &Results, met: &HashSet<String>, is_whole_run: bool) -> Results {
+        let mut names = BTreeSet::from_iter(earlier.failures.keys().chain(earlier.sources.keys()));
+        let older = Vec::from_iter(earlier.unmet.iter().filter(|name| names.remove(name)));
+        let unmet = names.into_iter().chain(older).filter(|name| !met.contains(*name));
+        let unmet = Vec::from_iter(unmet.take(if is_whole_run { MAX_UNMET } else { usize::MAX }).cloned());
+        let mut all = self.clone();
+        for name in &unmet {
+            if let Some(note) = earlier.failures.get(name) {
+                all.failures.insert(name.clone(), note.clone());
+            }
+            if let Some(sources) = earlier.sources.get(name) {
+                all.sources.insert(name.clone(), sources.clone());
+            }
+        }
+        for (name, note) in earlier.further_failures.iter().filter(|(name, _)| unmet.contains(name)) {
+            all.add_further_failure(name, note);
+        }
+        if all.classes.is_empty() && all.sources.values().flatten().any(|source| source.class_dirs) {
+            all.classes.clone_from(&earlier.classes);
+        }
+        if is_whole_run {
+            all.unmet = unmet;
+        } else {
+            (all.unmet, all.revisions) = (earlier.unmet.clone(), earlier.revisions.clone());
+        }
+        all
+    }
+}
