@@ -144,13 +144,17 @@ fn failure_lasts_as_long_as_its_lock() {
         &[&["-q", "--just", "shellcommands"][..]][..],
         &[&["-q"], &["-q", "-Dmaintenance"]],
         &[&["-q", "-Dkilled"]],
+        &[&["-q"], &["-q", "-Dfrozen"]],
     ] {
         let master = master(
             "control: actionsequence = ( shellcommands shellcommands.late ) IfElapsed = ( 60 )\n\
-             shellcommands: !maintenance:: \"/bin/cat W/repaired\"\n\
+             frozen:: DryRun = ( on )\n\
+             shellcommands: !maintenance:: \"/bin/cat repaired\" chdir=W/.\n\
+             maintenance:: \"/bin/cat repaired\" chdir=W/other\n\
              killed.late:: \"W/kill\" useshell=false\n",
         );
         master.file("kill", "#!/bin/sh\nkill $PPID\nsleep 1\n", 0o700);
+        master.file("other/repaired", "", 0o600);
         for args in runs {
             master.run(args);
         }
@@ -159,6 +163,31 @@ fn failure_lasts_as_long_as_its_lock() {
         master.run(&["-qK", "--just", "shellcommands"]);
         assert!(!is_failing(&master), "{runs:?}");
     }
+}
+
+#[test]
+fn push_that_waits_takes_over_locks_and_results() {
+    let master = master("control: actionsequence = ( shellcommands )\nshellcommands: \"W/daily\" ifelapsed=1440\n");
+    let script = "#!/bin/sh\ncd ${0%/*}; echo >>runs; until [ -e go ]; do sleep 0.1; done; exit 1\n";
+    master.file("daily", script, 0o700);
+    let mut first = master.command(&["-q"]).spawn().unwrap();
+    support::wait_for("the first agent", || master.w().join("runs").exists());
+    let log = fs::File::create(master.w().join("log")).unwrap();
+    let mut push = master
+        .command(&["-q"])
+        .env("DSAU_PUSHED", "1")
+        .stdout(log)
+        .spawn()
+        .unwrap();
+    support::wait_for("the push", || {
+        master.read("log").contains("Waiting for another cfagent")
+    });
+    master.file("go", "", 0o644);
+    first.wait().and(push.wait()).unwrap();
+    assert_eq!(
+        (master.read("runs").len(), fleet(&master, &["--exit-status"]).0),
+        (1, 1)
+    );
 }
 
 /// A master whose agent copies its policy, except for the files that `exclude` matches.

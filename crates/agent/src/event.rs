@@ -51,6 +51,9 @@ pub struct PromiseEvent {
     /// Its errors, up to a limit.
     #[serde(skip)]
     pub errors: Vec<String>,
+    /// Tells it from every promise that has another lock.
+    #[serde(skip)]
+    pub key: String,
     /// It was skipped because of its lock (`IfElapsed`).
     #[serde(skip)]
     pub locked: bool,

@@ -45,6 +45,8 @@ pub trait Sink {
     }
     /// An event of `cfagent --json`.
     fn event(&mut self, _event: &Event) {}
+    /// The locks of the promises that have ended are about to be stored.
+    fn before_locks(&mut self) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
     fn finding(&mut self, _finding: &Finding) {}
     /// With `--diff`: the same change once more, to be shown.
@@ -295,6 +297,11 @@ impl<'a> Report<'a> {
     /// Whether somebody reads events.
     pub fn listens(&self) -> bool {
         self.heard.is_some()
+    }
+
+    /// See [`Sink::before_locks`].
+    pub(crate) fn before_locks(&mut self) {
+        self.sink.before_locks();
     }
 
     /// See [`Sink::wants_digests`].

@@ -89,22 +89,28 @@ impl RunState {
     /// `promises`: read the locks, too.
     pub fn open(store: Store, promises: bool, report: &mut Report<'_>) -> RunState {
         let mut state = RunState::none();
-        if promises {
-            match store.read::<Promises>(Promises::FILE) {
-                Ok((known, damage)) => {
-                    state.known = known;
-                    if let Some(damage) = damage {
-                        report.error(damage);
-                    }
-                }
-                Err(error) => report.error(format_args!(
-                    "Cannot read the promise locks in {}: {error}",
-                    store.dir().display()
-                )),
-            }
-        }
         state.store = Some(store);
+        if promises {
+            state.read_locks(report);
+        }
         state
+    }
+
+    /// Reads the locks that earlier runs have left.
+    pub fn read_locks(&mut self, report: &mut Report<'_>) {
+        let Some(store) = &self.store else { return };
+        match store.read::<Promises>(Promises::FILE) {
+            Ok((known, damage)) => {
+                self.known = known;
+                if let Some(damage) = damage {
+                    report.error(damage);
+                }
+            }
+            Err(error) => report.error(format_args!(
+                "Cannot read the promise locks in {}: {error}",
+                store.dir().display()
+            )),
+        }
     }
 
     /// Begins the undo log of this run.
@@ -174,6 +180,7 @@ impl RunState {
         let Some(newest) = self.fresh.last.values().max().copied() else {
             return;
         };
+        report.before_locks();
         self.written = Instant::now();
         let fresh = std::mem::take(&mut self.fresh);
         let result = store.update(Promises::FILE, |promises: &mut Promises| {

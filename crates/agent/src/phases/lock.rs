@@ -48,7 +48,12 @@ impl AgentRun<'_> {
             };
             let LockHolder { pid, since } = match holder {
                 Ok(Some(holder)) => holder,
-                Ok(None) => return Ok(()),
+                Ok(None) => {
+                    if deadline.is_some() && options.uses_locks() {
+                        parts.state.read_locks(&mut parts.report);
+                    }
+                    return Ok(());
+                }
                 Err(error) => {
                     parts
                         .report

@@ -68,10 +68,7 @@ impl Schedule {
         }
         if run.query.options.uses_locks() && !run.effects.dry && !is_return(&job.rule) {
             let minutes = self.if_elapsed(run, job);
-            let mut key = RunState::key(run.query.phase, action.operator, job);
-            if let Some(called) = &run.effects.called {
-                key = format!("{}.{key}", called.lock());
-            }
+            let key = lock_key(run, action.operator, job);
             let now = run.query.now.timestamp().as_second();
             if let Some(elapsed) = run.effects.state.elapsed(&key, now)
                 && elapsed < minutes
@@ -163,6 +160,14 @@ impl Schedule {
             .or(self.entry_minutes.if_elapsed)
             .or_else(|| query.get("IfElapsed").and_then(minutes))
             .unwrap_or(1)
+    }
+}
+
+fn lock_key(run: &Run<'_>, operator: &str, job: &Job) -> String {
+    let key = RunState::key(run.query.phase, operator, job);
+    match &run.effects.called {
+        Some(called) => format!("{}.{key}", called.lock()),
+        None => key,
     }
 }
 
@@ -287,12 +292,13 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         class: job.rule.class.text().to_str_lossy().into_owned(),
         outcome,
         why: begun.why,
+        key: lock_key(run, begun.action, job),
         locked: begun.locked && outcome == PromiseOutcome::Skipped,
         objects: (kept + repaired + failed > 1).then_some(ObjectCounts { kept, repaired, failed }),
         seconds: seconds(took),
-        dry: effects.dry,
+        dry: run.effects.dry,
         ..PromiseEvent::default()
     };
     whole.fill(&mut told);
-    effects.report.event(|| Event::Promise(Box::new(told)));
+    run.effects.report.event(|| Event::Promise(Box::new(told)));
 }

@@ -46,7 +46,7 @@ pub use note::PromiseNote;
 pub use overview::{ExpectedHost, HostView, Overview, Problem, Sources, problems};
 pub use page::{PageError, page};
 pub use policy_files::PolicyCopy;
-pub use report::{MAX_NOTES, MAX_REPORT, ReportedRevision, RunReport};
+pub use report::{MAX_NOTES, MAX_REPORT, ReportedRevision, RunReport, file_digest};
 pub use revisions::Revisions;
 pub use source::SourceDigest;
 pub use state::HostState;

@@ -15,12 +15,13 @@ use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
-use dsau_master::fleet::{Archive, MAX_NOTES, PromiseNote, RunReport};
+use dsau_master::fleet::{Archive, PromiseNote, RunReport};
 use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
 use dsau_transfer::state::{CurrentPolicy, Store};
 use notes::Notes;
+use results::Results;
 
 /// The file with the names of the servers that took the last report.
 const MASTERS: &str = "reported_to";
@@ -37,16 +38,14 @@ pub(super) struct Recorder {
     started: Instant,
     /// The last line that was printed. It says why a run ended that did nothing.
     last_line: String,
-    /// How often the results were stored in this run.
-    stores: usize,
+    /// The results as they are on disk. Read at the first promise, because a push may wait for another agent.
+    stored: Option<Results>,
 }
 
 impl Recorder {
     pub fn new(paths: &Paths, host: &HostFacts) -> Self {
         let address = host.interfaces.iter().map(|interface| interface.address);
-        let earlier = Store::reading(&paths.state()).cached(RESULTS);
-        let earlier = earlier.and_then(|(json, _)| serde_json::from_slice(&json).ok());
-        let mut notes = Notes::new(paths.inputs(), earlier.unwrap_or_default());
+        let mut notes = Notes::new(paths.inputs());
         notes.report = RunReport {
             host: host.full.clone(),
             version: env!("CARGO_PKG_VERSION").into(),
@@ -59,7 +58,7 @@ impl Recorder {
             address: address.map(|address| address.to_string()).next().unwrap_or_default(),
             started: Instant::now(),
             last_line: String::new(),
-            stores: 0,
+            stored: None,
         }
     }
 
@@ -70,14 +69,18 @@ impl Recorder {
     pub fn event(&mut self, event: &Event) {
         match event {
             Event::Promise(promise) => {
+                self.read_results();
                 self.notes.promise(promise);
-                // Its lock is stored soon, and outlasts a run that is killed.
-                if !promise.dry && self.stores < MAX_NOTES && self.notes.is_new_failure(promise) {
-                    self.store_results(false);
-                }
             }
             Event::Error(fault) => self.notes.fault(fault),
             _ => {}
+        }
+    }
+
+    /// A lock must not outlast a killed run without the result of its promise.
+    pub fn before_locks(&mut self) {
+        if std::mem::take(&mut self.notes.has_news) {
+            self.store_results(false);
         }
     }
 
@@ -96,6 +99,7 @@ impl Recorder {
     /// Completes the report and passes it on. Nothing here can make the run fail.
     pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) {
         let counts = ending.counts;
+        self.read_results();
         self.notes.finish();
         let report = &mut self.notes.report;
         report.millis = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -138,14 +142,22 @@ impl Recorder {
         }
     }
 
+    fn read_results(&mut self) {
+        if self.stored.is_none() {
+            let file = Store::reading(&self.paths.state()).cached(RESULTS);
+            let earlier = file.and_then(|(json, _)| Results::decode(&json));
+            self.notes.earlier = self.stored.insert(earlier.unwrap_or_default()).clone();
+        }
+    }
+
     fn store_results(&mut self, is_whole_run: bool) {
         let results = self.notes.results_to_store(is_whole_run);
-        if (self.stores > 0 || results != self.notes.earlier)
+        if self.stored.as_ref() != Some(&results)
             && let Ok(store) = Store::open(&self.paths.state())
-            && let Ok(json) = serde_json::to_vec(&results)
+            && let Ok(json) = results.encode()
+            && store.cache(RESULTS, &json).is_ok()
         {
-            let _ = store.cache(RESULTS, &json);
-            self.stores += 1;
+            self.stored = Some(results);
         }
     }
 

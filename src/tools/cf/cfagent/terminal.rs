@@ -145,6 +145,9 @@ impl Sink for Terminal {
             self.json(event);
         }
     }
+    fn before_locks(&mut self) {
+        self.record(Recorder::before_locks);
+    }
     fn finding(&mut self, finding: &Finding) {
         self.record(|recorder| recorder.finding(finding));
     }

@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use super::results::Results;
+use super::results::{LOCK_MARK, Results};
 use dsau_agent::PromiseOutcome;
 use dsau_agent::event::{Finding, PolicyFault, PromiseEvent, What, program_of};
 use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
-use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest};
+use dsau_master::fleet::{PolicyCopy, PromiseNote, ReportedRevision, RunReport, SourceDigest, file_digest};
 use dsau_policy::Phase;
 
 #[derive(Clone, Default)]
@@ -16,8 +16,10 @@ pub(super) struct Notes {
     pub report: RunReport,
     pub earlier: Results,
     results: Results,
-    /// The promises that were checked, or skipped by their locks.
+    /// The promises that were checked, or skipped by their locks, outside of a dry run.
     met: HashSet<String>,
+    /// A result differs from the earlier one.
+    pub has_news: bool,
     /// Promises of the update phase that a dry run would repair.
     pub policy_updates: u64,
     inputs: PathBuf,
@@ -38,17 +40,26 @@ fn object_of(promise: &PromiseEvent) -> &str {
     other.or(promise.promiser.promiser.as_deref()).unwrap_or_default()
 }
 
-fn promise_name(promise: &PromiseEvent) -> String {
+/// Under this name version 0.3 stored a result. Rules that differ in their attributes shared it.
+fn former_name(promise: &PromiseEvent) -> String {
     let names = [&promise.promiser.promiser, &promise.other.other];
     let [promiser, other] = names.map(|name| name.as_deref().unwrap_or_default());
     format!("{} {} {promiser} {other}", promise.phase, promise.action)
 }
 
+/// Two promises have one name if they have one lock.
+fn promise_name(promise: &PromiseEvent) -> String {
+    format!(
+        "{}{LOCK_MARK}{}",
+        former_name(promise),
+        file_digest(promise.key.as_bytes())
+    )
+}
+
 impl Notes {
-    pub fn new(inputs: PathBuf, earlier: Results) -> Notes {
+    pub fn new(inputs: PathBuf) -> Notes {
         Notes {
             inputs,
-            earlier,
             ..Notes::default()
         }
     }
@@ -137,18 +148,26 @@ impl Notes {
 
     pub fn promise(&mut self, promise: &PromiseEvent) {
         self.note_policy_copy(promise);
-        if promise.locked || promise.outcome != PromiseOutcome::Skipped || !self.open_sources.is_empty() {
-            self.met.insert(promise_name(promise));
-        }
+        let name = promise_name(promise);
         if promise.locked {
-            return self.keep_earlier(promise_name(promise));
+            self.keep_earlier(&name, &former_name(promise));
+        } else {
+            self.checked(promise, &name);
         }
+        let has_result = promise.locked || promise.outcome != PromiseOutcome::Skipped || self.results.has(&name);
+        if has_result && !promise.dry {
+            self.has_news |= !self.results.agrees(&self.earlier, &name);
+            self.met.extend([name, former_name(promise)]);
+        }
+    }
+
+    fn checked(&mut self, promise: &PromiseEvent, name: &str) {
         if !self.open_sources.is_empty() {
-            let known = self.results.sources.entry(promise_name(promise)).or_default();
+            let known = self.results.sources.entry(name.into()).or_default();
             known.append(&mut self.open_sources);
         }
         if let Some(revision) = self.open_revision.take() {
-            self.results.revisions.insert(promise_name(promise), revision);
+            self.results.revisions.insert(name.into(), revision);
         }
         // One failed object does not keep others of a promise from being changed.
         let has_changed =
@@ -166,11 +185,11 @@ impl Notes {
             self.report.add_change(|| note);
         }
         if promise.outcome == PromiseOutcome::Failed {
-            self.failure(promise);
+            self.failure(promise, name);
         }
     }
 
-    fn failure(&mut self, promise: &PromiseEvent) {
+    fn failure(&mut self, promise: &PromiseEvent, name: &str) {
         let why = promise.why.as_deref().unwrap_or("no reason was given");
         let (rule, object) = (place(&self.inputs, &promise.file, promise.line), object_of(promise));
         let mut note = PromiseNote::new(rule, format!("{} {object}", promise.action), why);
@@ -188,41 +207,36 @@ impl Notes {
             let found = open.remove(at);
             note = note.about(found.object, found.cause, found.output);
         }
-        let name = promise_name(promise);
         for found in open.iter().filter(|found| found.rule == note.rule) {
-            self.results.add_further_failure(&name, found);
+            self.results.add_further_failure(name, found);
         }
-        self.results.failures.insert(name, note.clone());
+        self.results.failures.insert(name.into(), note.clone());
         self.report.add_failure(note);
     }
 
-    fn keep_earlier(&mut self, name: String) {
-        if let Some(note) = self.earlier.failures.get(&name) {
-            self.results.failures.insert(name.clone(), note.clone());
+    fn keep_earlier(&mut self, name: &str, former: &str) {
+        let stored = if self.earlier.has(name) { name } else { former };
+        if let Some(note) = self.earlier.failures.get(stored) {
+            self.results.failures.insert(name.into(), note.clone());
             self.report.add_owed(note.clone());
         }
-        for (_, note) in self.earlier.further_failures.iter().filter(|(own, _)| *own == name) {
-            if self.results.add_further_failure(&name, note) {
+        for (_, note) in self.earlier.further_failures.iter().filter(|(own, _)| own == stored) {
+            if self.results.add_further_failure(name, note) {
                 self.report.add_owed(note.clone());
             }
         }
-        if let Some(revision) = self.earlier.revisions.get(&name) {
-            self.results.revisions.insert(name.clone(), revision.clone());
+        if let Some(revision) = self.earlier.revisions.get(stored) {
+            self.results.revisions.insert(name.into(), revision.clone());
             if !self.locked_revisions.contains(revision) {
                 self.locked_revisions.push(revision.clone());
             }
         }
-        if let Some(sources) = self.earlier.sources.get(&name) {
+        if let Some(sources) = self.earlier.sources.get(stored) {
             if sources.iter().any(|source| source.class_dirs) {
                 self.report.classes.extend(self.earlier.classes.iter().cloned());
             }
-            self.results.sources.insert(name, sources.clone());
+            self.results.sources.insert(name.into(), sources.clone());
         }
-    }
-
-    /// Whether this promise has failed, and had not before.
-    pub fn is_new_failure(&self, promise: &PromiseEvent) -> bool {
-        promise.outcome == PromiseOutcome::Failed && !self.earlier.failures.contains_key(&promise_name(promise))
     }
 
     pub fn results_to_store(&self, is_whole_run: bool) -> Results {

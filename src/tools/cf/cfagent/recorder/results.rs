@@ -11,6 +11,9 @@ use dsau_master::fleet::{MAX_NOTES, PromiseNote, ReportedRevision, SourceDigest}
 /// Promises that keep their results while no run meets them. Most have been removed from the policy.
 const MAX_UNMET: usize = 500;
 
+/// In the name of a promise, what precedes the digest of its lock.
+pub(super) const LOCK_MARK: &str = " lock=";
+
 /// By the names of the promises.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -26,7 +29,54 @@ pub(super) struct Results {
     unmet: Vec<String>,
 }
 
+/// The stored form. Version 0.3 reads and writes only the outer members, whose names lack the [`LOCK_MARK`] and what follows it.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    former: Results,
+    by_lock: Option<Results>,
+}
+
+fn without_locks<T: Clone>(results: &BTreeMap<String, T>) -> BTreeMap<String, T> {
+    let former = |name: &str| {
+        name.rsplit_once(LOCK_MARK)
+            .map_or(name, |(former, _)| former)
+            .to_string()
+    };
+    results
+        .iter()
+        .map(|(name, result)| (former(name), result.clone()))
+        .collect()
+}
+
 impl Results {
+    pub fn decode(json: &[u8]) -> Option<Results> {
+        let stored: Stored = serde_json::from_slice(json).ok()?;
+        Some(stored.by_lock.unwrap_or(stored.former))
+    }
+
+    pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
+        let former = Results {
+            failures: without_locks(&self.failures),
+            sources: without_locks(&self.sources),
+            revisions: without_locks(&self.revisions),
+            classes: self.classes.clone(),
+            ..Results::default()
+        };
+        let by_lock = Some(self.clone());
+        serde_json::to_vec(&Stored { former, by_lock })
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.failures.contains_key(name) || self.sources.contains_key(name) || self.revisions.contains_key(name)
+    }
+
+    /// Whether both say the same about the failure and the sources of a promise.
+    pub fn agrees(&self, other: &Results, name: &str) -> bool {
+        self.failures.contains_key(name) == other.failures.contains_key(name)
+            && self.sources.get(name) == other.sources.get(name)
+    }
+
     /// Returns whether it was added. Several promises may have one name, and each of them brings the same notes.
     pub fn add_further_failure(&mut self, name: &str, note: &PromiseNote) -> bool {
         let all = &mut self.further_failures;
@@ -35,13 +85,16 @@ impl Results {
         is_new
     }
 
-    /// What to store after a run that has `met` these promises: its results, and the earlier ones of all others.
+    /// What to store after a run that has `met` these promises: their results, and the earlier ones of all others.
     pub fn over(&self, earlier: &Results, met: &HashSet<String>, is_whole_run: bool) -> Results {
         let mut names = BTreeSet::from_iter(earlier.failures.keys().chain(earlier.sources.keys()));
         let older = Vec::from_iter(earlier.unmet.iter().filter(|name| names.remove(name)));
         let unmet = names.into_iter().chain(older).filter(|name| !met.contains(*name));
         let unmet = Vec::from_iter(unmet.take(if is_whole_run { MAX_UNMET } else { usize::MAX }).cloned());
         let mut all = self.clone();
+        all.failures.retain(|name, _| met.contains(name));
+        all.further_failures.retain(|(name, _)| met.contains(name));
+        all.sources.retain(|name, _| met.contains(name));
         for name in &unmet {
             if let Some(note) = earlier.failures.get(name) {
                 all.failures.insert(name.clone(), note.clone());
@@ -62,5 +115,21 @@ impl Results {
             (all.unmet, all.revisions) = (earlier.unmet.clone(), earlier.revisions.clone());
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_survive_an_upgrade_and_a_downgrade() {
+        let old = Results::decode(br#"{"failures":{"main files /f ":{"text":"missing"}}}"#).unwrap();
+        let mut new = Results::default();
+        let name = format!("main files /f {LOCK_MARK}1");
+        new.failures.insert(name, old.failures["main files /f "].clone());
+        let json = new.encode().unwrap();
+        assert_eq!(Results::decode(&json), Some(new));
+        assert_eq!(serde_json::from_slice::<Results>(&json).unwrap(), old);
     }
 }
