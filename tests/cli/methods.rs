@@ -361,3 +361,14 @@ fn a_call_that_is_not_due_gives_what_it_gave_last() {
             .has("cfengine:HOST:/bin/echo got o: got other")
     );
 }
+
+#[test]
+fn lock_does_not_hide_a_failure_in_a_method() {
+    let method = "control: MethodName = ( Daily ) actionsequence = ( shellcommands )\n\
+                  shellcommands: \"/bin/false\" ifelapsed=1440\n";
+    let fixture = fixture(&[("cf.daily", method)]);
+    let rule = policy("methods:\n Daily(void) action=cf.daily ifelapsed=0\n");
+    for _ in 0..2 {
+        failed(&fixture.run_with_locks(&["--exit-status"], &rule), "could not be kept");
+    }
+}

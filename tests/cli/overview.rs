@@ -190,6 +190,24 @@ fn push_that_waits_takes_over_locks_and_results() {
     );
 }
 
+#[test]
+fn repaired_failure_does_not_return_with_a_lock() {
+    let rule = "W/f mode=644 action=warnall";
+    for rules in [rule.to_string(), format!("{rule}\n linux:: {rule}")] {
+        let master = master(&format!(
+            "control: actionsequence = ( files ) IfElapsed = ( 60 )\nfiles: {rules}\n"
+        ));
+        master.run(&["-q"]);
+        assert_eq!(fleet(&master, &["--exit-status"]).0, 1);
+        master.file("f", "", 0o600);
+        fs::remove_file(master.work().join("state").join(dsau::state::Promises::FILE)).unwrap();
+        for _ in 0..2 {
+            master.run(&["-q"]);
+            assert_eq!(fleet(&master, &["--exit-status"]).0, 0, "{rules}");
+        }
+    }
+}
+
 /// A master whose agent copies its policy, except for the files that `exclude` matches.
 fn updating_master(policy: &str, exclude: &str) -> (Client, PathBuf) {
     let master = master(policy);

@@ -112,6 +112,20 @@ fn host_must_still_fetch() {
 }
 
 #[test]
+fn daily_command_is_tried_by_each_rollout_until_it_succeeds() {
+    let Some(lab) = staged_site() else { return };
+    let rule = "shellcommands: client1:: \"/bin/grep -q good /etc/release\" ifelapsed=1440";
+    lab.ok("master", &format!("echo '{rule}' >>{INPUTS}/cf.main"));
+    for text in ["bad", "worse"] {
+        golden(&lab, "all/etc/release", text);
+        stops(&lab, &["/bin/grep"]);
+    }
+    golden(&lab, "all/etc/release", "good");
+    lab.ok("master", "cfrun --batch 1");
+    assert_eq!(everywhere(&lab, "/etc/release"), ["good"; 3]);
+}
+
+#[test]
 fn first_batch_has_a_changed_host() {
     let Some(lab) = staged_site() else { return };
     golden(&lab, "client2/etc/own", "x");

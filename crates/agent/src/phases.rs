@@ -306,8 +306,7 @@ impl<'a> AgentRun<'a> {
                 if alone {
                     policy_journal::recover(&store, &mut parts.report);
                 }
-                let known = parts.options.uses_locks();
-                parts.state = RunState::open(store, known, &mut parts.report);
+                parts.state = RunState::open(store);
                 if !dry {
                     parts.state.note_changes(now);
                     if let Err(error) = trial::resume(&dir, &parts.options.program) {

@@ -86,14 +86,12 @@ impl RunState {
         };
     }
 
-    /// `promises`: read the locks, too.
-    pub fn open(store: Store, promises: bool, report: &mut Report<'_>) -> RunState {
-        let mut state = RunState::none();
-        state.store = Some(store);
-        if promises {
-            state.read_locks(report);
+    /// Without the locks; see [`RunState::read_locks`].
+    pub fn open(store: Store) -> RunState {
+        RunState {
+            store: Some(store),
+            ..RunState::none()
         }
-        state
     }
 
     /// Reads the locks that earlier runs have left.
@@ -157,8 +155,9 @@ impl RunState {
     /// Minutes since the promise was last checked.
     pub fn elapsed(&self, key: &str, now: i64) -> Option<i64> {
         let last = self.fresh.last.get(key).or_else(|| self.known.last.get(key))?;
-        // After the clock was set back the lock would hold too long.
-        (*last <= now).then(|| (now - last) / 60)
+        // After the clock was set back the lock would hold too long. Another run may have set it while this one waited.
+        let is_past = *last <= now || *last <= jiff::Timestamp::now().as_second();
+        is_past.then(|| (now - last).max(0) / 60)
     }
 
     /// Locks a promise.

@@ -18,17 +18,24 @@ const EXPIRE_AFTER: i64 = 120;
 const PUSH_WAIT: Duration = Duration::from_secs(300);
 
 impl AgentRun<'_> {
-    /// Takes the lock of the agent. One that holds it for longer than `ExpireAfter` is terminated.
+    /// Takes the lock of the agent, and only then reads those of promises, which another run may have set meanwhile.
     pub(super) fn only_one(&mut self, context: &Context) -> Result<(), EarlyExit> {
+        if self.single.is_none() {
+            self.take_lock(context)?;
+            let parts = self.parts()?;
+            if parts.options.uses_locks() {
+                parts.state.read_locks(&mut parts.report);
+            }
+        }
+        Ok(())
+    }
+
+    /// An agent that holds the lock for longer than `ExpireAfter` is terminated.
+    fn take_lock(&mut self, context: &Context) -> Result<(), EarlyExit> {
         let parts = self.parts.as_mut().ok_or(EarlyExit(5))?;
         let options = parts.options;
         // The caller of a method holds the lock.
-        let Some(store) = parts
-            .state
-            .store()
-            .cloned()
-            .filter(|_| self.single.is_none() && options.method.is_none())
-        else {
+        let Some(store) = parts.state.store().cloned().filter(|_| options.method.is_none()) else {
             return Ok(());
         };
         let minutes = context.get("ExpireAfter");
@@ -48,12 +55,7 @@ impl AgentRun<'_> {
             };
             let LockHolder { pid, since } = match holder {
                 Ok(Some(holder)) => holder,
-                Ok(None) => {
-                    if deadline.is_some() && options.uses_locks() {
-                        parts.state.read_locks(&mut parts.report);
-                    }
-                    return Ok(());
-                }
+                Ok(None) => return Ok(()),
                 Err(error) => {
                     parts
                         .report

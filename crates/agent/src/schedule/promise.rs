@@ -118,7 +118,10 @@ impl Schedule {
             return;
         };
         let took = begun.since.elapsed();
-        if let Some(key) = begun.key.take() {
+        // Nothing keeps the results of a method, and a revision that fails may be withdrawn and repaired.
+        let is_retried =
+            begun.objects.failed > 0 && (run.query.options.method.is_some() || run.effects.state.trial.is_due());
+        if let Some(key) = begun.key.take().filter(|_| !is_retried) {
             let now = run.query.now.timestamp().as_second();
             run.effects.state.record(key, now);
         }
@@ -291,8 +294,9 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
         },
         class: job.rule.class.text().to_str_lossy().into_owned(),
         outcome,
-        why: begun.why,
         key: lock_key(run, begun.action, job),
+        is_passed_over: begun.why.is_some(),
+        why: begun.why,
         locked: begun.locked && outcome == PromiseOutcome::Skipped,
         objects: (kept + repaired + failed > 1).then_some(ObjectCounts { kept, repaired, failed }),
         seconds: seconds(took),

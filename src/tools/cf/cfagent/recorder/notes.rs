@@ -149,13 +149,12 @@ impl Notes {
     pub fn promise(&mut self, promise: &PromiseEvent) {
         self.note_policy_copy(promise);
         let name = promise_name(promise);
-        if promise.locked {
-            self.keep_earlier(&name, &former_name(promise));
-        } else {
+        if !promise.locked {
             self.checked(promise, &name);
+        } else if !self.met.contains(&name) {
+            self.keep_earlier(&name, &former_name(promise));
         }
-        let has_result = promise.locked || promise.outcome != PromiseOutcome::Skipped || self.results.has(&name);
-        if has_result && !promise.dry {
+        if !promise.is_passed_over && !promise.dry {
             self.has_news |= !self.results.agrees(&self.earlier, &name);
             self.met.extend([name, former_name(promise)]);
         }

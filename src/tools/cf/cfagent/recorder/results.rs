@@ -37,19 +37,18 @@ struct Stored {
     by_lock: Option<Results>,
 }
 
-fn without_locks<T: Clone>(results: &BTreeMap<String, T>) -> BTreeMap<String, T> {
-    let former = |name: &str| {
-        name.rsplit_once(LOCK_MARK)
-            .map_or(name, |(former, _)| former)
-            .to_string()
-    };
-    results
-        .iter()
-        .map(|(name, result)| (former(name), result.clone()))
-        .collect()
-}
-
 impl Results {
+    /// Without the unmet ones, which would stand for the rules that have replaced them.
+    fn without_locks<T: Clone>(&self, results: &BTreeMap<String, T>) -> BTreeMap<String, T> {
+        let former = |name: &str| {
+            name.rsplit_once(LOCK_MARK)
+                .map_or(name, |(former, _)| former)
+                .to_string()
+        };
+        let met = results.iter().filter(|(name, _)| !self.unmet.contains(name));
+        met.map(|(name, result)| (former(name), result.clone())).collect()
+    }
+
     pub fn decode(json: &[u8]) -> Option<Results> {
         let stored: Stored = serde_json::from_slice(json).ok()?;
         Some(stored.by_lock.unwrap_or(stored.former))
@@ -57,9 +56,9 @@ impl Results {
 
     pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let former = Results {
-            failures: without_locks(&self.failures),
-            sources: without_locks(&self.sources),
-            revisions: without_locks(&self.revisions),
+            failures: self.without_locks(&self.failures),
+            sources: self.without_locks(&self.sources),
+            revisions: self.without_locks(&self.revisions),
             classes: self.classes.clone(),
             ..Results::default()
         };
