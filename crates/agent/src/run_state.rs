@@ -28,6 +28,8 @@ pub struct RunState {
     store: Option<Store>,
     known: Promises,
     fresh: Promises,
+    /// Locks to remove.
+    released: Vec<String>,
     /// The digests of `checksum=`.
     pub watched: WatchedDigests,
     /// For [`super::history`].
@@ -53,6 +55,7 @@ impl RunState {
             store: None,
             known: Promises::default(),
             fresh: Promises::default(),
+            released: Vec::new(),
             watched: WatchedDigests::default(),
             history: RunRecord::default(),
             services: Watches::default(),
@@ -165,6 +168,13 @@ impl RunState {
         self.fresh.last.insert(key, now);
     }
 
+    /// Lets the next run check a promise.
+    pub fn unlock(&mut self, key: String) {
+        self.fresh.last.remove(&key);
+        self.known.last.remove(&key);
+        self.released.push(key);
+    }
+
     /// As [`RunState::save`], at most once a second.
     pub fn save_at_times(&mut self, report: &mut Report<'_>) {
         if self.written.elapsed() >= UNWRITTEN {
@@ -176,13 +186,17 @@ impl RunState {
     pub fn save(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };
         self.watched.save(store, report);
-        let Some(newest) = self.fresh.last.values().max().copied() else {
+        if self.fresh.last.is_empty() && self.released.is_empty() {
             return;
-        };
+        }
+        let newest = self.fresh.last.values().max().copied().unwrap_or(0);
         report.before_locks();
         self.written = Instant::now();
-        let fresh = std::mem::take(&mut self.fresh);
+        let (fresh, released) = (std::mem::take(&mut self.fresh), std::mem::take(&mut self.released));
         let result = store.update(Promises::FILE, |promises: &mut Promises| {
+            for key in &released {
+                promises.last.remove(key);
+            }
             promises.merge(&fresh, newest - FORGET)
         });
         match result {

@@ -109,6 +109,8 @@ pub(crate) struct OpenPromise {
     pub is_reversible: bool,
     /// The lock to set at the end; none where locks do not count.
     pub key: Option<String>,
+    /// The name of its action in locks.
+    pub operator: &'static str,
     pub since: Instant,
     /// Its objects, counted by outcome.
     pub objects: Tally,
@@ -125,6 +127,7 @@ impl OpenPromise {
             action,
             is_reversible: true,
             key: None,
+            operator: action,
             since: Instant::now(),
             objects: Tally::default(),
             left: false,

@@ -100,6 +100,7 @@ impl Schedule {
         enter(run, action, job);
         let begun = OpenPromise {
             is_reversible: action.is_reversible,
+            operator: action.operator,
             ..OpenPromise::new(action.name)
         };
         run.effects.begun.insert(job.id, begun);
@@ -119,9 +120,11 @@ impl Schedule {
         };
         let took = begun.since.elapsed();
         // Nothing keeps the results of a method, and a revision that fails may be withdrawn and repaired.
-        let is_retried =
-            begun.objects.failed > 0 && (run.query.options.method.is_some() || run.effects.state.trial.is_due());
-        if let Some(key) = begun.key.take().filter(|_| !is_retried) {
+        let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
+        if is_retried && begun.objects.failed > 0 && !run.effects.dry {
+            let key = lock_key(run, begun.operator, job);
+            run.effects.state.unlock(key);
+        } else if let Some(key) = begun.key.take() {
             let now = run.query.now.timestamp().as_second();
             run.effects.state.record(key, now);
         }

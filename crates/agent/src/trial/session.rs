@@ -144,6 +144,11 @@ impl Trial {
         classes.map(|class| Vec::unescape_bytes(class).into()).collect()
     }
 
+    /// Whether the host has never had a whole run with its revision.
+    pub fn is_first_run(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| !open.record.is_applied)
+    }
+
     /// Whether the host has not had a whole run with its revision since that arrived, or since a revert. No lock delays that.
     pub fn is_due(&self) -> bool {
         let is_due = |open: &Open| !open.record.is_applied || open.follow_up.is_some();
