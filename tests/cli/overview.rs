@@ -159,6 +159,8 @@ fn failure_lasts_as_long_as_its_lock() {
             master.run(args);
         }
         assert!(is_failing(&master) && is_failing(&master), "{runs:?}");
+        master.run(&["-q", "--no-commands"]);
+        assert_eq!(fleet(&master, &["--exit-status"]).0, 1);
         master.file("repaired", "", 0o600);
         master.run(&["-qK", "--just", "shellcommands"]);
         assert!(!is_failing(&master), "{runs:?}");
@@ -188,6 +190,26 @@ fn push_that_waits_takes_over_locks_and_results() {
         (master.read("runs").len(), fleet(&master, &["--exit-status"]).0),
         (1, 1)
     );
+}
+
+#[test]
+fn runs_at_the_same_time_keep_the_failures_of_each_other() {
+    let master = master(
+        "control: actionsequence = ( shellcommands ) IfElapsed = ( 60 )\n\
+         shellcommands: slow:: \"/bin/true\"\n \"W/slow\"\n !slow:: \"/bin/false\"\n",
+    );
+    let script = "#!/bin/sh\ncd ${0%/*}; echo >begun; until [ -e go ]; do sleep 0.1; done; exit 1\n";
+    master.file("slow", script, 0o700);
+    let mut slow = master
+        .command(&["-qK", "-Dslow", "--just", "shellcommands"])
+        .spawn()
+        .unwrap();
+    support::wait_for("the first agent", || master.w().join("begun").exists());
+    master.run(&["-q"]);
+    master.file("go", "", 0o644);
+    slow.wait().unwrap();
+    master.run(&["-q"]);
+    assert_eq!(fleet(&master, &["--exit-status"]).0, 1);
 }
 
 #[test]

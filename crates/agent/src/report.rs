@@ -45,7 +45,7 @@ pub trait Sink {
     }
     /// An event of `cfagent --json`.
     fn event(&mut self, _event: &Event) {}
-    /// The locks of the promises that have ended are about to be stored.
+    /// The locks of the promises that have ended are about to be stored. Also called in a run that sets none.
     fn before_locks(&mut self) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
     fn finding(&mut self, _finding: &Finding) {}

@@ -158,9 +158,14 @@ impl RunState {
     /// Minutes since the promise was last checked.
     pub fn elapsed(&self, key: &str, now: i64) -> Option<i64> {
         let last = self.fresh.last.get(key).or_else(|| self.known.last.get(key))?;
-        // After the clock was set back the lock would hold too long. Another run may have set it while this one waited.
-        let is_past = *last <= now || *last <= jiff::Timestamp::now().as_second();
-        is_past.then(|| (now - last).max(0) / 60)
+        // Another run may have set the lock while this one waited.
+        let now = if *last <= now {
+            now
+        } else {
+            jiff::Timestamp::now().as_second()
+        };
+        // After the clock was set back the lock would hold too long.
+        (*last <= now).then(|| (now - last) / 60)
     }
 
     /// Locks a promise.
@@ -186,11 +191,11 @@ impl RunState {
     pub fn save(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };
         self.watched.save(store, report);
+        report.before_locks();
         if self.fresh.last.is_empty() && self.released.is_empty() {
             return;
         }
         let newest = self.fresh.last.values().max().copied().unwrap_or(0);
-        report.before_locks();
         self.written = Instant::now();
         let (fresh, released) = (std::mem::take(&mut self.fresh), std::mem::take(&mut self.released));
         let result = store.update(Promises::FILE, |promises: &mut Promises| {

@@ -116,7 +116,7 @@ impl Store {
     }
 
     /// The directory, and the lock of a file in it.
-    fn lock(&self, name: &str) -> io::Result<(Dir, File)> {
+    pub fn lock(&self, name: &str) -> io::Result<(Dir, File)> {
         self.may_write()?;
         let dir = Dir::open(&self.dir)?;
         let lock = dir.open_or_create(format!("{name}.lock").as_bytes().as_bstr(), 0o600)?;

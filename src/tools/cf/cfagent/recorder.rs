@@ -38,7 +38,7 @@ pub(super) struct Recorder {
     started: Instant,
     /// The last line that was printed. It says why a run ended that did nothing.
     last_line: String,
-    /// The results as they are on disk. Read at the first promise, because a push may wait for another agent.
+    /// The results as this run last read or wrote them. Read at the first promise, because a push may wait for another agent.
     stored: Option<Results>,
 }
 
@@ -100,6 +100,7 @@ impl Recorder {
     pub fn finish(mut self, options: &RunOptions, ending: &Ending, servers: &mut Servers) {
         let counts = ending.counts;
         self.read_results();
+        self.notes.keep_actions(&options.off);
         self.notes.finish();
         let report = &mut self.notes.report;
         report.millis = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -142,21 +143,30 @@ impl Recorder {
         }
     }
 
+    fn load_results(&self) -> Results {
+        let file = Store::reading(&self.paths.state()).cached(RESULTS);
+        file.and_then(|(json, _)| Results::decode(&json)).unwrap_or_default()
+    }
+
     fn read_results(&mut self) {
         if self.stored.is_none() {
-            let file = Store::reading(&self.paths.state()).cached(RESULTS);
-            let earlier = file.and_then(|(json, _)| Results::decode(&json));
-            self.notes.earlier = self.stored.insert(earlier.unwrap_or_default()).clone();
+            self.notes.earlier = self.load_results();
+            self.stored = Some(self.notes.earlier.clone());
         }
     }
 
+    /// An agent with `-K` may be running at the same time.
     fn store_results(&mut self, is_whole_run: bool) {
-        let results = self.notes.results_to_store(is_whole_run);
-        if self.stored.as_ref() != Some(&results)
-            && let Ok(store) = Store::open(&self.paths.state())
-            && let Ok(json) = results.encode()
-            && store.cache(RESULTS, &json).is_ok()
-        {
+        let Ok(store) = Store::open(&self.paths.state()) else {
+            return;
+        };
+        let _lock = store.lock(RESULTS);
+        let latest = self.load_results();
+        if self.stored.as_ref() != Some(&latest) {
+            self.notes.forget_repeated();
+        }
+        let results = self.notes.results_over(&latest, is_whole_run);
+        if results == latest || results.encode().is_ok_and(|json| store.cache(RESULTS, &json).is_ok()) {
             self.stored = Some(results);
         }
     }

@@ -18,6 +18,8 @@ pub(super) struct Notes {
     results: Results,
     /// The promises that were checked, or skipped by their locks, outside of a dry run.
     met: HashSet<String>,
+    /// Those of them that only repeat their earlier results.
+    repeated: HashSet<String>,
     /// A result differs from the earlier one.
     pub has_news: bool,
     /// Promises of the update phase that a dry run would repair.
@@ -153,6 +155,7 @@ impl Notes {
             self.checked(promise, &name);
         } else if !self.met.contains(&name) {
             self.keep_earlier(&name, &former_name(promise));
+            self.repeated.insert(name.clone());
         }
         if !promise.is_passed_over && !promise.dry {
             self.has_news |= !self.results.agrees(&self.earlier, &name);
@@ -238,8 +241,25 @@ impl Notes {
         }
     }
 
-    pub fn results_to_store(&self, is_whole_run: bool) -> Results {
-        self.results.over(&self.earlier, &self.met, is_whole_run)
+    /// The promises of actions that an option has switched off keep their results, like locked ones.
+    pub fn keep_actions(&mut self, off: &[&str]) {
+        for name in self.earlier.of_actions(off) {
+            if self.met.insert(name.clone()) {
+                self.keep_earlier(&name, &name);
+                self.repeated.insert(name);
+            }
+        }
+    }
+
+    /// Another run has stored results, which may be newer than those that this one repeats.
+    pub fn forget_repeated(&mut self) {
+        for name in self.repeated.drain() {
+            self.met.remove(&name);
+        }
+    }
+
+    pub fn results_over(&self, stored: &Results, is_whole_run: bool) -> Results {
+        self.results.over(stored, &self.met, is_whole_run)
     }
 
     /// Completes the report at the end of the run.

@@ -70,6 +70,13 @@ impl Results {
         self.failures.contains_key(name) || self.sources.contains_key(name) || self.revisions.contains_key(name)
     }
 
+    /// The promises of these actions that the last whole run met.
+    pub fn of_actions(&self, actions: &[&str]) -> Vec<String> {
+        let is_wanted = |name: &&String| name.split(' ').nth(1).is_some_and(|action| actions.contains(&action));
+        let names = self.failures.keys().chain(self.sources.keys()).filter(is_wanted);
+        names.filter(|name| !self.unmet.contains(name)).cloned().collect()
+    }
+
     /// Whether both say the same about the failure and the sources of a promise.
     pub fn agrees(&self, other: &Results, name: &str) -> bool {
         self.failures.contains_key(name) == other.failures.contains_key(name)
