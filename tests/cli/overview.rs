@@ -167,6 +167,101 @@ fn failure_lasts_as_long_as_its_lock() {
     }
 }
 
+fn is_failing_after(master: &Client, args: &[&str]) -> bool {
+    master.run(args);
+    fleet(master, &["--exit-status"]).0 == 1
+}
+
+#[test]
+fn failure_lasts_while_its_rule_waits_for_a_locked_one() {
+    let start = "control: actionsequence = ( shellcommands ) AddInstallable = ( dumped packed )\n\
+                 AbortClasses = ( stop )\n\
+                 shellcommands: \"/bin/echo dump\" ifelapsed=1440 define=dumped\n\
+                 dumped:: \"/bin/echo pack\" define=packed\n";
+    let policy = format!("{start}packed:: \"/bin/cat uploaded\" chdir=W/.\n");
+    let master = master(&policy);
+    for args in [&["-q"][..], &["-q"], &["-q", "--no-commands"], &["-q"]] {
+        assert!(is_failing_after(&master, args), "{args:?}");
+    }
+    master.run(&["-q", "-Dstop"]);
+    assert!(is_failing_after(&master, &["-q", "--no-commands"]) && is_failing_after(&master, &["-q"]));
+    master.file("uploaded", "", 0o600);
+    assert!(!is_failing_after(&master, &["-qK"]) && !is_failing_after(&master, &["-q"]));
+
+    fs::remove_file(master.w().join("uploaded")).unwrap();
+    assert!(is_failing_after(&master, &["-qK"]));
+    master.policy("cfagent.conf", start);
+    master.run(&["-q"]);
+    let (_, text) = fleet(&master, &[]);
+    assert!(!text.contains("failing"), "the rule was removed: {text}");
+}
+
+#[test]
+fn every_kind_of_class_passes_a_lock_on_to_its_rules() {
+    for head in [
+        "shellcommands: !idle:: \"/bin/true\" define=a",
+        "editfiles: !idle:: { W/f AppendIfNoSuchLine \"x\" ElseDefineClasses \"a\" }",
+        "processes: !idle:: \"no-such-[p]rocess\" elsedefine=a",
+        "disks: !idle:: / freespace=99999999mb define=a",
+    ] {
+        let policy = |class: &str| {
+            format!(
+                "control: actionsequence = ( shellcommands editfiles processes disks files.late )\n\
+                 AddInstallable = ( a ) IfElapsed = ( 60 )\n{head}\n\
+                 files: {class}:: W/missing mode=644 action=fixall\n"
+            )
+        };
+        let master = master(&policy("a.late"));
+        master.file("f", "x\n", 0o600);
+        let names_it = || {
+            master.run(&["-q"]);
+            fleet(&master, &[]).1.contains("missing")
+        };
+        assert!(names_it() && names_it(), "{head}");
+        master.run(&["-q", "-Didle"]);
+        assert!(names_it(), "{head}");
+        master.policy("cfagent.conf", &policy("a.late.!any"));
+        assert!(!names_it(), "{head}");
+    }
+}
+
+#[test]
+fn failure_of_a_rule_that_is_no_longer_needed_does_not_return() {
+    for check in [&["-qK"][..], &["-qK", "--just", "editfiles"]] {
+        let master = master(
+            "control: actionsequence = ( editfiles shellcommands ) AddInstallable = ( a ) IfElapsed = ( 60 )\n\
+             editfiles: { W/f AppendIfNoSuchLine \"x\" ElseDefineClasses \"a\" }\n\
+             shellcommands: a:: \"/bin/false\"\n",
+        );
+        master.file("f", "x\n", 0o600);
+        assert!(is_failing_after(&master, &["-q"]) && is_failing_after(&master, &["-q"]));
+        master.file("f", "y\n", 0o600);
+        master.run(check);
+        assert!(!is_failing_after(&master, &["-q"]) && !is_failing_after(&master, &["-q"]));
+        assert!(is_failing_after(&master, &["-qK"]) && is_failing_after(&master, &["-q"]));
+    }
+}
+
+#[test]
+fn no_lock_stays_without_the_result() {
+    for was_locked in [false, true] {
+        let master =
+            master("control: actionsequence = ( files ) IfElapsed = ( 60 )\nfiles: W/f mode=644 action=fixall\n");
+        let results = Paths::under(master.root()).state().join("results");
+        if was_locked {
+            master.file("f", "", 0o644);
+            master.run(&["-q"]);
+            fs::remove_file(master.w().join("f")).unwrap();
+            let _ = fs::remove_file(&results);
+        }
+        fs::create_dir_all(results.join("in the way")).unwrap();
+        let ran = master.run(&[if was_locked { "-qK" } else { "-q" }]);
+        assert!(ran.out.contains("Cannot write the results"), "{}", ran.out);
+        fs::remove_dir_all(results).unwrap();
+        assert!(is_failing_after(&master, &["-q"]));
+    }
+}
+
 #[test]
 fn push_that_waits_takes_over_locks_and_results() {
     let master = master("control: actionsequence = ( shellcommands )\nshellcommands: \"W/daily\" ifelapsed=1440\n");

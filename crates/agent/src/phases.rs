@@ -63,6 +63,8 @@ pub struct Ending {
     pub counts: Counts,
     /// None of the classes of [`RunOptions::if_class`] holds.
     pub not_concerned: bool,
+    /// A class of `AbortClasses` has ended the run.
+    pub is_aborted: bool,
     /// The number of the revision that the run copied from; none without staging.
     pub revision: Option<u64>,
     /// What the master should know about the revisions of this host.
@@ -102,6 +104,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         looked_at: Vec::new(),
         not_concerned: false,
         is_whole: false,
+        is_aborted: false,
         must_withdraw: false,
     };
     let status = match whole.execute(setup.env) {
@@ -122,6 +125,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         status,
         counts: whole.counts,
         not_concerned: whole.not_concerned,
+        is_aborted: whole.is_aborted,
         revision: trial.revision().map(|revision| revision.number),
         outcome: (!options.dry_run)
             .then(|| trial.outcome(&setup.paths.state(), &options.withdraw, options.pushed))
@@ -154,6 +158,7 @@ struct AgentRun<'a> {
     not_concerned: bool,
     /// The run has gone through the whole policy.
     is_whole: bool,
+    is_aborted: bool,
     /// A phase has ended with [`StopReason::Withdrawal`].
     must_withdraw: bool,
 }
@@ -524,6 +529,7 @@ impl<'a> AgentRun<'a> {
             self.status = 1;
         }
         self.must_withdraw = stop == Some(StopReason::Withdrawal);
+        self.is_aborted = matches!(stop, Some(StopReason::Abort(_)));
         match stop {
             Some(_) => Err(EarlyExit(1)),
             None => Ok(context),

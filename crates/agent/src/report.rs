@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bstr::BString;
 
-use super::event::{Digest, Event, Finding, PolicyFault, PromiseLog};
+use super::event::{Digest, Event, Finding, PolicyFault, PromiseEvent, PromiseLog};
 use super::outcome::Tally;
 use super::redaction::Redaction;
 use crate::BytesPath;
@@ -46,7 +46,13 @@ pub trait Sink {
     /// An event of `cfagent --json`.
     fn event(&mut self, _event: &Event) {}
     /// The locks of the promises that have ended are about to be stored. Also called in a run that sets none.
-    fn before_locks(&mut self) {}
+    /// After an error they are not stored.
+    fn before_locks(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+    /// A promise that did not run for lack of a class of another one, which was locked or else checked. Called only if somebody
+    /// reads events.
+    fn dependent(&mut self, _promise: &PromiseEvent, _is_locked: bool) {}
     /// A change, a failure or owed work. Called only if somebody reads events.
     fn finding(&mut self, _finding: &Finding) {}
     /// With `--diff`: the same change once more, to be shown.
@@ -300,8 +306,13 @@ impl<'a> Report<'a> {
     }
 
     /// See [`Sink::before_locks`].
-    pub(crate) fn before_locks(&mut self) {
-        self.sink.before_locks();
+    pub(crate) fn before_locks(&mut self) -> std::io::Result<()> {
+        self.sink.before_locks()
+    }
+
+    /// See [`Sink::dependent`].
+    pub(crate) fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
+        self.sink.dependent(promise, is_locked);
     }
 
     /// See [`Sink::wants_digests`].

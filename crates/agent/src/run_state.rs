@@ -30,6 +30,8 @@ pub struct RunState {
     fresh: Promises,
     /// Locks to remove.
     released: Vec<String>,
+    /// The locks of the promises that have failed since the last [`RunState::save`].
+    pub(crate) failed: Vec<String>,
     /// The digests of `checksum=`.
     pub watched: WatchedDigests,
     /// For [`super::history`].
@@ -56,6 +58,7 @@ impl RunState {
             known: Promises::default(),
             fresh: Promises::default(),
             released: Vec::new(),
+            failed: Vec::new(),
             watched: WatchedDigests::default(),
             history: RunRecord::default(),
             services: Watches::default(),
@@ -191,7 +194,14 @@ impl RunState {
     pub fn save(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };
         self.watched.save(store, report);
-        report.before_locks();
+        if let Err(error) = report.before_locks() {
+            let dir = store.dir().display();
+            let text = format_args!("Cannot write the results of promises in {dir}: {error}; no locks are set");
+            report.error_once("results", text);
+            self.known.last.append(&mut self.fresh.last);
+            self.released.append(&mut self.failed);
+        }
+        self.failed.clear();
         if self.fresh.last.is_empty() && self.released.is_empty() {
             return;
         }

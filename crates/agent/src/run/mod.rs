@@ -9,6 +9,8 @@ mod listings;
 mod query;
 pub mod settings;
 mod tentative;
+
+pub(crate) use tentative::possible_and_certain;
 mod withdrawal;
 
 use std::cell::OnceCell;

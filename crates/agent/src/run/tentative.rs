@@ -15,23 +15,32 @@ use dsau_policy::ClassExpr;
 /// Tentative classes of one predicate whose combinations are tried. With more, any result counts as possible.
 const MAX_UNKNOWN: usize = 10;
 
+/// Whether a predicate holds with some values of the classes that may be defined, and whether it holds with all.
+pub(crate) fn possible_and_certain(
+    class: &ClassExpr,
+    is_defined: &dyn Fn(&BStr) -> bool,
+    may_be_defined: &dyn Fn(&BStr) -> bool,
+) -> (bool, bool) {
+    let mut unknown = class.names();
+    unknown.retain(|name| may_be_defined(name) && !is_defined(name));
+    if unknown.len() > MAX_UNKNOWN {
+        return (true, false);
+    }
+    let holds_with = |values: usize| {
+        class.eval(&|name| match unknown.iter().position(|known| *known == name) {
+            Some(bit) => values >> bit & 1 == 1,
+            None => is_defined(name),
+        })
+    };
+    let combinations = 1 << unknown.len();
+    let holding = (0..combinations).filter(|values| holds_with(*values)).count();
+    (holding > 0, holding == combinations)
+}
+
 impl Query<'_> {
-    /// Whether a predicate holds with some values of the tentative classes, and whether it holds with all.
+    /// [`possible_and_certain`] with the tentative classes.
     pub(super) fn possible_and_certain(&self, class: &ClassExpr) -> (bool, bool) {
-        let mut unknown = class.names();
-        unknown.retain(|name| self.tentative.contains(*name) && !self.has(name));
-        if unknown.len() > MAX_UNKNOWN {
-            return (true, false);
-        }
-        let holds_with = |values: usize| {
-            class.eval(&|name| match unknown.iter().position(|known| *known == name) {
-                Some(bit) => values >> bit & 1 == 1,
-                None => self.has(name),
-            })
-        };
-        let combinations = 1 << unknown.len();
-        let holding = (0..combinations).filter(|values| holds_with(*values)).count();
-        (holding > 0, holding == combinations)
+        possible_and_certain(class, &|name| self.has(name), &|name| self.tentative.contains(name))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The passes of one phase through the action sequence.
 
+mod dependents;
 mod promise;
 
 use std::collections::HashSet;
@@ -35,6 +36,10 @@ pub struct Schedule {
     left_out: Vec<BString>,
     /// Promises that a rejection held, and that run again.
     released: Vec<(usize, usize)>,
+    /// Classes that locked promises might have defined.
+    locked_classes: HashSet<BString>,
+    /// The same for the promises that were checked.
+    checked_classes: HashSet<BString>,
 }
 
 /// The suffixes of the current entry of the action sequence (`copy.IfElapsed60`), in minutes.
@@ -54,6 +59,8 @@ impl Schedule {
             entry_minutes: EntryMinutes::default(),
             left_out: Vec::new(),
             released: Vec::new(),
+            locked_classes: HashSet::new(),
+            checked_classes: HashSet::new(),
         }
     }
 
@@ -72,6 +79,7 @@ impl Schedule {
             self.repeat_users(run);
             self.visit(run, self.actions.alerts);
             self.pass_over_left_out(run);
+            self.report_dependents(run);
         }
         owed_commands::report(run);
         (self.actions.unwatch)(run);
@@ -318,21 +326,11 @@ impl Schedule {
 
     /// Expands a rule with the current variables; nothing if its class does not hold.
     pub(super) fn expansions(&self, run: &Run<'_>, action: &Action, number: usize) -> Vec<Job> {
-        let rule = &run.query.all_rules()[number];
         // Its class may hold in a later pass.
         if !run.applies(number) {
             return Vec::new();
         }
-        (action.expand)(&run.query, rule)
-            .into_iter()
-            .enumerate()
-            .map(|(at, (object, other))| Job {
-                rule: Rc::clone(rule),
-                id: (number, at),
-                object,
-                other,
-            })
-            .collect()
+        expand(run, action, number)
     }
 
     /// The promises of an action that are still to be done.
@@ -357,6 +355,20 @@ impl Schedule {
             .filter(|action| !action.once)
             .any(|action| !self.jobs(run, action).is_empty())
     }
+}
+
+fn expand(run: &Run<'_>, action: &Action, number: usize) -> Vec<Job> {
+    let rule = &run.query.all_rules()[number];
+    (action.expand)(&run.query, rule)
+        .into_iter()
+        .enumerate()
+        .map(|(at, (object, other))| Job {
+            rule: Rc::clone(rule),
+            id: (number, at),
+            object,
+            other,
+        })
+        .collect()
 }
 
 /// Whether `-j` or `-o` excludes an action that needs no entry in the action sequence.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use super::Schedule;
+use super::{Schedule, dependents};
 use crate::action::{Action, Promises};
 use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
 use crate::history;
@@ -121,13 +121,24 @@ impl Schedule {
         let took = begun.since.elapsed();
         // Nothing keeps the results of a method, and a revision that fails may be withdrawn and repaired.
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
-        if is_retried && begun.objects.failed > 0 && !run.effects.dry {
-            let key = lock_key(run, begun.operator, job);
-            run.effects.state.unlock(key);
-        } else if let Some(key) = begun.key.take() {
+        if let Some(key) = begun.key.take() {
             let now = run.query.now.timestamp().as_second();
             run.effects.state.record(key, now);
         }
+        if begun.objects.failed > 0 && !run.effects.dry {
+            let key = lock_key(run, begun.operator, job);
+            if is_retried {
+                run.effects.state.unlock(key);
+            } else {
+                run.effects.state.failed.push(key);
+            }
+        }
+        let classes = if begun.locked {
+            &mut self.locked_classes
+        } else {
+            &mut self.checked_classes
+        };
+        classes.extend(dependents::classes_of(run, job));
         tell_trial(run, job, &begun);
         record_outcome(run, job, begun, took);
     }
@@ -278,14 +289,29 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
     let mut whole = begun.earlier.map(|earlier| *earlier).unwrap_or_default();
     whole.join(heard);
     let Tally { kept, repaired, failed } = begun.objects;
-    let pos = &job.rule.pos;
     let mut told = PromiseEvent {
+        outcome,
+        is_passed_over: begun.why.is_some(),
+        why: begun.why,
+        locked: begun.locked && outcome == PromiseOutcome::Skipped,
+        objects: (kept + repaired + failed > 1).then_some(ObjectCounts { kept, repaired, failed }),
+        seconds: seconds(took),
+        ..identity(run, begun.action, job)
+    };
+    whole.fill(&mut told);
+    run.effects.report.event(|| Event::Promise(Box::new(told)));
+}
+
+/// The event of a promise, without a result.
+pub(super) fn identity(run: &Run<'_>, action: &'static str, job: &Job) -> PromiseEvent {
+    let pos = &job.rule.pos;
+    PromiseEvent {
         phase: if run.query.phase == Phase::Update {
             "update"
         } else {
             "main"
         },
-        action: begun.action,
+        action,
         file: pos.file.to_string(),
         line: pos.line,
         column: pos.col,
@@ -296,16 +322,8 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
             Other::of(&job.other)
         },
         class: job.rule.class.text().to_str_lossy().into_owned(),
-        outcome,
-        key: lock_key(run, begun.action, job),
-        is_passed_over: begun.why.is_some(),
-        why: begun.why,
-        locked: begun.locked && outcome == PromiseOutcome::Skipped,
-        objects: (kept + repaired + failed > 1).then_some(ObjectCounts { kept, repaired, failed }),
-        seconds: seconds(took),
+        key: lock_key(run, action, job),
         dry: run.effects.dry,
         ..PromiseEvent::default()
-    };
-    whole.fill(&mut told);
-    run.effects.report.event(|| Event::Promise(Box::new(told)));
+    }
 }

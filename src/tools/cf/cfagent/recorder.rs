@@ -3,12 +3,12 @@
 mod notes;
 mod results;
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::Instant;
 
 use bstr::ByteSlice;
 
-use dsau_agent::event::Finding;
+use dsau_agent::event::{Finding, PromiseEvent};
 use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::Listing;
 use dsau_agent::{Ending, Event, RunOptions, Servers};
@@ -78,10 +78,16 @@ impl Recorder {
     }
 
     /// A lock must not outlast a killed run without the result of its promise.
-    pub fn before_locks(&mut self) {
-        if std::mem::take(&mut self.notes.has_news) {
-            self.store_results(false);
+    pub fn before_locks(&mut self) -> io::Result<()> {
+        if self.notes.has_news {
+            self.store_results(false)?;
+            self.notes.has_news = false;
         }
+        Ok(())
+    }
+
+    pub fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
+        self.notes.dependent(promise, is_locked);
     }
 
     pub fn finding(&mut self, finding: &Finding) {
@@ -136,7 +142,8 @@ impl Recorder {
         print_for_cfservd(&encoded);
         let (is_dry, is_whole) = (self.notes.report.dry, !self.notes.report.partial);
         if !is_dry && (is_whole || !did_nothing) {
-            self.store_results(is_whole);
+            // What a lock depends on was stored before the lock.
+            let _ = self.store_results(is_whole && !ending.is_aborted);
         }
         if !is_dry && is_whole {
             self.send(&encoded, servers);
@@ -156,19 +163,19 @@ impl Recorder {
     }
 
     /// An agent with `-K` may be running at the same time.
-    fn store_results(&mut self, is_whole_run: bool) {
-        let Ok(store) = Store::open(&self.paths.state()) else {
-            return;
-        };
-        let _lock = store.lock(RESULTS);
+    fn store_results(&mut self, is_whole_run: bool) -> io::Result<()> {
+        let store = Store::open(&self.paths.state())?;
+        let _lock = store.lock(RESULTS)?;
         let latest = self.load_results();
         if self.stored.as_ref() != Some(&latest) {
             self.notes.forget_repeated();
         }
         let results = self.notes.results_over(&latest, is_whole_run);
-        if results == latest || results.encode().is_ok_and(|json| store.cache(RESULTS, &json).is_ok()) {
-            self.stored = Some(results);
+        if results != latest {
+            store.cache(RESULTS, &results.encode()?)?;
         }
+        self.stored = Some(results);
+        Ok(())
     }
 
     /// Sends the report to the master. A master files its own.
@@ -216,6 +223,6 @@ fn print_for_cfservd(encoded: &[u8]) {
         lines.push(b'\n');
     }
     super::transcript::add(&lines);
-    let mut out = std::io::stdout();
+    let mut out = io::stdout();
     let _ = out.write_all(&lines).and_then(|()| out.flush());
 }

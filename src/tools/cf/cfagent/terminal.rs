@@ -9,7 +9,7 @@ use nix::syslog::Facility;
 use serde::Serialize;
 
 use super::recorder::Recorder;
-use dsau_agent::event::{Finding, What};
+use dsau_agent::event::{Finding, PromiseEvent, What};
 use dsau_agent::lastgood::PolicyFile;
 use dsau_agent::report::ListingObserver;
 use dsau_agent::{Event, Sink};
@@ -145,8 +145,13 @@ impl Sink for Terminal {
             self.json(event);
         }
     }
-    fn before_locks(&mut self) {
-        self.record(Recorder::before_locks);
+    fn before_locks(&mut self) -> std::io::Result<()> {
+        let mut result = Ok(());
+        self.record(|recorder| result = recorder.before_locks());
+        result
+    }
+    fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
+        self.record(|recorder| recorder.dependent(promise, is_locked));
     }
     fn finding(&mut self, finding: &Finding) {
         self.record(|recorder| recorder.finding(finding));

@@ -244,10 +244,27 @@ impl Notes {
     /// The promises of actions that an option has switched off keep their results, like locked ones.
     pub fn keep_actions(&mut self, off: &[&str]) {
         for name in self.earlier.of_actions(off) {
-            if self.met.insert(name.clone()) {
-                self.keep_earlier(&name, &name);
-                self.repeated.insert(name);
-            }
+            self.repeat(name);
+        }
+    }
+
+    /// A promise that waits for a class of another one keeps its failure until that one is checked and does not define it.
+    pub fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
+        let name = promise_name(promise);
+        if !self.earlier.failures.contains_key(&name) || self.earlier.unneeded.contains(&name) {
+            return;
+        }
+        if is_locked {
+            self.repeat(name);
+        } else if !self.met.contains(&name) {
+            self.has_news |= self.results.unneeded.insert(name);
+        }
+    }
+
+    fn repeat(&mut self, name: String) {
+        if self.met.insert(name.clone()) {
+            self.keep_earlier(&name, &name);
+            self.repeated.insert(name);
         }
     }
 

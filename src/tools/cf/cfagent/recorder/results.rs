@@ -27,6 +27,8 @@ pub(super) struct Results {
     pub classes: Vec<String>,
     /// The promises that the last whole run did not meet, those that were met most recently first.
     unmet: Vec<String>,
+    /// Failed promises whose class another one has not defined when it was last checked.
+    pub unneeded: BTreeSet<String>,
 }
 
 /// The stored form. Version 0.3 reads and writes only the outer members, whose names lack the [`LOCK_MARK`] and what follows it.
@@ -112,6 +114,8 @@ impl Results {
         for (name, note) in earlier.further_failures.iter().filter(|(name, _)| unmet.contains(name)) {
             all.add_further_failure(name, note);
         }
+        all.unneeded.extend(earlier.unneeded.iter().cloned());
+        all.unneeded.retain(|name| unmet.contains(name));
         if all.classes.is_empty() && all.sources.values().flatten().any(|source| source.class_dirs) {
             all.classes.clone_from(&earlier.classes);
         }
@@ -119,6 +123,7 @@ impl Results {
             all.unmet = unmet;
         } else {
             (all.unmet, all.revisions) = (earlier.unmet.clone(), earlier.revisions.clone());
+            all.unmet.retain(|name| !met.contains(name));
         }
         all
     }

@@ -1,0 +1,90 @@
+//! Rules that did not run for lack of a class that another promise defines. While that one is locked, they keep their failures.
+
+use std::collections::HashSet;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::promise::identity;
+use super::{Schedule, changes_files, expand};
+use crate::action::Action;
+use crate::job::Job;
+use crate::run::{Run, possible_and_certain};
+use dsau_policy::Body;
+
+/// A rule whose class does not hold.
+struct Waiting {
+    action: &'static Action,
+    rule: usize,
+    /// The classes that hold only during its entry of the action sequence.
+    suffixes: Vec<BString>,
+}
+
+/// The classes that a promise may define each time it is checked.
+pub(super) fn classes_of(run: &Run<'_>, job: &Job) -> Vec<BString> {
+    // A change of files is not repeated, and the commands that it triggers are owed.
+    let define = (!changes_files(job.rule.section)).then_some("define");
+    let attributes = define.into_iter().chain(["elsedefine", "failover"]);
+    let mut classes = Vec::from_iter(attributes.flat_map(|attribute| run.query.class_list(job, attribute)));
+    if let Body::Edit(commands) = &job.rule.body {
+        for command in commands.iter().filter(|command| command.name == "ElseDefineClasses") {
+            classes.extend(dsau_policy::class_list(&run.query.expand(command.arg.as_bstr())));
+        }
+    }
+    classes
+}
+
+impl Schedule {
+    /// Names the promises that wait for a class of a locked or a checked one, and those that wait for them in turn.
+    pub(super) fn report_dependents(&mut self, run: &mut Run<'_>) {
+        let [locked, checked] = [&mut self.locked_classes, &mut self.checked_classes].map(std::mem::take);
+        if locked.is_empty() && checked.is_empty() || run.effects.dry || !run.effects.report.listens() {
+            return;
+        }
+        let mut waiting = self.waiting(run);
+        for (mut classes, is_locked) in [(locked, true), (checked, false)] {
+            loop {
+                let found = Vec::from_iter(waiting.extract_if(.., |one| one.waits_for(run, &classes)));
+                if found.is_empty() {
+                    break;
+                }
+                for Waiting { action, rule, .. } in found {
+                    for job in expand(run, action, rule) {
+                        classes.extend(classes_of(run, &job));
+                        let promise = identity(run, action.name, &job);
+                        run.effects.report.dependent(&promise, is_locked);
+                    }
+                }
+            }
+        }
+    }
+
+    fn waiting(&self, run: &Run<'_>) -> Vec<Waiting> {
+        let mut entries = vec![(self.actions.services, Vec::new())];
+        for entry in self.sequence.iter().filter(|entry| run.query.holds(&entry.class)) {
+            let text = run.query.expand(entry.text.as_bstr());
+            let mut words = text.split_str(".");
+            let action = words.next().and_then(|word| self.actions.find(word));
+            entries.extend(action.map(|action| (action, words.map(BString::from).collect())));
+        }
+        let mut waiting = Vec::new();
+        for (action, suffixes) in entries {
+            let rules = self.ordered(run, action).into_iter().filter(|rule| !run.applies(*rule));
+            waiting.extend(rules.map(|rule| Waiting {
+                action,
+                rule,
+                suffixes: suffixes.clone(),
+            }));
+        }
+        waiting
+    }
+}
+
+impl Waiting {
+    /// Whether the rule would have run with some of these classes.
+    fn waits_for(&self, run: &Run<'_>, classes: &HashSet<BString>) -> bool {
+        let class = &run.query.all_rules()[self.rule].class;
+        let holds = |name: &BStr| run.query.has(name) || self.suffixes.iter().any(|suffix| suffix == name);
+        let (possible, certain) = possible_and_certain(class, &holds, &|name| classes.contains(name));
+        possible && !certain
+    }
+}
