@@ -364,17 +364,22 @@ fn a_call_that_is_not_due_gives_what_it_gave_last() {
 
 #[test]
 fn lock_does_not_hide_a_failure_in_a_method() {
-    let method = "control: MethodName = ( Daily ) actionsequence = ( shellcommands )\n\
-                  shellcommands: \"/bin/test -e @T@/good\" ifelapsed=1440\n";
-    let fixture = fixture(&[]);
-    let method = method.replace("@T@/good", fixture.path("good").to_str().unwrap());
-    fixture.put("modules/cf.daily", &method, 0o600);
-    let rule = policy("methods:\n Daily(void) action=cf.daily ifelapsed=0\n");
-    fixture.put("good", "", 0o600);
-    assert_eq!(fixture.run_with_locks(&["--exit-status"], &rule).status, 0);
-    fs::remove_file(fixture.path("good")).unwrap();
-    failed(&fixture.run(&["--exit-status"], &rule), "could not be kept");
-    for _ in 0..2 {
-        failed(&fixture.run_with_locks(&["--exit-status"], &rule), "could not be kept");
+    for class in ["any", "dumped"] {
+        let fixture = fixture(&[]);
+        let method = format!(
+            "control: MethodName = ( Daily ) actionsequence = ( shellcommands ) AddInstallable = ( dumped )\n\
+             shellcommands: \"/bin/true\" ifelapsed=1440 define=dumped\n\
+             {class}:: \"/bin/test -e {}\" ifelapsed=1440\n",
+            fixture.path("good").display()
+        );
+        fixture.put("modules/cf.daily", &method, 0o600);
+        let rule = policy("methods:\n Daily(void) action=cf.daily ifelapsed=0\n");
+        fixture.put("good", "", 0o600);
+        assert_eq!(fixture.run_with_locks(&["--exit-status"], &rule).status, 0);
+        fs::remove_file(fixture.path("good")).unwrap();
+        failed(&fixture.run(&["--exit-status"], &rule), "could not be kept");
+        for _ in 0..2 {
+            failed(&fixture.run_with_locks(&["--exit-status"], &rule), "could not be kept");
+        }
     }
 }

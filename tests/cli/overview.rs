@@ -175,17 +175,17 @@ fn is_failing_after(master: &Client, args: &[&str]) -> bool {
 #[test]
 fn failure_lasts_while_its_rule_waits_for_a_locked_one() {
     let start = "control: actionsequence = ( shellcommands ) AddInstallable = ( dumped packed )\n\
-                 AbortClasses = ( stop )\n\
+                 AbortClasses = ( stop ) now = ( ExecResult(/bin/date +%N) )\n\
                  shellcommands: \"/bin/echo dump\" ifelapsed=1440 define=dumped\n\
                  dumped:: \"/bin/echo pack\" define=packed\n";
-    let policy = format!("{start}packed:: \"/bin/cat uploaded\" chdir=W/.\n");
+    let policy = format!("{start}packed:: \"/bin/grep -v $(now) uploaded\" chdir=W/.\n");
     let master = master(&policy);
     for args in [&["-q"][..], &["-q"], &["-q", "--no-commands"], &["-q"]] {
         assert!(is_failing_after(&master, args), "{args:?}");
     }
     master.run(&["-q", "-Dstop"]);
     assert!(is_failing_after(&master, &["-q", "--no-commands"]) && is_failing_after(&master, &["-q"]));
-    master.file("uploaded", "", 0o600);
+    master.file("uploaded", "x\n", 0o600);
     assert!(!is_failing_after(&master, &["-qK"]) && !is_failing_after(&master, &["-q"]));
 
     fs::remove_file(master.w().join("uploaded")).unwrap();
@@ -218,6 +218,8 @@ fn every_kind_of_class_passes_a_lock_on_to_its_rules() {
             fleet(&master, &[]).1.contains("missing")
         };
         assert!(names_it() && names_it(), "{head}");
+        master.run(&["-q", "--no-commands", "--no-edits"]);
+        assert!(fleet(&master, &[]).1.contains("missing"), "{head}");
         master.run(&["-q", "-Didle"]);
         assert!(names_it(), "{head}");
         master.policy("cfagent.conf", &policy("a.late.!any"));
@@ -244,9 +246,12 @@ fn failure_of_a_rule_that_is_no_longer_needed_does_not_return() {
 
 #[test]
 fn no_lock_stays_without_the_result() {
-    for was_locked in [false, true] {
-        let master =
-            master("control: actionsequence = ( files ) IfElapsed = ( 60 )\nfiles: W/f mode=644 action=fixall\n");
+    for (was_locked, class) in [(false, "any"), (true, "any"), (false, "a"), (true, "a")] {
+        let master = master(&format!(
+            "control: actionsequence = ( shellcommands files ) AddInstallable = ( a ) IfElapsed = ( 60 )\n\
+             shellcommands: \"/bin/true\" define=a\n\
+             files: {class}:: W/f mode=644 action=fixall\n"
+        ));
         let results = Paths::under(master.root()).state().join("results");
         if was_locked {
             master.file("f", "", 0o644);

@@ -30,7 +30,7 @@ pub struct RunState {
     fresh: Promises,
     /// Locks to remove.
     released: Vec<String>,
-    /// The locks of the promises that have failed since the last [`RunState::save`].
+    /// The locks that would hide a failure since the last [`RunState::save`].
     pub(crate) failed: Vec<String>,
     /// The digests of `checksum=`.
     pub watched: WatchedDigests,

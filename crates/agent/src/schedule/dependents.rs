@@ -1,6 +1,7 @@
 //! Rules that did not run for lack of a class that another promise defines. While that one is locked, they keep their failures.
 
 use std::collections::HashSet;
+use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -9,7 +10,14 @@ use super::{Schedule, changes_files, expand};
 use crate::action::Action;
 use crate::job::Job;
 use crate::run::{Run, possible_and_certain};
-use dsau_policy::Body;
+use dsau_policy::{Body, Rule};
+
+/// A promise that was checked, and may define classes.
+pub(super) struct Definer {
+    pub lock: String,
+    pub rule: Rc<Rule>,
+    pub classes: Vec<BString>,
+}
 
 /// A rule whose class does not hold.
 struct Waiting {
@@ -34,9 +42,23 @@ pub(super) fn classes_of(run: &Run<'_>, job: &Job) -> Vec<BString> {
 }
 
 impl Schedule {
+    /// The locks that keep a rule from running again: those of the promises that have defined its classes, and so on.
+    pub(super) fn locks_of_definers(&self, run: &Run<'_>, rule: &Rule) -> Vec<String> {
+        let (mut names, mut locks) = (rule.class.names(), Vec::new());
+        for definer in self.definers.iter().rev() {
+            let is_needed = |class: &BString| names.contains(&class.as_bstr()) && run.query.has(class);
+            if definer.classes.iter().any(is_needed) {
+                names.extend(definer.rule.class.names());
+                locks.push(definer.lock.clone());
+            }
+        }
+        locks
+    }
+
     /// Names the promises that wait for a class of a locked or a checked one, and those that wait for them in turn.
     pub(super) fn report_dependents(&mut self, run: &mut Run<'_>) {
-        let [locked, checked] = [&mut self.locked_classes, &mut self.checked_classes].map(std::mem::take);
+        let locked = std::mem::take(&mut self.locked_classes);
+        let checked = HashSet::from_iter(self.definers.drain(..).flat_map(|definer| definer.classes));
         if locked.is_empty() && checked.is_empty() || run.effects.dry || !run.effects.report.listens() {
             return;
         }

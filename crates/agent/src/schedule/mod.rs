@@ -16,6 +16,7 @@ use super::perms::acl;
 use super::report::RuleSwitches;
 use super::run::{Run, StopReason};
 use super::{module, no_effect, owed_commands, owner};
+use dependents::Definer;
 use dsau_policy::{Phase, PolicyError, Section, SequenceEntry};
 use promise::ActionPromises;
 
@@ -36,10 +37,10 @@ pub struct Schedule {
     left_out: Vec<BString>,
     /// Promises that a rejection held, and that run again.
     released: Vec<(usize, usize)>,
-    /// Classes that locked promises might have defined.
+    /// Classes that locked or excluded promises might have defined.
     locked_classes: HashSet<BString>,
-    /// The same for the promises that were checked.
-    checked_classes: HashSet<BString>,
+    /// In the order in which they were checked.
+    definers: Vec<Definer>,
 }
 
 /// The suffixes of the current entry of the action sequence (`copy.IfElapsed60`), in minutes.
@@ -60,7 +61,7 @@ impl Schedule {
             left_out: Vec::new(),
             released: Vec::new(),
             locked_classes: HashSet::new(),
-            checked_classes: HashSet::new(),
+            definers: Vec::new(),
         }
     }
 

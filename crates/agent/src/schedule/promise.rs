@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use super::{Schedule, dependents};
+use super::Schedule;
+use super::dependents::{Definer, classes_of};
 use crate::action::{Action, Promises};
 use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
 use crate::history;
@@ -126,19 +127,21 @@ impl Schedule {
             run.effects.state.record(key, now);
         }
         if begun.objects.failed > 0 && !run.effects.dry {
-            let key = lock_key(run, begun.operator, job);
+            let mut keys = self.locks_of_definers(run, &job.rule);
+            keys.push(lock_key(run, begun.operator, job));
             if is_retried {
-                run.effects.state.unlock(key);
+                keys.into_iter().for_each(|key| run.effects.state.unlock(key));
             } else {
-                run.effects.state.failed.push(key);
+                run.effects.state.failed.extend(keys);
             }
         }
-        let classes = if begun.locked {
-            &mut self.locked_classes
-        } else {
-            &mut self.checked_classes
-        };
-        classes.extend(dependents::classes_of(run, job));
+        let classes = classes_of(run, job);
+        if begun.locked {
+            self.locked_classes.extend(classes);
+        } else if !classes.is_empty() {
+            let (lock, rule) = (lock_key(run, begun.operator, job), job.rule.clone());
+            self.definers.push(Definer { lock, rule, classes });
+        }
         tell_trial(run, job, &begun);
         record_outcome(run, job, begun, took);
     }
@@ -151,6 +154,7 @@ impl Schedule {
         run.effects.report.forget_heard();
         let mut begun = OpenPromise::new(action.name);
         begun.left = true;
+        self.locked_classes.extend(classes_of(run, job));
         note_unchecked(run, action.name, job);
         begun.why = run.effects.report.listens().then(|| why.to_string());
         record_outcome(run, job, begun, Duration::ZERO);

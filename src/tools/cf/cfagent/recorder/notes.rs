@@ -250,14 +250,13 @@ impl Notes {
 
     /// A promise that waits for a class of another one keeps its failure until that one is checked and does not define it.
     pub fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
-        let name = promise_name(promise);
-        if !self.earlier.failures.contains_key(&name) || self.earlier.unneeded.contains(&name) {
-            return;
-        }
-        if is_locked {
-            self.repeat(name);
-        } else if !self.met.contains(&name) {
-            self.has_news |= self.results.unneeded.insert(name);
+        let rule = place(&self.inputs, &promise.file, promise.line);
+        for name in self.earlier.failures_of(&promise_name(promise), &rule) {
+            if is_locked {
+                self.repeat(name);
+            } else if !self.met.contains(&name) {
+                self.has_news |= self.results.unneeded.insert(name);
+            }
         }
     }
 

@@ -72,6 +72,17 @@ impl Results {
         self.failures.contains_key(name) || self.sources.contains_key(name) || self.revisions.contains_key(name)
     }
 
+    /// The failures that are still needed: that of this promise, and the last ones of its rule, whose variables may have changed.
+    pub fn failures_of(&self, name: &str, rule: &str) -> Vec<String> {
+        let has_action = |other: &str| other.split(' ').take(2).eq(name.split(' ').take(2));
+        let is_wanted = |(other, note): &(&String, &PromiseNote)| {
+            let is_own = *other == name || note.rule == rule && has_action(other) && !self.unmet.contains(other);
+            is_own && !self.unneeded.contains(*other)
+        };
+        let failures = self.failures.iter().filter(is_wanted);
+        failures.map(|(name, _)| name.clone()).collect()
+    }
+
     /// The promises of these actions that the last whole run met.
     pub fn of_actions(&self, actions: &[&str]) -> Vec<String> {
         let is_wanted = |name: &&String| name.split(' ').nth(1).is_some_and(|action| actions.contains(&action));
