@@ -368,11 +368,14 @@ fn lock_does_not_hide_a_failure_in_a_method() {
         let fixture = fixture(&[]);
         let method = format!(
             "control: MethodName = ( Daily ) actionsequence = ( shellcommands ) AddInstallable = ( dumped )\n\
-             shellcommands: \"/bin/true\" ifelapsed=1440 define=dumped\n\
+             shellcommands: \"/bin/mktemp -p {}\" ifelapsed=1440 elsedefine=dumped\n\
+             \"/bin/true\" ifelapsed=1440 define=dumped\n\
              {class}:: \"/bin/test -e {}\" ifelapsed=1440\n",
+            fixture.path("runs").display(),
             fixture.path("good").display()
         );
         fixture.put("modules/cf.daily", &method, 0o600);
+        fs::create_dir(fixture.path("runs")).unwrap();
         let rule = policy("methods:\n Daily(void) action=cf.daily ifelapsed=0\n");
         fixture.put("good", "", 0o600);
         assert_eq!(fixture.run_with_locks(&["--exit-status"], &rule).status, 0);
@@ -381,5 +384,7 @@ fn lock_does_not_hide_a_failure_in_a_method() {
         for _ in 0..2 {
             failed(&fixture.run_with_locks(&["--exit-status"], &rule), "could not be kept");
         }
+        // A command that has not defined the class keeps its lock: only the first run and the one with -K start it.
+        assert_eq!(fs::read_dir(fixture.path("runs")).unwrap().count(), 2);
     }
 }

@@ -183,6 +183,10 @@ fn failure_lasts_while_its_rule_waits_for_a_locked_one() {
     for args in [&["-q"][..], &["-q"], &["-q", "--no-commands"], &["-q"]] {
         assert!(is_failing_after(&master, args), "{args:?}");
     }
+    master.policy("cfagent.conf", &format!("# moved\n{policy}"));
+    master.run(&["-q"]);
+    assert!(fleet(&master, &[]).1.contains("1 failing"));
+    master.policy("cfagent.conf", &policy);
     master.run(&["-q", "-Dstop"]);
     assert!(is_failing_after(&master, &["-q", "--no-commands"]) && is_failing_after(&master, &["-q"]));
     master.file("uploaded", "x\n", 0o600);
@@ -190,10 +194,10 @@ fn failure_lasts_while_its_rule_waits_for_a_locked_one() {
 
     fs::remove_file(master.w().join("uploaded")).unwrap();
     assert!(is_failing_after(&master, &["-qK"]));
-    master.policy("cfagent.conf", start);
+    master.policy("cfagent.conf", &format!("{start}packed:: \"/bin/true\"\n"));
     master.run(&["-q"]);
     let (_, text) = fleet(&master, &[]);
-    assert!(!text.contains("failing"), "the rule was removed: {text}");
+    assert!(!text.contains("failing"), "the rule was replaced: {text}");
 }
 
 #[test]

@@ -54,6 +54,9 @@ pub struct PromiseEvent {
     /// Tells it from every promise that has another lock.
     #[serde(skip)]
     pub key: String,
+    /// The promiser before its variables are expanded.
+    #[serde(skip)]
+    pub written: String,
     /// It was skipped before it began, which leaves its lock as it was.
     #[serde(skip)]
     pub is_passed_over: bool,

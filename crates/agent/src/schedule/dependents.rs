@@ -14,9 +14,11 @@ use dsau_policy::{Body, Rule};
 
 /// A promise that was checked, and may define classes.
 pub(super) struct Definer {
-    pub lock: String,
-    pub rule: Rc<Rule>,
-    pub classes: Vec<BString>,
+    lock: String,
+    rule: Rc<Rule>,
+    classes: Vec<BString>,
+    /// Those that it was the first to define.
+    defined: Vec<BString>,
 }
 
 /// A rule whose class does not hold.
@@ -42,12 +44,23 @@ pub(super) fn classes_of(run: &Run<'_>, job: &Job) -> Vec<BString> {
 }
 
 impl Schedule {
+    pub(super) fn add_definer(&mut self, run: &Run<'_>, job: &Job, lock: String, classes: Vec<BString>) {
+        let mut defined = classes.clone();
+        defined
+            .retain(|class| run.query.has(class) && self.definers.iter().all(|other| !other.defined.contains(class)));
+        self.definers.push(Definer {
+            lock,
+            rule: Rc::clone(&job.rule),
+            classes,
+            defined,
+        });
+    }
+
     /// The locks that keep a rule from running again: those of the promises that have defined its classes, and so on.
-    pub(super) fn locks_of_definers(&self, run: &Run<'_>, rule: &Rule) -> Vec<String> {
+    pub(super) fn locks_of_definers(&self, rule: &Rule) -> Vec<String> {
         let (mut names, mut locks) = (rule.class.names(), Vec::new());
         for definer in self.definers.iter().rev() {
-            let is_needed = |class: &BString| names.contains(&class.as_bstr()) && run.query.has(class);
-            if definer.classes.iter().any(is_needed) {
+            if definer.defined.iter().any(|class| names.contains(&class.as_bstr())) {
                 names.extend(definer.rule.class.names());
                 locks.push(definer.lock.clone());
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bstr::{BString, ByteSlice};
 
 use super::Schedule;
-use super::dependents::{Definer, classes_of};
+use super::dependents::classes_of;
 use crate::action::{Action, Promises};
 use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
 use crate::history;
@@ -127,7 +127,7 @@ impl Schedule {
             run.effects.state.record(key, now);
         }
         if begun.objects.failed > 0 && !run.effects.dry {
-            let mut keys = self.locks_of_definers(run, &job.rule);
+            let mut keys = self.locks_of_definers(&job.rule);
             keys.push(lock_key(run, begun.operator, job));
             if is_retried {
                 keys.into_iter().for_each(|key| run.effects.state.unlock(key));
@@ -139,8 +139,7 @@ impl Schedule {
         if begun.locked {
             self.locked_classes.extend(classes);
         } else if !classes.is_empty() {
-            let (lock, rule) = (lock_key(run, begun.operator, job), job.rule.clone());
-            self.definers.push(Definer { lock, rule, classes });
+            self.add_definer(run, job, lock_key(run, begun.operator, job), classes);
         }
         tell_trial(run, job, &begun);
         record_outcome(run, job, begun, took);
@@ -327,6 +326,7 @@ pub(super) fn identity(run: &Run<'_>, action: &'static str, job: &Job) -> Promis
         },
         class: job.rule.class.text().to_str_lossy().into_owned(),
         key: lock_key(run, action, job),
+        written: job.rule.promiser.to_str_lossy().into_owned(),
         dry: run.effects.dry,
         ..PromiseEvent::default()
     }

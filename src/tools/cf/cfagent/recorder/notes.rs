@@ -58,6 +58,12 @@ fn promise_name(promise: &PromiseEvent) -> String {
     )
 }
 
+/// The same for all promises of a rule, whatever its place and the values of its variables.
+fn rule_name(promise: &PromiseEvent) -> String {
+    let parts = [promise.phase, promise.action, &promise.class, &promise.written];
+    file_digest(parts.join("\0").as_bytes())
+}
+
 impl Notes {
     pub fn new(inputs: PathBuf) -> Notes {
         Notes {
@@ -213,6 +219,7 @@ impl Notes {
             self.results.add_further_failure(name, found);
         }
         self.results.failures.insert(name.into(), note.clone());
+        self.results.rules.insert(name.into(), rule_name(promise));
         self.report.add_failure(note);
     }
 
@@ -250,8 +257,7 @@ impl Notes {
 
     /// A promise that waits for a class of another one keeps its failure until that one is checked and does not define it.
     pub fn dependent(&mut self, promise: &PromiseEvent, is_locked: bool) {
-        let rule = place(&self.inputs, &promise.file, promise.line);
-        for name in self.earlier.failures_of(&promise_name(promise), &rule) {
+        for name in self.earlier.failures_of(&promise_name(promise), &rule_name(promise)) {
             if is_locked {
                 self.repeat(name);
             } else if !self.met.contains(&name) {

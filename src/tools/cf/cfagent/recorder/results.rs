@@ -19,7 +19,9 @@ pub(super) const LOCK_MARK: &str = " lock=";
 #[serde(default)]
 pub(super) struct Results {
     pub failures: BTreeMap<String, PromiseNote>,
-    /// Those after the first of a promise.
+    /// The rule of each failure.
+    pub rules: BTreeMap<String, String>,
+    /// The failures after the first of a promise.
     pub further_failures: Vec<(String, PromiseNote)>,
     pub sources: BTreeMap<String, Vec<SourceDigest>>,
     pub revisions: BTreeMap<String, ReportedRevision>,
@@ -74,13 +76,10 @@ impl Results {
 
     /// The failures that are still needed: that of this promise, and the last ones of its rule, whose variables may have changed.
     pub fn failures_of(&self, name: &str, rule: &str) -> Vec<String> {
-        let has_action = |other: &str| other.split(' ').take(2).eq(name.split(' ').take(2));
-        let is_wanted = |(other, note): &(&String, &PromiseNote)| {
-            let is_own = *other == name || note.rule == rule && has_action(other) && !self.unmet.contains(other);
-            is_own && !self.unneeded.contains(*other)
-        };
-        let failures = self.failures.iter().filter(is_wanted);
-        failures.map(|(name, _)| name.clone()).collect()
+        let has_rule = |other: &String| self.rules.get(other).is_some_and(|own| own == rule);
+        let is_own = |other: &&String| *other == name || has_rule(other) && !self.unmet.contains(other);
+        let own = self.failures.keys().filter(is_own);
+        own.filter(|other| !self.unneeded.contains(*other)).cloned().collect()
     }
 
     /// The promises of these actions that the last whole run met.
@@ -125,6 +124,8 @@ impl Results {
         for (name, note) in earlier.further_failures.iter().filter(|(name, _)| unmet.contains(name)) {
             all.add_further_failure(name, note);
         }
+        all.rules = earlier.rules.clone().into_iter().chain(all.rules).collect();
+        all.rules.retain(|name, _| all.failures.contains_key(name));
         all.unneeded.extend(earlier.unneeded.iter().cloned());
         all.unneeded.retain(|name| unmet.contains(name));
         if all.classes.is_empty() && all.sources.values().flatten().any(|source| source.class_dirs) {
