@@ -197,6 +197,30 @@ fn package_runs_after_its_script_is_restored() {
 }
 
 #[test]
+fn change_reaches_all_nodes_although_their_counters_differ() {
+    LAB.with(|lab| {
+        let is_dc = lab.ok("n1", "crmadmin --dc_lookup").contains("n1");
+        let node = if is_dc { "n2" } else { "n1" };
+        let generation = "crm_attribute --name sg-generation --query --quiet";
+        let before = lab.ok(node, generation);
+        lab.write(node, "/root/again.conf", &lab.read("n1", "/root/web.conf"));
+        // As after a join that missed an update. Only this node applies it, and it sends no answer.
+        let update = r#"'<node_state id="1" crm-debug-origin="test"/>'"#;
+        lab.sh(
+            "n3",
+            &format!("cibadmin --node {node} --timeout 1 --modify --scope status -X {update}"),
+        );
+        lab.ok(node, "cmapplyconf -f -P /root/again.conf");
+        let after = lab.ok(node, generation);
+        assert_ne!(before, after);
+        for other in ["n1", "n2", "n3"] {
+            lab.wait(other, &format!("{generation} | grep -x {}", after.trim()));
+            lab.ok(other, "cibadmin --query >/root/cib && ! grep sg-changing /root/cib");
+        }
+    });
+}
+
+#[test]
 fn heartbeat_is_not_renumbered_while_running() {
     LAB.with(|lab| {
         lab.ok("n2", "ip address add 10.79.1.22/16 dev eth1");

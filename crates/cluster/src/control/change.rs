@@ -306,7 +306,7 @@ pub(super) fn patch(engine: &Engine<'_>, change: &Change) -> Result<(), ControlE
     let (applied, configuration) = &change.after;
     let mut tries = 0;
     loop {
-        let running = engine.cib()?;
+        let running = engine.cib_to_patch()?;
         let patch = plan::difference(&running, &configuration.cluster, &configuration.packages, applied);
         let patch = patch.map_err(ControlError::Cib)?;
         tries += 1;

@@ -122,7 +122,7 @@ fn update_cib(paths: &Paths, engine: &Engine<'_>, here: &str) -> Result<(), Cont
     };
     let configuration = Configuration::read(&applied).map_err(ControlError::Configuration)?;
     let patch = plan::difference(
-        &engine.cib()?,
+        &engine.cib_to_patch()?,
         &configuration.cluster,
         &configuration.packages,
         &applied,

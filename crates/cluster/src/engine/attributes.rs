@@ -4,6 +4,8 @@
 pub const FEATURES: &str = "sg-features";
 /// The generation of the applied configuration on this node. As a cluster option: that of the CIB.
 pub const GENERATION: &str = "sg-generation";
+/// A cluster option, and its set: a patch is about to be applied.
+pub const CHANGING: &str = "sg-changing";
 /// The nodes that were halted when this node was last in the cluster. Every version sets it when the node starts.
 pub const HALTED_NODES: &str = "sg-halted";
 /// Set from `cmhaltnode` to `cmrunnode`. Pacemaker does not wait for probes on such a node.

@@ -80,7 +80,23 @@ impl<'a> Engine<'a> {
         self.tool(EngineTool::Cibadmin, &["--query"], "")
     }
 
-    /// Applies a patch set; it is refused when the configuration has changed since the patch was made.
+    /// [`Self::cib`], to make a patch from.
+    ///
+    /// Each node accepts a patch only if its own `num_updates` matches, and cibadmin reports the answer of this node alone. That
+    /// counter can differ after a node has joined. Any change of the configuration sets it to 0 on all nodes; the patch removes this one.
+    pub fn cib_to_patch(&self) -> Result<String, EngineError> {
+        let now = std::time::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_nanos()
+            .to_string();
+        let name = attributes::CHANGING;
+        let args = ["--set-name", name, "--name", name, "--update", &now];
+        self.tool(EngineTool::CrmAttribute, &args, "")?;
+        self.cib()
+    }
+
+    /// Applies a patch set made from [`Self::cib_to_patch`]; it is refused when the CIB has changed since.
     pub fn patch(&self, patch: &str) -> Result<(), EngineError> {
         self.tool(EngineTool::Cibadmin, &["--patch", "--xml-pipe"], patch)
             .map(drop)
