@@ -203,7 +203,7 @@ fn change_reaches_all_nodes_although_their_counters_differ() {
         let node = if is_dc { "n2" } else { "n1" };
         let generation = "crm_attribute --name sg-generation --query --quiet";
         let before = lab.ok(node, generation);
-        lab.write(node, "/root/again.conf", &lab.read("n1", "/root/web.conf"));
+        lab.write(node, "/root/again.conf", lab.read("n1", "/root/web.conf"));
         // As after a join that missed an update. Only this node applies it, and it sends no answer.
         let update = r#"'<node_state id="1" crm-debug-origin="test"/>'"#;
         lab.sh(

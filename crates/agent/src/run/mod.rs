@@ -9,9 +9,9 @@ mod listings;
 mod query;
 pub mod settings;
 mod tentative;
+mod withdrawal;
 
 pub(crate) use tentative::possible_and_certain;
-mod withdrawal;
 
 use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
