@@ -77,7 +77,7 @@ fn failed_start_leaves_nothing_behind() {
 fn template_mounts_by_uuid_and_binds() {
     let script = r#"
         # The shared cache may know this loop device from another test.
-        export BLKID_FILE=/dev/null
+        mkdir -p /run/blkid; mount -t tmpfs none /run/blkid
         uuid=$(blkid -p -o value -s UUID $disk)
         mkdir plain
         template "LV=(UUID=$uuid $R/a/lost+found $R/plain); FS=($R/a $R/b $R/c); FS_MOUNT_OPT=('' '-o bind' '-o ro,bind')"
