@@ -344,6 +344,30 @@ fn killed_agent_leaves_a_half_start_that_is_halted() {
 }
 
 #[test]
+fn script_is_recorded_before_its_first_command() {
+    let node = Node::new();
+    node.script(
+        "control",
+        "#!/bin/sh\n[ $1 = start ] || exit 0\nkill -9 $PPID\necho $$ >>@/scripts\nexec sleep 60\n",
+    );
+    for round in 0..20 {
+        assert_eq!(node.command("start").status().unwrap().code(), None);
+        wait_for("the run script", || node.read("scripts").lines().count() > round);
+        assert_eq!(node.status("stop"), 0);
+        assert!(!node.read("scripts").lines().any(|pid| alive(pid.parse().unwrap())));
+    }
+}
+
+#[test]
+fn script_with_a_missing_interpreter_fails_the_start() {
+    let node = Node::new();
+    node.script("control", "#!/bin/sh\r\nexit 0\r\n");
+    let (status, why) = node.run("start");
+    assert!(status == 1 && why.starts_with("the run script exited with"), "{why}");
+    assert!(node.log().contains("/control: "), "{}", node.log());
+}
+
+#[test]
 fn failed_halt_blocks_until_it_succeeds() {
     let node = Node::new();
     assert_eq!(node.status("start"), 0);

@@ -1,16 +1,15 @@
 //! Running a control script with a time limit.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use signal_hook::consts::SIGTERM;
@@ -24,8 +23,11 @@ use dsau_base::sys::{Paths, child, environment};
 /// From SIGTERM to SIGKILL.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The interpreters for a script without a first line `#!`.
+/// The first that exists starts a script, and so interprets one without a first line `#!`. Serviceguard's scripts are for bash.
 const SHELLS: [&str; 2] = ["/bin/bash", "/bin/sh"];
+
+/// Runs its arguments once a line arrives. If the agent is killed before that, the input ends and nothing runs.
+const WAIT_AND_EXEC: &str = r#"read -r _ && exec "$@" </dev/null"#;
 
 /// Variables of the agent that a script sees too; all others are set for it.
 const INHERITED: [&str; 4] = ["TZ", "LANG", "SGCONFFILE", "DSAU_ROOT"];
@@ -75,7 +77,7 @@ pub(super) enum Verb {
     Stop(HaltReason),
 }
 
-/// Runs a script in a process group of its own. `started` gets its process ID before it is waited for.
+/// Runs a script in a process group of its own. It begins only after `started` has got its process ID.
 pub(super) fn run(
     script: &Path,
     verb: Verb,
@@ -86,44 +88,30 @@ pub(super) fn run(
 ) -> io::Result<ScriptEnd> {
     let cancelled = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGTERM, Arc::clone(&cancelled))?;
-    let start = |mut command: Command| {
-        command
-            .arg(if verb == Verb::Start { "start" } else { "stop" })
-            .env_clear()
-            .envs(environment(parameters, script))
-            .current_dir("/")
-            .process_group(0);
-        if let Verb::Stop(reason) = verb {
-            let word = match reason {
-                HaltReason::Failure => "failure",
-                HaltReason::User => "user_halt",
-                HaltReason::Automatic => "automatic_halt",
-            };
-            command.env("SG_HALT_REASON", word);
-        }
-        command.stdin(Stdio::null()).stdout(log.output()?).stderr(log.output()?);
-        command.spawn()
-    };
-    let mut command = Command::new(if parameters.modular {
-        Path::new(SHELLS[0])
-    } else {
-        script
-    });
-    // A generated script lies in /run, which may be mounted noexec.
-    command.args(parameters.modular.then_some(script));
-    let mut child = match start(command) {
-        // Without a first line '#!' it is one for the shell, as any shell takes it; Serviceguard's scripts are for bash.
-        Err(error) if error.raw_os_error() == Some(Errno::ENOEXEC as i32) => {
-            let shell = SHELLS
-                .iter()
-                .find(|shell| Path::new(shell).exists())
-                .unwrap_or(&SHELLS[1]);
-            let mut command = Command::new(shell);
-            command.arg(script);
-            start(command)?
-        }
-        child => child?,
-    };
+    let shell = SHELLS.into_iter().find(|shell| Path::new(shell).exists());
+    let shell = shell.unwrap_or(SHELLS[1]);
+    let mut command = Command::new(shell);
+    command
+        .args(["-c", WAIT_AND_EXEC, shell])
+        // A generated script lies in /run, which may be mounted noexec.
+        .args(parameters.modular.then_some(SHELLS[0]))
+        .arg(script)
+        .arg(if verb == Verb::Start { "start" } else { "stop" })
+        .env_clear()
+        .envs(environment(parameters, script))
+        .current_dir("/")
+        .process_group(0);
+    if let Verb::Stop(reason) = verb {
+        let word = match reason {
+            HaltReason::Failure => "failure",
+            HaltReason::User => "user_halt",
+            HaltReason::Automatic => "automatic_halt",
+        };
+        command.env("SG_HALT_REASON", word);
+    }
+    let (input, mut permission) = io::pipe()?;
+    command.stdin(input).stdout(log.output()?).stderr(log.output()?);
+    let mut child = command.spawn()?;
     if let Some(id) = session::identify(child.id())
         && let Err(error) = started(id)
     {
@@ -131,6 +119,7 @@ pub(super) fn run(
         child::kill(&mut child)?;
         return Err(error);
     }
+    permission.write_all(b"\n")?;
     let is_cancelled = || cancelled.load(Ordering::SeqCst);
     let end = match child::wait_while(&mut child, timeout.unwrap_or(Duration::MAX), || !is_cancelled())? {
         Some(status) => return Ok(status.code().map_or(ScriptEnd::Killed, ScriptEnd::Exited)),
