@@ -272,6 +272,34 @@ fn no_lock_stays_without_the_result() {
 }
 
 #[test]
+fn locked_promise_fails_while_its_result_is_lost() {
+    let master = master(
+        "control: actionsequence = ( shellcommands files )\n\
+         shellcommands: \"/bin/cat W/f\" ifelapsed=1440\nfiles: W/. mode=700 action=fixdirs\n",
+    );
+    assert!(is_failing_after(&master, &["-q"]));
+    fs::write(master.work().join("state/results"), "").unwrap();
+    master.file("f", "", 0o600);
+    master.run(&["-qK", "--just", "files"]);
+    assert!(is_failing_after(&master, &["-q"]) && is_failing_after(&master, &["-q"]));
+    assert!(fleet(&master, &[]).1.contains("result was lost"));
+    assert!(!is_failing_after(&master, &["-qK"]) && !is_failing_after(&master, &["-q"]));
+}
+
+#[test]
+fn failure_lasts_while_its_action_waits_for_a_locked_rule() {
+    let master = master(
+        "control: AddInstallable = ( a ) IfElapsed = ( 60 ) actionsequence = ( shellcommands )\n\
+         a:: actionsequence = ( files )\n\
+         shellcommands: !idle:: \"/bin/true\" define=a\nfiles: W/f mode=644 action=fixall\n",
+    );
+    assert!(is_failing_after(&master, &["-q"]) && is_failing_after(&master, &["-q"]));
+    assert!(!is_failing_after(&master, &["-q", "-Didle"]));
+    master.file("f", "", 0o644);
+    assert!(!is_failing_after(&master, &["-qK"]) && !is_failing_after(&master, &["-q"]));
+}
+
+#[test]
 fn push_that_waits_takes_over_locks_and_results() {
     let master = master("control: actionsequence = ( shellcommands )\nshellcommands: \"W/daily\" ifelapsed=1440\n");
     let script = "#!/bin/sh\ncd ${0%/*}; echo >>runs; until [ -e go ]; do sleep 0.1; done; exit 1\n";

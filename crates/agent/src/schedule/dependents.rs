@@ -10,21 +10,23 @@ use super::{Schedule, changes_files, expand};
 use crate::action::Action;
 use crate::job::Job;
 use crate::run::{Run, possible_and_certain};
-use dsau_policy::{Body, Rule};
+use dsau_policy::{Body, ClassExpr, Rule};
 
 /// A promise that was checked, and may define classes.
 pub(super) struct Definer {
     lock: String,
     rule: Rc<Rule>,
+    entry_class: ClassExpr,
     classes: Vec<BString>,
     /// Those that it was the first to define.
     defined: Vec<BString>,
 }
 
-/// A rule whose class does not hold.
+/// A rule whose class does not hold, or that of its entry of the action sequence.
 struct Waiting {
     action: &'static Action,
     rule: usize,
+    entry_class: ClassExpr,
     /// The classes that hold only during its entry of the action sequence.
     suffixes: Vec<BString>,
 }
@@ -51,6 +53,7 @@ impl Schedule {
         self.definers.push(Definer {
             lock,
             rule: Rc::clone(&job.rule),
+            entry_class: self.entry_class.clone(),
             classes,
             defined,
         });
@@ -59,9 +62,11 @@ impl Schedule {
     /// The locks that keep a rule from running again: those of the promises that have defined its classes, and so on.
     pub(super) fn locks_of_definers(&self, rule: &Rule) -> Vec<String> {
         let (mut names, mut locks) = (rule.class.names(), Vec::new());
+        names.extend(self.entry_class.names());
         for definer in self.definers.iter().rev() {
             if definer.defined.iter().any(|class| names.contains(&class.as_bstr())) {
                 names.extend(definer.rule.class.names());
+                names.extend(definer.entry_class.names());
                 locks.push(definer.lock.clone());
             }
         }
@@ -83,9 +88,10 @@ impl Schedule {
                     break;
                 }
                 for Waiting { action, rule, .. } in found {
-                    for job in expand(run, action, rule) {
-                        classes.extend(classes_of(run, &job));
-                        let promise = identity(run, action.name, &job);
+                    let jobs = expand(run, action, rule);
+                    for job in jobs.iter().filter(|job| !self.done.contains(&job.id)) {
+                        classes.extend(classes_of(run, job));
+                        let promise = identity(run, action.name, job);
                         run.effects.report.dependent(&promise, is_locked);
                     }
                 }
@@ -94,21 +100,27 @@ impl Schedule {
     }
 
     fn waiting(&self, run: &Run<'_>) -> Vec<Waiting> {
-        let mut entries = vec![(self.actions.services, Vec::new())];
-        for entry in self.sequence.iter().filter(|entry| run.query.holds(&entry.class)) {
+        let mut entries = vec![(self.actions.services, ClassExpr::any(), Vec::new())];
+        for entry in &self.sequence {
             let text = run.query.expand(entry.text.as_bstr());
             let mut words = text.split_str(".");
             let action = words.next().and_then(|word| self.actions.find(word));
-            entries.extend(action.map(|action| (action, words.map(BString::from).collect())));
+            entries.extend(action.map(|action| (action, entry.class.clone(), words.map(BString::from).collect())));
         }
         let mut waiting = Vec::new();
-        for (action, suffixes) in entries {
-            let rules = self.ordered(run, action).into_iter().filter(|rule| !run.applies(*rule));
-            waiting.extend(rules.map(|rule| Waiting {
-                action,
-                rule,
-                suffixes: suffixes.clone(),
-            }));
+        for (action, entry_class, suffixes) in entries {
+            let has_run = run.query.holds(&entry_class);
+            let rules = self.ordered(run, action).into_iter();
+            waiting.extend(
+                rules
+                    .filter(|rule| !(has_run && run.applies(*rule)))
+                    .map(|rule| Waiting {
+                        action,
+                        rule,
+                        entry_class: entry_class.clone(),
+                        suffixes: suffixes.clone(),
+                    }),
+            );
         }
         waiting
     }
@@ -119,7 +131,10 @@ impl Waiting {
     fn waits_for(&self, run: &Run<'_>, classes: &HashSet<BString>) -> bool {
         let class = &run.query.all_rules()[self.rule].class;
         let holds = |name: &BStr| run.query.has(name) || self.suffixes.iter().any(|suffix| suffix == name);
-        let (possible, certain) = possible_and_certain(class, &holds, &|name| classes.contains(name));
-        possible && !certain
+        let may_hold = |name: &BStr| classes.contains(name);
+        let (possible, certain) = possible_and_certain(class, &holds, &may_hold);
+        let (entry_possible, entry_certain) =
+            possible_and_certain(&self.entry_class, &|name| run.query.has(name), &may_hold);
+        possible && entry_possible && !(certain && entry_certain)
     }
 }

@@ -17,7 +17,7 @@ use super::report::RuleSwitches;
 use super::run::{Run, StopReason};
 use super::{module, no_effect, owed_commands, owner};
 use dependents::Definer;
-use dsau_policy::{Phase, PolicyError, Section, SequenceEntry};
+use dsau_policy::{ClassExpr, Phase, PolicyError, Section, SequenceEntry};
 use promise::ActionPromises;
 
 /// How often a service is carried out at most in one phase. What is left fails, and stays owed.
@@ -33,6 +33,8 @@ pub struct Schedule {
     pub(super) done: HashSet<(usize, usize)>,
     pub(super) pass: u32,
     pub(super) entry_minutes: EntryMinutes,
+    /// The class of the current entry of the action sequence.
+    entry_class: ClassExpr,
     /// Entries of the action sequence that `-j` or `-o` excludes.
     left_out: Vec<BString>,
     /// Promises that a rejection held, and that run again.
@@ -58,6 +60,7 @@ impl Schedule {
             done: HashSet::new(),
             pass: 0,
             entry_minutes: EntryMinutes::default(),
+            entry_class: ClassExpr::any(),
             left_out: Vec::new(),
             released: Vec::new(),
             locked_classes: HashSet::new(),
@@ -236,6 +239,7 @@ impl Schedule {
         if action.section == Section::Services {
             return;
         }
+        self.entry_class = entry.class.clone();
         let mut set = Vec::new();
         for suffix in words {
             if let Some(minutes) = minutes_of(suffix, b"IfElapsed") {
@@ -283,6 +287,7 @@ impl Schedule {
             run.undefine(class);
         }
         self.entry_minutes = EntryMinutes::default();
+        self.entry_class = ClassExpr::any();
     }
 
     fn has_released(&self, run: &Run<'_>, action: &Action) -> bool {

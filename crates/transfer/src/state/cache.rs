@@ -1,5 +1,5 @@
-//! Cache files: a first line `dsau-cache 1 BLAKE3`, then the content. They are replaced atomically but not synced. A damaged
-//! one counts as missing, without a message.
+//! Cache files: a first line `dsau-cache 1 BLAKE3`, then the content. They are replaced atomically, and synced only on
+//! request. A damaged one counts as missing, without a message.
 
 use std::fs;
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::Store;
-use super::store::bytes_of;
+use super::store::{bytes_of, replace};
 use crate::fsx::{Dir, StagedFile, Wanted, sweep};
 
 const MAGIC: &str = "dsau-cache 1 ";
@@ -37,6 +37,12 @@ impl Store {
     pub fn cache(&self, name: &str, body: &[u8]) -> io::Result<()> {
         let head = format!("{MAGIC}{}\n", blake3::hash(body).to_hex());
         self.keep(name, &[head.as_bytes(), body])
+    }
+
+    /// As [`Store::cache`], but the file survives a power cut.
+    pub fn cache_synced(&self, name: &str, body: &[u8]) -> io::Result<()> {
+        self.may_write()?;
+        replace(&Dir::open(self.dir())?, name, MAGIC, body)
     }
 
     /// Opens a file whose format has its own checksum.

@@ -111,7 +111,7 @@ impl Store {
         let (mut value, damage) = self.read::<T>(name)?;
         change(&mut value);
         let body = serde_json::to_vec(&value).map_err(io::Error::other)?;
-        replace(&dir, name, &body)?;
+        replace(&dir, name, MAGIC, &body)?;
         Ok(damage)
     }
 
@@ -156,8 +156,8 @@ pub(super) fn bytes_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-fn replace(dir: &Dir, name: &str, body: &[u8]) -> io::Result<()> {
-    let mut bytes = format!("{MAGIC}{}\n", blake3::hash(body).to_hex()).into_bytes();
+pub(super) fn replace(dir: &Dir, name: &str, magic: &str, body: &[u8]) -> io::Result<()> {
+    let mut bytes = format!("{magic}{}\n", blake3::hash(body).to_hex()).into_bytes();
     bytes.extend_from_slice(body);
     sweep(dir)?;
     write_whole(dir, name.as_bytes().as_bstr(), &bytes, &Wanted::default(), None)?;

@@ -151,8 +151,12 @@ impl Recorder {
     }
 
     fn load_results(&self) -> Results {
-        let file = Store::reading(&self.paths.state()).cached(RESULTS);
-        file.and_then(|(json, _)| Results::decode(&json)).unwrap_or_default()
+        let store = Store::reading(&self.paths.state());
+        if !store.dir().join(RESULTS).is_file() {
+            return Results::default();
+        }
+        let results = store.cached(RESULTS).and_then(|(json, _)| Results::decode(&json));
+        results.unwrap_or_else(Results::lost)
     }
 
     fn read_results(&mut self) {
@@ -172,7 +176,7 @@ impl Recorder {
         }
         let results = self.notes.results_over(&latest, is_whole_run);
         if results != latest {
-            store.cache(RESULTS, &results.encode()?)?;
+            store.cache_synced(RESULTS, &results.encode()?)?;
         }
         self.stored = Some(results);
         Ok(())
