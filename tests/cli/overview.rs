@@ -272,18 +272,23 @@ fn no_lock_stays_without_the_result() {
 }
 
 #[test]
-fn locked_promise_fails_while_its_result_is_lost() {
-    let master = master(
-        "control: actionsequence = ( shellcommands files )\n\
-         shellcommands: \"/bin/cat W/f\" ifelapsed=1440\nfiles: W/. mode=700 action=fixdirs\n",
-    );
-    assert!(is_failing_after(&master, &["-q"]));
-    fs::write(master.work().join("state/results"), "").unwrap();
-    master.file("f", "", 0o600);
-    master.run(&["-qK", "--just", "files"]);
-    assert!(is_failing_after(&master, &["-q"]) && is_failing_after(&master, &["-q"]));
-    assert!(fleet(&master, &[]).1.contains("result was lost"));
-    assert!(!is_failing_after(&master, &["-qK"]) && !is_failing_after(&master, &["-q"]));
+fn damaged_results_release_all_locks() {
+    for first in [&["-q"][..], &["-qK", "--just", "files"], &["-q", "-Didle"], &["-qn"]] {
+        let master = master(
+            "control: actionsequence = ( shellcommands files )\n\
+             shellcommands: !idle:: \"/bin/sh -c 'echo >>W/runs; exit 1'\" ifelapsed=1440\n\
+             files: W/. mode=700 action=fixdirs\n",
+        );
+        assert!(is_failing_after(&master, &["-q"]));
+        fs::write(master.work().join("state/results"), "").unwrap();
+        assert!(master.run(first).out.contains("results is damaged"), "{first:?}");
+        assert!(is_failing_after(&master, &["-q"]) && is_failing_after(&master, &["-q"]));
+        assert_eq!(
+            fs::read_to_string(master.w().join("runs")).unwrap(),
+            "\n\n",
+            "{first:?}"
+        );
+    }
 }
 
 #[test]

@@ -100,6 +100,23 @@ impl RunState {
         }
     }
 
+    /// A lock must not outlast the result of its promise: if the results are damaged, removes them and all locks, and returns false.
+    pub fn verify_results(&self, report: &mut Report<'_>) -> bool {
+        let Some(store) = &self.store else { return true };
+        let file = store.dir().join(Promises::RESULTS);
+        if !file.is_file() || store.cached(Promises::RESULTS).is_some() {
+            return true;
+        }
+        report.error(format_args!(
+            "{} is damaged; all promises are checked again",
+            file.display()
+        ));
+        // If this fails, as in a dry run, the next run finds the same file.
+        let released = store.update(Promises::FILE, |promises: &mut Promises| promises.last.clear());
+        let _ = released.and_then(|_| store.remove(Promises::RESULTS));
+        false
+    }
+
     /// Reads the locks that earlier runs have left.
     pub fn read_locks(&mut self, report: &mut Report<'_>) {
         let Some(store) = &self.store else { return };

@@ -23,7 +23,7 @@ impl AgentRun<'_> {
         if self.single.is_none() {
             self.take_lock(context)?;
             let parts = self.parts()?;
-            if parts.options.uses_locks() {
+            if parts.state.verify_results(&mut parts.report) && parts.options.uses_locks() {
                 parts.state.read_locks(&mut parts.report);
             }
         }

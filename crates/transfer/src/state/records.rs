@@ -21,6 +21,8 @@ pub struct Promises {
 impl Promises {
     /// The file's name in the store.
     pub const FILE: &'static str = "promises";
+    /// The cache file with the last results of promises.
+    pub const RESULTS: &'static str = "results";
 
     /// Merges the later times of another run and removes entries older than `oldest`.
     pub fn merge(&mut self, other: &Promises, oldest: i64) {

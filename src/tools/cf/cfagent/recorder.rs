@@ -19,14 +19,12 @@ use dsau_master::fleet::{Archive, PromiseNote, RunReport};
 use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
-use dsau_transfer::state::{CurrentPolicy, Store};
+use dsau_transfer::state::{CurrentPolicy, Promises, Store};
 use notes::Notes;
 use results::Results;
 
 /// The file with the names of the servers that took the last report.
 const MASTERS: &str = "reported_to";
-/// The file with the last results of promises.
-const RESULTS: &str = "results";
 /// Bytes of the report in one line: less than the lines of a command that cfservd reads whole.
 const PIECE: usize = 2048;
 
@@ -151,12 +149,8 @@ impl Recorder {
     }
 
     fn load_results(&self) -> Results {
-        let store = Store::reading(&self.paths.state());
-        if !store.dir().join(RESULTS).is_file() {
-            return Results::default();
-        }
-        let results = store.cached(RESULTS).and_then(|(json, _)| Results::decode(&json));
-        results.unwrap_or_else(Results::lost)
+        let file = Store::reading(&self.paths.state()).cached(Promises::RESULTS);
+        file.and_then(|(json, _)| Results::decode(&json)).unwrap_or_default()
     }
 
     fn read_results(&mut self) {
@@ -169,14 +163,14 @@ impl Recorder {
     /// An agent with `-K` may be running at the same time.
     fn store_results(&mut self, is_whole_run: bool) -> io::Result<()> {
         let store = Store::open(&self.paths.state())?;
-        let _lock = store.lock(RESULTS)?;
+        let _lock = store.lock(Promises::RESULTS)?;
         let latest = self.load_results();
         if self.stored.as_ref() != Some(&latest) {
             self.notes.forget_repeated();
         }
         let results = self.notes.results_over(&latest, is_whole_run);
         if results != latest {
-            store.cache_synced(RESULTS, &results.encode()?)?;
+            store.cache_synced(Promises::RESULTS, &results.encode()?)?;
         }
         self.stored = Some(results);
         Ok(())

@@ -161,9 +161,6 @@ impl Notes {
             self.checked(promise, &name);
         } else if !self.met.contains(&name) {
             self.keep_earlier(&name, &former_name(promise));
-            if self.earlier.is_incomplete && !self.earlier.has(&name) {
-                self.lost(promise, &name);
-            }
             self.repeated.insert(name.clone());
         }
         if !promise.is_passed_over && !promise.dry {
@@ -224,15 +221,6 @@ impl Notes {
         self.results.failures.insert(name.into(), note.clone());
         self.results.rules.insert(name.into(), rule_name(promise));
         self.report.add_failure(note);
-    }
-
-    /// A locked promise whose result is unknown counts as failed.
-    fn lost(&mut self, promise: &PromiseEvent, name: &str) {
-        let rule = place(&self.inputs, &promise.file, promise.line);
-        let why = "its last result was lost; cfagent -K checks it again";
-        let note = PromiseNote::new(rule, format!("{} {}", promise.action, object_of(promise)), why);
-        self.results.failures.insert(name.into(), note.clone());
-        self.report.add_owed(note);
     }
 
     fn keep_earlier(&mut self, name: &str, former: &str) {

@@ -31,8 +31,6 @@ pub(super) struct Results {
     unmet: Vec<String>,
     /// Failed promises whose class another one has not defined when it was last checked.
     pub unneeded: BTreeSet<String>,
-    /// The file was damaged, and no whole run has followed: a promise without a result here may have failed.
-    pub is_incomplete: bool,
 }
 
 /// The stored form. Version 0.3 reads and writes only the outer members, whose names lack the [`LOCK_MARK`] and what follows it.
@@ -53,13 +51,6 @@ impl Results {
         };
         let met = results.iter().filter(|(name, _)| !self.unmet.contains(name));
         met.map(|(name, result)| (former(name), result.clone())).collect()
-    }
-
-    pub fn lost() -> Results {
-        Results {
-            is_incomplete: true,
-            ..Results::default()
-        }
     }
 
     pub fn decode(json: &[u8]) -> Option<Results> {
@@ -145,7 +136,6 @@ impl Results {
         } else {
             (all.unmet, all.revisions) = (earlier.unmet.clone(), earlier.revisions.clone());
             all.unmet.retain(|name| !met.contains(name));
-            all.is_incomplete = earlier.is_incomplete;
         }
         all
     }
