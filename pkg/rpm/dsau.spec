@@ -180,7 +180,7 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
-* Tue Dec 29 2026 The dsau developers - 0.4.0-1
+* Wed Dec 30 2026 The dsau developers - 0.4.0-1
 - Exact rollbacks and proven rollouts. Read /usr/share/doc/dsau/CHANGELOG.md.
 
 * Fri Dec 25 2026 The dsau developers - 0.3.0-1

@@ -1,21 +1,15 @@
-//! Connects to a server: addresses, TCP, keys, the greeting.
+//! Connects to a server: addresses, keys, the greeting.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use bstr::BString;
-use nix::errno::Errno;
-use nix::sys::socket::{
-    AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect as connect_socket, setsockopt, socket, sockopt,
-};
-use nix::sys::time::TimeVal;
 
 use super::backoff::{backoff, jitter};
 use super::frames::FrameStream;
-use super::{NO_KEYS, Remote};
+use super::{NO_KEYS, Remote, tcp};
 use crate::fsx::{Revision, SourceError};
 use crate::keys::{KeyError, KeyStore, Location, NamedKey, PublicKey};
 use crate::tls::{Deadline, Identity, TlsError};
@@ -24,9 +18,6 @@ use dsau_base::sys::{Paths, clock};
 
 /// Round trips above this mean a slow line, where compression is worth its work.
 const FAR: Duration = Duration::from_millis(2);
-
-/// Less than the kernel takes to give up on an address in the local network: three probes, one per second.
-const NEIGHBOUR: Duration = Duration::from_secs(1);
 
 /// `Compress`: whether servers compress what they send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -196,13 +187,14 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
     let mut last = SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
     let mut stranger = None;
     for address in addresses {
-        match tcp(address, options) {
+        match tcp::open(address, options, tcp::is_in_local_network(address.ip())) {
             Ok(tcp) => {
                 let params = ConnectParams {
                     server: server.to_string(),
                     address,
                     options: options.clone(),
                     disconnected: Cell::new(false),
+                    is_near: tcp::is_near(&tcp),
                     identity: identity.clone(),
                     store: store.clone(),
                     named: named.clone(),
@@ -239,6 +231,8 @@ pub(super) struct ConnectParams {
     pub options: Options,
     /// Whether the last error that [`ConnectParams::lost`] translated was the end of the connection.
     pub disconnected: Cell<bool>,
+    /// According to the first connection.
+    is_near: bool,
     identity: Identity,
     store: KeyStore,
     named: Option<NamedKey>,
@@ -248,7 +242,7 @@ impl ConnectParams {
     /// Connects once more.
     pub fn tcp(&self) -> Result<TcpStream, SourceError> {
         self.disconnected.set(false);
-        tcp(self.address, &self.options).map_err(|e| unreachable(&self.server, self.address, &e))
+        tcp::open(self.address, &self.options, self.is_near).map_err(|e| unreachable(&self.server, self.address, &e))
     }
 
     /// Authenticates both sides and greets the server.
@@ -434,49 +428,6 @@ fn unreachable(server: &str, address: SocketAddr, error: &io::Error) -> SourceEr
         _ => error.to_string(),
     };
     SourceError::Unreachable(format!("cannot connect to {server} ({address}): {why}"))
-}
-
-/// If no host in the local network has the address, it may be moving to another node of a cluster, so it is tried again until
-/// the time limit. The kernel takes longer than [`NEIGHBOUR`] to report this; an error that a router reports comes sooner and
-/// is final.
-fn tcp(address: SocketAddr, options: &Options) -> io::Result<TcpStream> {
-    let began = Instant::now();
-    loop {
-        let tried = Instant::now();
-        let left = options.connect.saturating_sub(began.elapsed());
-        match tcp_once(address, options, left.max(Duration::from_millis(1))) {
-            Err(error)
-                if error.kind() == ErrorKind::HostUnreachable
-                    && tried.elapsed() > NEIGHBOUR
-                    && began.elapsed() < options.connect => {}
-            result => return result,
-        }
-    }
-}
-
-fn tcp_once(address: SocketAddr, options: &Options, timeout: Duration) -> io::Result<TcpStream> {
-    let Some(from) = options.bind else {
-        return TcpStream::connect_timeout(&address, timeout);
-    };
-    let family = match address {
-        SocketAddr::V4(_) => AddressFamily::Inet,
-        SocketAddr::V6(_) => AddressFamily::Inet6,
-    };
-    let fd = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-    bind(fd.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(from, 0)))?;
-    // On Linux the send timeout also limits connect(2).
-    let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
-    let limit = TimeVal::new(seconds, i64::from(timeout.subsec_micros()));
-    setsockopt(&fd, sockopt::SendTimeout, &limit)?;
-    loop {
-        match connect_socket(fd.as_raw_fd(), &SockaddrStorage::from(address)) {
-            Ok(()) => return Ok(TcpStream::from(fd)),
-            // connect(2) continues when it is called again.
-            Err(Errno::EINTR) => {}
-            Err(Errno::EINPROGRESS | Errno::EALREADY) => return Err(ErrorKind::TimedOut.into()),
-            Err(errno) => return Err(errno.into()),
-        }
-    }
 }
 
 /// The server looks up our key as `USER-ADDRESS.pub` with this name.

@@ -6,7 +6,8 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `connect` | addresses, TCP, keys, the greeting |
+//! | `connect` | addresses, keys, the greeting |
+//! | `tcp` | the TCP connection, also to an address that is moving |
 //! | `backoff` | when a busy server is tried again |
 //! | `frames` | reading frames, compressed or not |
 //! | `remote` | a server as a [`crate::fsx::Source`]; starting its agent |
@@ -28,6 +29,7 @@ mod order;
 mod patch;
 mod plan;
 mod remote;
+mod tcp;
 
 pub use assembly::{Assembly, RangeSource};
 pub use connect::{Compress, Options, connect, is_disconnect, ping, port, resolve};

@@ -1,0 +1,164 @@
+//! Opens the TCP connection to a server, whose address may be moving to another node of a cluster.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::os::fd::{AsFd, AsRawFd};
+use std::time::{Duration, Instant};
+
+use dsau_base::sys::round_trip;
+use ipnetwork::IpNetwork;
+use nix::errno::Errno;
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect as connect_socket, setsockopt, socket, sockopt,
+};
+use nix::sys::time::TimeVal;
+
+use super::Options;
+
+/// Less than the kernel takes to give up on an address in the local network: three probes, one per second.
+const NEIGHBOUR: Duration = Duration::from_secs(1);
+
+/// How long one attempt to reach a near server lasts. The kernel repeats its first packet after a second, and then at growing
+/// intervals; with new attempts, the server is called every second. An attempt ends before the kernel's next packet, so that it
+/// does not succeed while it is being closed.
+const NEAR_ATTEMPT: Duration = Duration::from_millis(1800);
+
+/// The longest round trip to a near server, well below [`NEAR_ATTEMPT`].
+const NEAR_ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// The least time between the starts of two attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Tries an address until the time limit, as long as no host has it. The kernel takes longer than [`NEIGHBOUR`] to report that;
+/// an error that a router or a firewall reports comes sooner and is final. An attempt is cut short only if the server `is_near`,
+/// because a slow line may need all the time.
+pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result<TcpStream> {
+    let began = Instant::now();
+    let longest = if is_near { NEAR_ATTEMPT } else { options.connect };
+    loop {
+        let tried = Instant::now();
+        let left = options.connect.saturating_sub(began.elapsed());
+        match attempt(address, options.bind, left.min(longest).max(Duration::from_millis(1))) {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::TimedOut)
+                    && (NEIGHBOUR..options.connect).contains(&began.elapsed()) =>
+            {
+                std::thread::sleep(PAUSE.saturating_sub(tried.elapsed()));
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Whether the other end of a connection is near.
+pub fn is_near(tcp: &TcpStream) -> bool {
+    round_trip::shortest(tcp.as_fd()).is_some_and(|time| time < NEAR_ROUND_TRIP)
+}
+
+/// Whether an address is in the network of an interface. A tunnel does not count: it may be a slow line.
+pub fn is_in_local_network(ip: IpAddr) -> bool {
+    let ip_of = |address: SockaddrStorage| match address.as_sockaddr_in() {
+        Some(v4) => Some(IpAddr::from(v4.ip())),
+        None => address.as_sockaddr_in6().map(|v6| v6.ip().into()),
+    };
+    let interfaces = getifaddrs().into_iter().flatten();
+    interfaces
+        .filter(|entry| {
+            entry
+                .flags
+                .intersects(InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_LOOPBACK)
+        })
+        .filter_map(|entry| IpNetwork::with_netmask(ip_of(entry.address?)?, ip_of(entry.netmask?)?).ok())
+        .any(|network| network.contains(ip))
+}
+
+fn attempt(address: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> io::Result<TcpStream> {
+    let Some(from) = from else {
+        return TcpStream::connect_timeout(&address, timeout);
+    };
+    let family = match address {
+        SocketAddr::V4(_) => AddressFamily::Inet,
+        SocketAddr::V6(_) => AddressFamily::Inet6,
+    };
+    let fd = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+    bind(fd.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(from, 0)))?;
+    // On Linux the send timeout also limits connect(2).
+    let seconds = i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX);
+    let limit = TimeVal::new(seconds, i64::from(timeout.subsec_micros()));
+    setsockopt(&fd, sockopt::SendTimeout, &limit)?;
+    loop {
+        match connect_socket(fd.as_raw_fd(), &SockaddrStorage::from(address)) {
+            Ok(()) => return Ok(TcpStream::from(fd)),
+            // connect(2) continues when it is called again.
+            Err(Errno::EINTR) => {}
+            Err(Errno::EINPROGRESS | Errno::EALREADY) => return Err(ErrorKind::TimedOut.into()),
+            Err(errno) => return Err(errno.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use nix::sys::socket::{Backlog, listen};
+
+    use super::*;
+
+    /// A server whose queue is full, so that the kernel drops further calls, and the connection that fills it.
+    fn silent_server() -> (TcpListener, TcpStream) {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        listen(&server, Backlog::new(0).unwrap()).unwrap();
+        let first = TcpStream::connect(server.local_addr().unwrap()).unwrap();
+        (server, first)
+    }
+
+    fn options(millis: u64, bind: Option<IpAddr>) -> Options {
+        Options {
+            connect: Duration::from_millis(millis),
+            bind,
+            ..Options::default()
+        }
+    }
+
+    #[test]
+    fn near_server_is_reached_if_it_returns_before_the_limit() {
+        std::thread::scope(|scope| {
+            for bind in [None, Some(IpAddr::from([127, 0, 0, 1]))] {
+                scope.spawn(move || {
+                    let (server, first) = silent_server();
+                    let address = server.local_addr().unwrap();
+                    assert!(is_in_local_network(address.ip()) && is_near(&first));
+                    // The kernel alone calls after 7 s, and then not before 11 s.
+                    let client = scope.spawn(move || open(address, &options(10_900, bind), true));
+                    std::thread::sleep(Duration::from_millis(7_700));
+                    server.accept().unwrap();
+                    let tcp = client.join().unwrap().unwrap();
+                    assert_eq!(server.accept().unwrap().1, tcp.local_addr().unwrap());
+                });
+            }
+        });
+    }
+
+    #[test]
+    fn silence_ends_at_the_limit_and_refusal_is_final() {
+        let (server, _first) = silent_server();
+        let address = server.local_addr().unwrap();
+        let began = Instant::now();
+        let error = open(address, &options(2_500, None), true).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::TimedOut);
+        assert!(began.elapsed() >= Duration::from_millis(2_500));
+        drop(server);
+        let error = open(address, &options(3_600_000, None), true).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn routed_addresses_are_not_local() {
+        for ip in ["240.0.0.1", "100::1"] {
+            assert!(!is_in_local_network(ip.parse().unwrap()), "{ip}");
+        }
+    }
+}
