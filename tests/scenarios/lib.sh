@@ -4,6 +4,7 @@
 #   ROOT          the installation that hosts get; by default that of 'make lab-root'
 #   ON_TIMEOUT    seconds after which 'on' ends a command; T overrides it for one call
 #   ON_ERREXIT    if set, a line of 'on' ends at its first failing command, and reads no input
+#   POLL          seconds between the tries of 'within' and 'soon' (0.3)
 #   DRIVER        the command that makes the hosts, as an array; by default tests/lab/lab
 
 PROJECT=$(readlink -f "${BASH_SOURCE[0]%/*}/../..")
@@ -90,7 +91,7 @@ within() {
     shift
     until "$@" >/dev/null 2>&1; do
         [ "$SECONDS" -lt "$end" ] || return 1
-        sleep 0.3
+        sleep "${POLL:-0.3}"
     done
 }
 
