@@ -183,6 +183,26 @@ fn commands_reach_other_nodes() {
 }
 
 #[test]
+fn cmhaltcl_says_why_a_running_node_is_not_reached() {
+    LAB.with(|lab| {
+        lab.ok("n3", "mv /root/.ssh/authorized_keys /root/keys");
+        let ran = lab.sh("n1", "cmhaltcl -f");
+        lab.ok("n3", "mv /root/keys /root/.ssh/authorized_keys");
+        assert_eq!(ran.code, 1, "{}", ran.all());
+        for said in [
+            "cannot reach node n3: ",
+            "Permission denied",
+            "node n3 is running in the cluster",
+        ] {
+            assert!(ran.err.contains(said), "{}", ran.err);
+        }
+        for node in NODES {
+            lab.ok(node, "pgrep -x pacemakerd");
+        }
+    });
+}
+
+#[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn package_runs_after_its_script_is_restored() {
     LAB.with(|lab| {

@@ -68,7 +68,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 }
 
 fn delete_cluster(mut site: Site, force: bool) -> Result<Exit, Fail> {
-    let nodes = members::connect(&mut site, Purpose::Delete)?;
+    let (nodes, _) = members::connect(&mut site, Purpose::Delete)?;
     let require_halted = || {
         if nodes.running().is_some() {
             let what = format!("the cluster {}", site.cluster.name);

@@ -53,7 +53,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     if options.preview.test {
         return predict(&site, &site.running_member()?)?.print(&TOOL);
     }
-    let nodes = members::connect(&mut site, Purpose::Halt)?;
+    let (nodes, failed) = members::connect(&mut site, Purpose::Halt)?;
     let say = super::progress_printer(&TOOL, options.verbose);
     let running = nodes.running();
     let is_formed = |member: &Member| Engine::new(member).is_formed().unwrap_or(false);
@@ -62,7 +62,13 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     });
     let is_quorate = running.as_ref().is_some_and(|(_, state)| state.quorate);
     if let Some((member, state)) = running {
-        nodes.require_online(&state, |_| true)?;
+        let explain = |_: &_| {
+            failed
+                .iter()
+                .map(ToString::to_string)
+                .for_each(|why| super::warner(&TOOL)(&why))
+        };
+        nodes.require_online(&state, |_| true).inspect_err(explain)?;
         if !options.detach {
             protect_caller(&site.paths, || predict(&site, member).map(Prediction::into_steps))?;
         }

@@ -63,7 +63,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     } else {
         Purpose::StartOnly(&named)
     };
-    let mut nodes = members::connect(&mut site, purpose)?;
+    let (mut nodes, _) = members::connect(&mut site, purpose)?;
     refuse_running(&nodes)?;
     let is_chosen = |node: &str| named.is_empty() || named.iter().any(|name| name == node);
     let (chosen, others): (Vec<&str>, Vec<&str>) = site.node_names().into_iter().partition(|node| is_chosen(node));

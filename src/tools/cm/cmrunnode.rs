@@ -56,7 +56,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
     super::audit(&TOOL, args);
     // Some of the other nodes may be down, as after a power failure.
-    let nodes = members::connect(&mut site, Purpose::Start(&named))?;
+    let (nodes, _) = members::connect(&mut site, Purpose::Start(&named))?;
     options.networks.check(&nodes, &site.cluster)?;
     let running = nodes.running().map(|(member, _)| member);
     if let Some(member) = running {

@@ -79,8 +79,8 @@ impl Survey {
 }
 
 /// Connects with the members that answer, and with the needed nodes that have no configuration. All of them, and `site`, then have the
-/// newest one.
-pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNodes, Fail> {
+/// newest one. Also returns why the others did not answer.
+pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<(ClusterNodes, Vec<MemberError>), Fail> {
     let Survey {
         members: mut nodes,
         infos,
@@ -89,8 +89,8 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNo
     } = Survey::current(site, purpose)?;
     let needed = purpose.needed(site);
     needed.iter().try_for_each(|name| site.check_node(name))?;
-    if let Some(error) = failed.into_iter().find(|error| needed.contains(&error.node())) {
-        let fail = fail(error.into());
+    if let Some(error) = failed.iter().find(|error| needed.contains(&error.node())) {
+        let fail = fail(error.clone().into());
         return Err(match purpose {
             Purpose::StartAll => {
                 fail.hint("to start the cluster without it, name the others: 'cmruncl -n NODE -n NODE'")
@@ -120,5 +120,5 @@ pub(super) fn connect(site: &mut Site, purpose: Purpose<'_>) -> Result<ClusterNo
     nodes
         .members
         .sort_by_key(|member| names.iter().position(|name| *name == member.name));
-    Ok(nodes)
+    Ok((nodes, failed))
 }
