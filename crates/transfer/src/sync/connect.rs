@@ -187,14 +187,15 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
     let mut last = SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
     let mut stranger = None;
     for address in addresses {
-        match tcp::open(address, options, tcp::is_in_local_network(address.ip())) {
+        let is_near = tcp::is_in_local_network(address.ip());
+        match tcp::open(address, options, is_near) {
             Ok(tcp) => {
                 let params = ConnectParams {
                     server: server.to_string(),
                     address,
                     options: options.clone(),
                     disconnected: Cell::new(false),
-                    is_near: tcp::is_near(&tcp),
+                    is_near: is_near || tcp::is_near(&tcp),
                     identity: identity.clone(),
                     store: store.clone(),
                     named: named.clone(),
@@ -231,7 +232,7 @@ pub(super) struct ConnectParams {
     pub options: Options,
     /// Whether the last error that [`ConnectParams::lost`] translated was the end of the connection.
     pub disconnected: Cell<bool>,
-    /// According to the first connection.
+    /// The server is in the local network, or has answered the first connection quickly.
     is_near: bool,
     identity: Identity,
     store: KeyStore,

@@ -28,27 +28,39 @@ const NEAR_ATTEMPT: Duration = Duration::from_millis(1800);
 /// The longest round trip to a near server, well below [`NEAR_ATTEMPT`].
 const NEAR_ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// The least time between the starts of two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
-
-/// Tries an address until the time limit, as long as no host has it. The kernel takes longer than [`NEIGHBOUR`] to report that;
-/// an error that a router or a firewall reports comes sooner and is final. An attempt is cut short only if the server `is_near`,
-/// because a slow line may need all the time.
+/// Tries an address until the time limit, as long as no host has it.
 pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result<TcpStream> {
     let began = Instant::now();
-    let longest = if is_near { NEAR_ATTEMPT } else { options.connect };
+    let mut previous = None;
     loop {
         let tried = Instant::now();
-        let left = options.connect.saturating_sub(began.elapsed());
-        match attempt(address, options.bind, left.min(longest).max(Duration::from_millis(1))) {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::TimedOut)
-                    && (NEIGHBOUR..options.connect).contains(&began.elapsed()) =>
-            {
-                std::thread::sleep(PAUSE.saturating_sub(tried.elapsed()));
+        let timeout = attempt_timeout(options.connect, began.elapsed(), is_near);
+        match attempt(address, options.bind, timeout) {
+            Err(error) if is_absent(error.kind(), tried.elapsed(), previous) && began.elapsed() < options.connect => {
+                previous = Some(error.kind());
             }
             result => return result,
         }
+    }
+}
+
+/// Only attempts to reach a near server are cut short, and only in the second half of the time: a local network may include a
+/// slow line.
+fn attempt_timeout(limit: Duration, elapsed: Duration, is_near: bool) -> Duration {
+    let left = limit.saturating_sub(elapsed).max(Duration::from_millis(1));
+    if is_near {
+        (limit / 2).saturating_sub(elapsed).max(NEAR_ATTEMPT).min(left)
+    } else {
+        left
+    }
+}
+
+/// Whether an attempt failed because no host has the address. The kernel takes longer than [`NEIGHBOUR`] to report that, unless
+/// it was still searching for the `previous` attempt. A router or a firewall reports the same error at once.
+fn is_absent(error: ErrorKind, after: Duration, previous: Option<ErrorKind>) -> bool {
+    match error {
+        ErrorKind::HostUnreachable => after > NEIGHBOUR || previous == Some(ErrorKind::TimedOut),
+        other => other == ErrorKind::TimedOut,
     }
 }
 
@@ -57,7 +69,7 @@ pub fn is_near(tcp: &TcpStream) -> bool {
     round_trip::shortest(tcp.as_fd()).is_some_and(|time| time < NEAR_ROUND_TRIP)
 }
 
-/// Whether an address is in the network of an interface. A tunnel does not count: it may be a slow line.
+/// Whether an address is in the network of an interface. Point-to-point links do not count.
 pub fn is_in_local_network(ip: IpAddr) -> bool {
     let ip_of = |address: SockaddrStorage| match address.as_sockaddr_in() {
         Some(v4) => Some(IpAddr::from(v4.ip())),
@@ -153,6 +165,30 @@ mod tests {
         drop(server);
         let error = open(address, &options(3_600_000, None), true).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+    }
+
+    #[test]
+    fn slow_lines_get_half_of_the_limit_or_all() {
+        let millis = Duration::from_millis;
+        for (limit, elapsed, near, far) in [
+            (10_000, 0, 5_000, 10_000),
+            (60_000, 3_000, 27_000, 57_000),
+            (10_000, 5_000, 1_800, 5_000),
+            (10_000, 9_000, 1_000, 1_000),
+            (10_000, 11_000, 1, 1),
+        ] {
+            let timeouts = [true, false].map(|is_near| attempt_timeout(millis(limit), millis(elapsed), is_near));
+            assert_eq!(timeouts, [millis(near), millis(far)], "{elapsed} of {limit}");
+        }
+    }
+
+    #[test]
+    fn repeated_rejection_is_final() {
+        use ErrorKind::{HostUnreachable, TimedOut};
+        assert!(!is_absent(HostUnreachable, Duration::ZERO, None));
+        assert!(!is_absent(HostUnreachable, Duration::ZERO, Some(HostUnreachable)));
+        assert!(is_absent(HostUnreachable, Duration::ZERO, Some(TimedOut)));
+        assert!(is_absent(HostUnreachable, 3 * NEIGHBOUR, Some(HostUnreachable)));
     }
 
     #[test]
