@@ -19,6 +19,9 @@ use dsau_base::sys::{Paths, clock};
 /// Round trips above this mean a slow line, where compression is worth its work.
 const FAR: Duration = Duration::from_millis(2);
 
+/// A server whose round trip is below this is reconnected with short attempts.
+const QUICK: Duration = Duration::from_millis(100);
+
 /// `Compress`: whether servers compress what they send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compress {
@@ -187,15 +190,14 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
     let mut last = SourceError::Unreachable(format!("Unknown host {server}: the name has no IPv4 address"));
     let mut stranger = None;
     for address in addresses {
-        let is_near = tcp::is_in_local_network(address.ip());
-        match tcp::open(address, options, is_near) {
+        match tcp::open(address, options, false) {
             Ok(tcp) => {
                 let params = ConnectParams {
                     server: server.to_string(),
                     address,
                     options: options.clone(),
                     disconnected: Cell::new(false),
-                    is_near: is_near || tcp::is_near(&tcp),
+                    is_near: Cell::new(false),
                     identity: identity.clone(),
                     store: store.clone(),
                     named: named.clone(),
@@ -232,8 +234,8 @@ pub(super) struct ConnectParams {
     pub options: Options,
     /// Whether the last error that [`ConnectParams::lost`] translated was the end of the connection.
     pub disconnected: Cell<bool>,
-    /// The server is in the local network, or has answered the first connection quickly.
-    is_near: bool,
+    /// Whether the round trip of the last greeting was below [`QUICK`].
+    is_near: Cell<bool>,
     identity: Identity,
     store: KeyStore,
     named: Option<NamedKey>,
@@ -243,7 +245,8 @@ impl ConnectParams {
     /// Connects once more.
     pub fn tcp(&self) -> Result<TcpStream, SourceError> {
         self.disconnected.set(false);
-        tcp::open(self.address, &self.options, self.is_near).map_err(|e| unreachable(&self.server, self.address, &e))
+        tcp::open(self.address, &self.options, self.is_near.get())
+            .map_err(|e| unreachable(&self.server, self.address, &e))
     }
 
     /// Authenticates both sides and greets the server.
@@ -274,6 +277,8 @@ impl ConnectParams {
         }
         let features = self.hello(&mut stream)?;
         let revision = self.offered_revision(&mut stream, features)?;
+        self.is_near
+            .set(stream.out().round_trip().is_some_and(|time| time < QUICK));
         if known.is_none() {
             self.trust(&key)?;
         }

@@ -2,14 +2,10 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpStream};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-use dsau_base::sys::round_trip;
-use ipnetwork::IpNetwork;
 use nix::errno::Errno;
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect as connect_socket, setsockopt, socket, sockopt,
 };
@@ -25,10 +21,7 @@ const NEIGHBOUR: Duration = Duration::from_secs(1);
 /// does not succeed while it is being closed.
 const NEAR_ATTEMPT: Duration = Duration::from_millis(1800);
 
-/// The longest round trip to a near server, well below [`NEAR_ATTEMPT`].
-const NEAR_ROUND_TRIP: Duration = Duration::from_millis(100);
-
-/// Tries an address until the time limit, as long as no host has it.
+/// Tries an address until the time limit, as long as no host has it. `is_near`: the server has answered quickly before.
 pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result<TcpStream> {
     let began = Instant::now();
     let mut previous = None;
@@ -44,8 +37,8 @@ pub fn open(address: SocketAddr, options: &Options, is_near: bool) -> io::Result
     }
 }
 
-/// Only attempts to reach a near server are cut short, and only in the second half of the time: a local network may include a
-/// slow line.
+/// Only attempts to reach a near server are cut short, and only in the second half of the time: the line may have become
+/// congested.
 fn attempt_timeout(limit: Duration, elapsed: Duration, is_near: bool) -> Duration {
     let left = limit.saturating_sub(elapsed).max(Duration::from_millis(1));
     if is_near {
@@ -62,28 +55,6 @@ fn is_absent(error: ErrorKind, after: Duration, previous: Option<ErrorKind>) -> 
         ErrorKind::HostUnreachable => after > NEIGHBOUR || previous == Some(ErrorKind::TimedOut),
         other => other == ErrorKind::TimedOut,
     }
-}
-
-/// Whether the other end of a connection is near.
-pub fn is_near(tcp: &TcpStream) -> bool {
-    round_trip::shortest(tcp.as_fd()).is_some_and(|time| time < NEAR_ROUND_TRIP)
-}
-
-/// Whether an address is in the network of an interface. Point-to-point links do not count.
-pub fn is_in_local_network(ip: IpAddr) -> bool {
-    let ip_of = |address: SockaddrStorage| match address.as_sockaddr_in() {
-        Some(v4) => Some(IpAddr::from(v4.ip())),
-        None => address.as_sockaddr_in6().map(|v6| v6.ip().into()),
-    };
-    let interfaces = getifaddrs().into_iter().flatten();
-    interfaces
-        .filter(|entry| {
-            entry
-                .flags
-                .intersects(InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_LOOPBACK)
-        })
-        .filter_map(|entry| IpNetwork::with_netmask(ip_of(entry.address?)?, ip_of(entry.netmask?)?).ok())
-        .any(|network| network.contains(ip))
 }
 
 fn attempt(address: SocketAddr, from: Option<IpAddr>, timeout: Duration) -> io::Result<TcpStream> {
@@ -140,9 +111,8 @@ mod tests {
         std::thread::scope(|scope| {
             for bind in [None, Some(IpAddr::from([127, 0, 0, 1]))] {
                 scope.spawn(move || {
-                    let (server, first) = silent_server();
+                    let (server, _first) = silent_server();
                     let address = server.local_addr().unwrap();
-                    assert!(is_in_local_network(address.ip()) && is_near(&first));
                     // The kernel alone calls after 7 s, and then not before 11 s.
                     let client = scope.spawn(move || open(address, &options(10_900, bind), true));
                     std::thread::sleep(Duration::from_millis(7_700));
@@ -189,12 +159,5 @@ mod tests {
         assert!(!is_absent(HostUnreachable, Duration::ZERO, Some(HostUnreachable)));
         assert!(is_absent(HostUnreachable, Duration::ZERO, Some(TimedOut)));
         assert!(is_absent(HostUnreachable, 3 * NEIGHBOUR, Some(HostUnreachable)));
-    }
-
-    #[test]
-    fn routed_addresses_are_not_local() {
-        for ip in ["240.0.0.1", "100::1"] {
-            assert!(!is_in_local_network(ip.parse().unwrap()), "{ip}");
-        }
     }
 }
