@@ -7,6 +7,7 @@
 mod cable;
 mod clock;
 mod disk;
+mod failover;
 mod moment;
 mod tree;
 
