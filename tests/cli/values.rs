@@ -321,3 +321,11 @@ fn preview_doubts_a_test_of_a_file_that_would_change() {
     client.file("a", "two", 0o644);
     assert!(client.run(&["-Kn"]).out.contains("/bin/cp"));
 }
+
+#[test]
+fn field_may_have_the_name_of_a_special_variable() {
+    let rules = "control: dir = ( W/$(db.host)-$(db.version) )\ndirectories: $(dir)";
+    let client = client("db = { host = 'a', version = 15 }", rules);
+    run(&client, 0);
+    assert!(client.w().join("a-15").is_dir());
+}

@@ -103,10 +103,9 @@ impl<'a> Evaluation<'a> {
     fn note_early_use(&mut self, text: &BString, pos: &Pos, is_lazy: bool) {
         for reference in uses::references(text) {
             let written = reference.written;
-            let is_built_in = || {
-                self.program.context.is_set(format!("global.{}", reference.name))
-                    || names::own(reference.name).is_some()
-            };
+            // The field of a table, as in `$(database.host)`, is no special variable.
+            let top = reference.scope.unwrap_or(reference.name);
+            let is_built_in = || self.program.context.is_set(format!("global.{top}")) || names::own(top).is_some();
             if !is_lazy || is_built_in() {
                 self.program.early_uses.push((written.into(), pos.clone()));
             }
