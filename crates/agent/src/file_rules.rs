@@ -79,6 +79,11 @@ impl FileRules {
         self.0.iter().filter(move |rule| rule.names(path, is_dir))
     }
 
+    /// Whether a rule sets the mode of a plain file.
+    pub fn sets_mode(&self, path: &Path) -> bool {
+        self.naming(path, false).any(|rule| rule.mode.is_some())
+    }
+
     pub fn mode_for(&self, path: &Path, mode: u32, is_dir: bool) -> u32 {
         self.naming(path, is_dir).fold(mode, |mode, rule| match rule.mode {
             Some(change) if is_dir => change.apply_to_dir(mode, rule.has_search_bits),

@@ -64,6 +64,7 @@ mod phases;
 mod planned;
 mod policy_journal;
 mod preconf;
+mod prerequisites;
 mod redaction;
 pub mod report;
 mod resources;

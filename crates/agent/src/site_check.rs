@@ -22,7 +22,7 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
-use dsau_policy::{Outline, PolicyError, Pos};
+use dsau_policy::{Outline, PolicyError, Pos, Rule, STRICT_SITE};
 use host::Host;
 use policy::Policies;
 use tree::Tree;
@@ -75,6 +75,11 @@ impl Site {
             hosts,
         };
         site.add_members();
+        if site.outline.is_strict() {
+            site.tree
+                .needs_staging
+                .get_or_insert((STRICT_SITE.into(), "strict sites"));
+        }
         site.names_matter = site.tree.has_variable_index || site.has_template_for_names();
         Ok(site)
     }
@@ -97,7 +102,16 @@ impl Site {
         }
         let passed: BTreeSet<&Pos> = verdicts.values().flat_map(|(verdict, _)| &verdict.passed).collect();
         let mut problems = BTreeMap::<(&Pos, &String), Problem>::new();
-        let errors = self.tree.errors();
+        let mut errors = self.tree.errors();
+        errors.extend(self.outline.undecided_strict().map(|pos| PolicyError {
+            pos: Pos {
+                file: self.tree.name(format!("inputs/{}", pos.file).as_bytes()).into(),
+                ..pos.clone()
+            },
+            message: format!("{STRICT_SITE} must be the same for all hosts"),
+            hint: Some("set it to on or off under 'control: any::' in cf.main".into()),
+            excerpt: None,
+        }));
         let whole = errors.iter().map(|error| (error, &[][..]));
         let of_hosts = verdicts.values().flat_map(|(verdict, names)| {
             let doubts = verdict.doubts.iter().filter(|(pos, _)| !passed.contains(pos));
@@ -128,6 +142,26 @@ impl Site {
     /// The place of the first rule or template of a host that agents without values would misread.
     pub fn first_use_of_values(&self, host: &str) -> Option<Pos> {
         Host::new(self, host, false).knowing_values(false).first_use_of_values()
+    }
+
+    /// The rules that no `actionsequence` names for some host, and that run on a strict site: `FILE:LINE: SECTION: PROMISER`.
+    pub fn rules_of_unnamed_sections(&self) -> Vec<String> {
+        let mut seen = HashSet::new();
+        let hosts = self.hosts.iter().map(|name| Host::new(self, name, false));
+        let rules = hosts
+            .filter(|host| seen.insert(host.key()))
+            .flat_map(|host| host.rules_of_unnamed_sections());
+        let line = |rule: Rule| {
+            let text = format!(
+                "{}:{}: {}: {}",
+                rule.pos.file,
+                rule.pos.line,
+                rule.section.name(),
+                rule.promiser
+            );
+            (rule.pos, text)
+        };
+        BTreeMap::from_iter(rules.map(line)).into_values().collect()
     }
 
     /// Whether some host has a value of this name.

@@ -53,10 +53,18 @@ pub struct Run<'a> {
     pub paths: Paths,
     pub list: &'a CfrunHosts,
     pub at_once: usize,
-    /// Called before the agent of a host with an earlier version of dsau is started. The flag says that it lacks even `services:`.
-    pub on_old_host: &'a (dyn Fn(&CfrunHost, bool) + Sync),
+    /// Called before the agent of a host with an earlier version of dsau is started.
+    pub on_old_host: &'a (dyn Fn(&CfrunHost, Lacks) + Sync),
     /// Gets messages for the user about a host.
     pub note: &'a (dyn Fn(&CfrunHost, &str) + Sync),
+}
+
+/// The oldest feature that the dsau of a host does not have. It lacks the later ones too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lacks {
+    Services,
+    Values,
+    Strict,
 }
 
 /// The result of one call.
@@ -223,8 +231,12 @@ impl Run<'_> {
             if self.preview && !remote.reports() || self.offers_revisions && !remote.supports_revisions() {
                 return Ok(None);
             }
-            if !remote.serves_values() {
-                (self.on_old_host)(host, !remote.supports_revisions());
+            if !remote.supports_revisions() {
+                (self.on_old_host)(host, Lacks::Services);
+            } else if !remote.serves_values() {
+                (self.on_old_host)(host, Lacks::Values);
+            } else if !remote.supports_strict() {
+                (self.on_old_host)(host, Lacks::Strict);
             }
             result.lacks_generations = !remote.supports_generations();
             let mut args = options.to_vec();

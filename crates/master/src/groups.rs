@@ -20,6 +20,11 @@ impl Groups {
         Groups(outline_in(inputs, "cfagent.conf"))
     }
 
+    /// Whether the policy has `StrictSite` on.
+    pub fn is_strict(&self) -> bool {
+        self.0.is_strict()
+    }
+
     pub fn names(&self) -> BTreeSet<String> {
         self.0.groups()
     }

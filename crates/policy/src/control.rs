@@ -6,7 +6,7 @@ use super::ast::{Call, Value};
 use super::evaluate::Evaluation;
 use super::functions::{self, FunctionKind};
 use super::source::did_you_mean;
-use super::{ClassExpr, Phase, Pos, SequenceEntry, check, names};
+use super::{ClassExpr, Phase, Pos, STRICT_SITE, SequenceEntry, check, names, strict};
 
 /// Limit for all variables together. Values that repeat each other would otherwise fill the memory.
 const MAX_VALUE_BYTES: usize = 64 << 20;
@@ -33,8 +33,10 @@ impl Evaluation<'_> {
             Some(own) => {
                 self.program.context.place(own, &pos);
                 self.assign(Some(own), name, values);
-                if own == "compress" {
-                    self.check_compress(&pos);
+                match own {
+                    "compress" => self.check_compress(&pos),
+                    "strictsite" => self.check_strict(pos),
+                    _ => {}
                 }
             }
             None => {
@@ -67,6 +69,13 @@ impl Evaluation<'_> {
                 format!("Compress must be auto, on or off, not {word}"),
                 hint.as_deref(),
             );
+        }
+    }
+
+    fn check_strict(&mut self, pos: Pos) {
+        let word = self.program.context.get(STRICT_SITE).unwrap_or_default();
+        if strict::switch(&word).is_none() {
+            self.error(pos, format!("{STRICT_SITE} must be on or off, not {word}"), None);
         }
     }
 
@@ -119,7 +128,7 @@ impl Evaluation<'_> {
                 }
                 let class = class.clone();
                 let (text, pos) = (word.clone(), pos.clone());
-                self.program.sequence.push(SequenceEntry { class, text, pos });
+                self.program.sequence.push(SequenceEntry::new(class, text, pos));
             }
             self.program.context.push_list(own, class, word, &pos);
         }

@@ -33,6 +33,7 @@ pub(super) struct Definers {
     pub announced: Vec<(BString, Pos)>,
     /// A copy with `classdirs=` defines classes such as `etc_motd_changed`.
     pub changed_files: bool,
+    is_strict: bool,
     /// A module or a variable class list may define any class.
     pub open: bool,
 }
@@ -40,7 +41,10 @@ pub(super) struct Definers {
 impl Definers {
     /// The program must have been read with [`super::Options::keep_text`].
     pub fn of(program: &Program) -> Definers {
-        let mut all = Definers::default();
+        let mut all = Definers {
+            is_strict: program.context.is_strict(),
+            ..Definers::default()
+        };
         for assignment in program.text.iter().flat_map(|text| &text.assignments) {
             all.assignment(program, assignment);
         }
@@ -66,6 +70,7 @@ impl Definers {
     /// Whether a statement defines the class or announces it.
     pub fn knows(&self, name: &BStr) -> bool {
         (self.changed_files && name.ends_with(b"_changed"))
+            || (self.is_strict && name == super::BEFORE_PACKAGES)
             || self.by_name.contains_key(name)
             || self.announced.iter().any(|(known, _)| known == name)
     }

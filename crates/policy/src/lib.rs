@@ -20,6 +20,7 @@
 //! | `hard`, `satisfy` | names of hard classes; whether predicates can be true together |
 //! | `outline` | groups and constants as a master can evaluate them for other hosts |
 //! | `data` | the values of a site, in rules and templates |
+//! | `strict` | the action sequence of a strict site |
 //! | `world` | the interface to the machine |
 //! | `program`, `evaluate`, `control`, `groups` | loading a policy with its imports into a [`Program`] |
 
@@ -65,6 +66,7 @@ mod satisfy;
 mod section;
 mod signals;
 mod source;
+mod strict;
 #[cfg(test)]
 mod tests;
 mod uses;
@@ -92,5 +94,6 @@ pub use rule::{Attr, Attrs, Body, EditCommand, Rule};
 pub use section::Section;
 pub use signals::signal;
 pub use source::{PolicyError, Pos, aside, format_error, wording};
+pub use strict::{BEFORE_PACKAGES, STRICT_SITE, Stage};
 pub use uses::variables_in;
 pub use world::{CommandOutput, FileFacts, FileKind, World};

@@ -79,6 +79,7 @@ pub(super) static SCALARS: &[&str] = &[
     "faculty",
     "skipidentify",
     "splaytime",
+    "strictsite",
     "sync",
     "syslogfacility",
     "timeout",

@@ -13,7 +13,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::ast::{Assignment, Value};
 use super::hard::{Shape, shape};
-use super::{Context, Rule, Section};
+use super::{Context, Pos, Rule, STRICT_SITE, Section};
 pub use classes::{HostClasses, KnownHost, Membership};
 use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport, relative_import};
@@ -54,6 +54,7 @@ pub struct Outline {
     asked: HashSet<BString>,
     /// The conditions of each assignment of a variable.
     variables: HashMap<BString, Vec<Vec<Guard>>>,
+    undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
 }
@@ -77,6 +78,10 @@ impl Outline {
             let name = assignment.name.split_str("[").next().unwrap_or_default();
             let name = name.rsplit_str(".").next().unwrap_or_default();
             self.variables.entry(name.into()).or_default().push(guards.clone());
+            let is_constant = guards.is_empty() && matches!(assignment.values[..], [Value::Word(..) | Value::Text(..)]);
+            if name.eq_ignore_ascii_case(STRICT_SITE.as_bytes()) && !is_constant {
+                self.undecided_strict = Some(assignment.pos.clone());
+            }
         }
         match assignment.values.as_slice() {
             _ if assignment.groups => self.groups.push(Group {
@@ -142,6 +147,16 @@ impl Outline {
     pub fn may_set(&self, name: &str, host: &HostClasses<'_>) -> bool {
         let mut assignments = self.variables.get(name.as_bytes().as_bstr()).into_iter().flatten();
         assignments.any(|guards| guards.iter().all(|guard| host.passes(guard) != Membership::No))
+    }
+
+    /// Whether `StrictSite` is on for all hosts.
+    pub fn is_strict(&self) -> bool {
+        self.constants.is_strict()
+    }
+
+    /// An assignment of `StrictSite` that only hosts can evaluate.
+    pub fn undecided_strict(&self) -> Option<&Pos> {
+        self.undecided_strict.as_ref()
     }
 
     /// Whether `PublicDirectories` has this name. Only an assignment for all hosts counts.

@@ -15,7 +15,7 @@ use super::evaluate::Evaluation;
 use super::look_alikes;
 use super::parse::{ClassCache, parse};
 use super::source::Source;
-use super::{ClassExpr, Context, PolicyError, Pos, Rule, Section, World};
+use super::{ClassExpr, Context, PolicyError, Pos, Rule, Section, Stage, World, strict};
 use dsau_base::diag::plain;
 
 /// Limit of files in one program.
@@ -55,9 +55,20 @@ pub struct SequenceEntry {
     pub class: ClassExpr,
     pub text: BString,
     pub pos: Pos,
+    pub stage: Stage,
 }
 
 impl SequenceEntry {
+    pub(super) fn new(class: ClassExpr, text: BString, pos: Pos) -> SequenceEntry {
+        let stage = Stage::Main;
+        SequenceEntry {
+            class,
+            text,
+            pos,
+            stage,
+        }
+    }
+
     /// Whether it names this action, with or without classes.
     pub fn is_of(&self, action: &str) -> bool {
         let word = self.text.split(|byte| *byte == b'.').next();
@@ -71,6 +82,8 @@ pub struct Program {
     /// The rules of all files in text order. Imports come after the file that imports them.
     pub rules: Vec<Rule>,
     pub sequence: Vec<SequenceEntry>,
+    /// The sections that run only because the site is strict.
+    pub unnamed_sections: Vec<Section>,
     /// Classes and variables after the policy is read.
     pub context: Context,
     /// The files in reading order. Empty if the entry file does not exist, which is no error.
@@ -94,6 +107,11 @@ pub struct Program {
 impl Program {
     pub fn section(&self, section: Section) -> impl Iterator<Item = &Rule> {
         self.rules.iter().filter(move |rule| rule.section == section)
+    }
+
+    /// The action sequence without the early stages of a strict site.
+    pub fn main_sequence(&self) -> impl Iterator<Item = &SequenceEntry> {
+        self.sequence.iter().filter(|entry| entry.stage == Stage::Main)
     }
 
     /// The first rule that an agent without the class [`crate::facts::SERVICES_CLASS`] refuses.
@@ -233,6 +251,9 @@ pub fn load(
     }
     look_alikes::name_in(&mut errors);
     if phase == Phase::Main && errors.is_empty() {
+        if program.context.is_strict() {
+            strict::arrange(&mut program);
+        }
         errors.extend(apply_values(&mut program, world).err().into_iter().flatten());
     }
     errors.extend(check::undefined_in_rules(&program).into_iter().map(|error| {

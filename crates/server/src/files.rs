@@ -23,7 +23,7 @@ use super::trees::{self, TreeCache, TreeSnapshot};
 use dsau_master::pushes::is_work_file;
 use dsau_master::staging::RevisionView;
 use dsau_transfer::fsx::WORK_FILES;
-use dsau_transfer::fsx::{Digests, Dir, Entry, Select};
+use dsau_transfer::fsx::{Digests, Dir, Entry, PERSON, Select};
 use dsau_transfer::wire::{Code, FileRequest, WireError};
 
 pub use send::{check_sent, copy_checked};
@@ -130,7 +130,7 @@ impl<'a> AccessView<'a> {
             {
                 Err(refused(asked, format!("{asked}: excluded by ExcludeWorkFiles")))
             }
-            Decision::Granted { base, root } => Ok((base, root)),
+            Decision::Granted { base, root } => Ok((base, root || self.is_strict(path))),
             other => {
                 let log = if path == asked {
                     format!("{asked}: {other}")
@@ -246,7 +246,13 @@ impl<'a> AccessView<'a> {
         let is_staged = matches!(root, Root::Staged { .. });
         let is_whole = is_staged || !self.withheld().any(|withheld| covers(root.real(), withheld));
         let own = match self.access.decide_tree(&self.resolved, root.real(), self.peer) {
-            Some(map_root) if is_whole && tree.private_owners.iter().all(|uid| self.readable(map_root, 0, *uid)) => {
+            Some(map_root)
+                if is_whole
+                    && tree
+                        .private_owners
+                        .iter()
+                        .all(|uid| self.readable(map_root || self.is_strict(root.real()), 0, *uid)) =>
+            {
                 None
             }
             _ => Some(self.part(root, asked, &tree)?),
@@ -333,7 +339,7 @@ impl<'a> AccessView<'a> {
     /// Whether the client may read a file: it is world-readable, belongs to the user of the same name, or the client is
     /// root and `root=` names its host.
     fn readable(&self, map_root: bool, mode: u32, uid: u32) -> bool {
-        map_root && self.user == "root" || mode & 0o004 != 0 || self.uid == Some(uid)
+        map_root && self.user == "root" || mode & 0o004 != 0 || self.uid == Some(if uid == PERSON { 0 } else { uid })
     }
 }
 

@@ -163,6 +163,11 @@ impl Session {
         self.features & dsau_transfer::wire::VALUES != 0
     }
 
+    /// Whether the client has the feature `strict`.
+    pub(super) fn strict(&self) -> bool {
+        self.features & dsau_transfer::wire::STRICT != 0
+    }
+
     /// Whether replies are packed.
     pub(crate) fn packed(&self) -> bool {
         self.features & PACKED != 0

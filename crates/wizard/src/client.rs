@@ -231,6 +231,11 @@ pub(super) fn supports_values(host: &str, file: &str) -> ClientStep<()> {
     simple_step("checking the version", call, |_| Ok(()))
 }
 
+pub(super) fn supports_strict(host: &str) -> ClientStep<()> {
+    let call = call(host, scripts::SUPPORTS_STRICT, Vec::new(), b"");
+    simple_step("checking the version", call, |_| Ok(()))
+}
+
 pub(super) fn supports_secrets(host: &str) -> ClientStep<()> {
     let call = call(host, scripts::SUPPORTS_SECRETS, Vec::new(), b"");
     simple_step("checking for age", call, |_| Ok(()))

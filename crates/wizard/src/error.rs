@@ -51,6 +51,10 @@ pub enum WizardError {
     Staging(StagingError),
     /// Without staging, every client can read all files of the master.
     SecretsNeedStaging,
+    /// A strict site has revisions.
+    StrictNeedsStaging,
+    /// The example in cf.main does not decide whether the site is strict.
+    StrictElsewhere,
     /// Removing the identity would lose the secrets.
     SecretsStay,
     /// The working tree has this secret.
@@ -130,6 +134,8 @@ impl WizardError {
             | WizardError::NotMaster
             | WizardError::SecretsNeedStaging
             | WizardError::SecretsStay
+            | WizardError::StrictNeedsStaging
+            | WizardError::StrictElsewhere
             | WizardError::StagingStays(_)
             | WizardError::ManagedElsewhere(_)
             | WizardError::NoClientList(_)
@@ -159,6 +165,10 @@ impl WizardError {
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
             WizardError::Staging(StagingError::Privacy(refusal)) => refusal.hint(),
             WizardError::SecretsNeedStaging => "run 'csync_wizard --enable staging --enable secrets'".to_string(),
+            WizardError::StrictNeedsStaging => "enable or disable both in one command".to_string(),
+            WizardError::StrictElsewhere => {
+                "remove other lines that set it, and import cf.main under 'any::'".to_string()
+            }
             WizardError::SecretsStay => {
                 "remove the .age files instead; earlier revisions still need the identity".to_string()
             }
@@ -223,6 +233,8 @@ impl fmt::Display for WizardError {
             WizardError::Io { what, source } => write!(f, "{what}: {source}"),
             WizardError::Program { program, why } => write!(f, "{} failed: {why}", program.display()),
             WizardError::SecretsNeedStaging => f.write_str("secrets need staging"),
+            WizardError::StrictNeedsStaging => f.write_str("a strict site needs staging"),
+            WizardError::StrictElsewhere => f.write_str("the line for StrictSite in cf.main has no effect"),
             WizardError::SecretsStay => f.write_str("secrets cannot be disabled"),
             WizardError::StagingStays(path) => write!(f, "cannot disable staging: the secret {path} needs it"),
             WizardError::NotMaster => f.write_str("this system is not a cfengine master server"),

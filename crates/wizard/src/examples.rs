@@ -14,7 +14,7 @@ use super::current_config::CurrentConfig;
 use super::error::WizardError;
 use super::files::MODE;
 use super::local;
-use super::{secrets, staging, trust};
+use super::{secrets, staging, strict, trust};
 
 /// The first line of an example: `## Example NAME: what it does`. It ends at the next empty line.
 const HEAD: &[u8] = b"## Example ";
@@ -124,8 +124,22 @@ impl Wizard<'_> {
         if !on && !secrets.is_empty() {
             return Err(WizardError::SecretsStay);
         }
+        let switches_strict = examples.iter().any(|name| name == strict::NAME);
+        if on && switches_strict {
+            if staging.is_empty() && !staging::is_wanted(self.paths) {
+                return Err(WizardError::StrictNeedsStaging);
+            }
+            self.require_strict_support()?;
+        }
+        if !on && !staging.is_empty() && !switches_strict && strict::is_enabled(self.paths) {
+            return Err(WizardError::StrictNeedsStaging);
+        }
         if !examples.is_empty() {
             self.edit_examples(&examples, on)?;
+            let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
+            if switches_strict && has_policy && strict::is_enabled(self.paths) != on {
+                return Err(WizardError::StrictElsewhere);
+            }
             if staging::staged_master(self.paths).is_some() {
                 self.dialog
                     .line("With staging enabled, this takes effect on the next push: run cfrun.")?;

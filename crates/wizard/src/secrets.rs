@@ -28,11 +28,7 @@ impl Wizard<'_> {
         }
         let master = master(self.paths);
         if master.is_package() {
-            let mut others = self.member_names()?;
-            others.retain(|name| !self.is_own(name));
-            let mut members = self.named(&others);
-            members.all(|member| client::supports_secrets(&member.host.name));
-            super::cluster::all_done(&mut members)?;
+            self.require_of_members(client::supports_secrets)?;
         }
         let recipients = secrets::enable(&master).map_err(WizardError::io("cannot enable secrets"))?;
         let (recipients, identity) = (recipients.display(), secrets::identity_file(&master));

@@ -141,10 +141,15 @@ impl Wizard<'_> {
 
     /// Fails unless every other member can serve revisions. An older one would serve the working tree after a failover.
     pub(super) fn require_staging_support(&self) -> Result<(), WizardError> {
+        self.require_of_members(client::supports_staging)
+    }
+
+    /// Fails unless a check passes on every other member.
+    pub(super) fn require_of_members(&self, check: fn(&str) -> client::ClientStep<()>) -> Result<(), WizardError> {
         let mut others = self.member_names()?;
         others.retain(|name| !self.is_own(name));
         let mut members = self.named(&others);
-        members.all(|member| client::supports_staging(&member.host.name));
+        members.all(|member| check(&member.host.name));
         Ok(super::cluster::all_done(&mut members)?)
     }
 }

@@ -106,6 +106,9 @@ struct Options {
     /// With staging: push even if a private file becomes readable by every user
     #[arg(long)]
     allow_readable: bool,
+    /// Push even if that switches StrictSite off
+    #[arg(long)]
+    allow_non_strict: bool,
     /// Print the content of files that are not world-readable
     #[arg(long)]
     show_private: bool,

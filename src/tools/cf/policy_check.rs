@@ -13,6 +13,8 @@ use super::{lock_out, site};
 use dsau_agent::site_check::Site;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_master::calls::Lacks;
+use dsau_master::groups::Groups;
 use dsau_master::{Master, staging};
 use dsau_policy::{self as policy, About, Finding, PolicyError, Severity};
 
@@ -76,8 +78,34 @@ pub fn check(paths: &Paths, hosts: &[&str]) -> Result<Option<Site>, Fail> {
     Ok(Some(site))
 }
 
-/// Warns of those among these hosts with an earlier dsau whose rules or templates need values.
-pub fn warn_of_hosts_without_values(paths: &Paths, hosts: &[String]) {
+/// Warns of the hosts whose dsau is too old for the site.
+pub fn warn_of_old_hosts(paths: &Paths, hosts: &[(String, Lacks)]) {
+    let mut names = Vec::from_iter(hosts.iter().map(|(name, _)| name.as_str()));
+    if Groups::read(&paths.edited_inputs()).is_strict() {
+        names.sort_unstable();
+        names.dedup();
+        stderr_line(&format!(
+            "cfrun: warning: dsau on {} is too old for StrictSite, and runs only the actionsequence as it is written",
+            folded(&names)
+        ));
+        stderr_line("  hint: 'csync_wizard --install --no-run HOST...' upgrades it");
+    }
+    let without_values = hosts.iter().filter(|(_, lacks)| *lacks != Lacks::Strict);
+    let without_values = Vec::from_iter(without_values.map(|(name, _)| name.as_str()));
+    if !without_values.is_empty() {
+        warn_of_hosts_without_values(paths, &without_values);
+    }
+}
+
+/// The places of the rules that run only because the site is strict, each with its section and promiser.
+pub fn rules_woken_by_strict(paths: &Paths) -> Result<Vec<String>, Fail> {
+    let tree = edited_tree(paths);
+    let mut hosts = site::listed_hosts(&tree)?;
+    hosts.push(policy::facts::HostFacts::detect().full);
+    Ok(site::read(&tree, hosts)?.rules_of_unnamed_sections())
+}
+
+fn warn_of_hosts_without_values(paths: &Paths, hosts: &[&str]) {
     let tree = edited_tree(paths);
     let Ok(site) = site::listed_hosts(&tree).and_then(|listed| site::read(&tree, listed)) else {
         return;

@@ -129,7 +129,7 @@ impl PolicyQuery {
             explained
                 .mentions
                 .iter()
-                .map(|mention| mention_text(mention, explained.about, program.sequence.len())),
+                .map(|mention| mention_text(mention, explained.about, program.main_sequence().count())),
         );
         lines
     }

@@ -15,9 +15,12 @@ use dsau_base::hosts;
 use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
 use dsau_base::sys::Paths;
 use dsau_fanout::ssh::MultiplexOptions;
+use dsau_master::groups::Groups;
 use dsau_setup::dialog::{Dialog, ReplayDialog, TextDialog};
 use dsau_setup::remote::{Progress, SshRemote};
-use dsau_wizard::{Action, Answers, CurrentConfig, Package, SystemClusterHost, SystemNameService, Wizard, WizardError};
+use dsau_wizard::{
+    Action, Answers, CurrentConfig, Package, STRICT, SystemClusterHost, SystemNameService, Wizard, WizardError,
+};
 
 pub static TOOL: Tool = Tool {
     name: "csync_wizard",
@@ -32,6 +35,8 @@ pub static TOOL: Tool = Tool {
 const KEEP: u32 = 60;
 /// Options with which no client is added.
 const NOT_ADDING: [&str; 6] = ["remove", "check", "undo", "backups", "examples", "disable"];
+/// What `--quick` enables.
+const QUICK: [&str; 4] = ["files", "staging", "schedule", STRICT];
 
 #[derive(clap::Args)]
 struct Options {
@@ -59,12 +64,15 @@ struct Options {
     /// List the examples in cf.main, and which are on
     #[arg(long, group = "what")]
     examples: bool,
-    /// Enable an example in cf.main, staging, secrets or roaming
+    /// Enable an example in cf.main, staging, strict, secrets or roaming
     #[arg(long, value_name = "EXAMPLE", conflicts_with = "what")]
     enable: Vec<String>,
-    /// Disable an example in cf.main, staging or roaming
+    /// Disable an example in cf.main, staging, strict or roaming
     #[arg(long, value_name = "EXAMPLE", group = "what")]
     disable: Vec<String>,
+    /// The usual setup: --install, and enable files, staging, schedule and strict
+    #[arg(long, requires = "clients", conflicts_with = "what")]
+    quick: bool,
     /// Install dsau on the clients where it is missing or older, from the programs of this system
     #[arg(long, conflicts_with_all = NOT_ADDING)]
     install: bool,
@@ -80,7 +88,12 @@ struct Options {
 }
 
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
-    let options: Options = crate::tools::options(&TOOL, args)?;
+    let mut options: Options = crate::tools::options(&TOOL, args)?;
+    if options.quick {
+        options.install = true;
+        options.enable.retain(|name| !QUICK.contains(&name.as_str()));
+        options.enable.extend(QUICK.map(String::from));
+    }
     let paths = Paths::from_env();
     let answers = match &options.file {
         Some(file) => Some(recorded(file)?),
@@ -138,7 +151,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         options: adding,
     };
     if !options.enable.is_empty() {
+        let is_strict = || Groups::read(&paths.edited_inputs()).is_strict();
+        let was_strict = is_strict();
         let done = wizard.switch_examples(&options.enable, true).map_err(failed)?;
+        if !was_strict && is_strict() {
+            report_woken_rules(&paths, wizard.dialog)?;
+        }
         if answers.is_none() {
             return Ok(done);
         }
@@ -164,6 +182,20 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) => wizard.menu(),
     };
     done.map_err(failed)
+}
+
+fn report_woken_rules(paths: &Paths, dialog: &mut dyn Dialog) -> Result<(), Fail> {
+    let rules = policy_check::rules_woken_by_strict(paths)?;
+    let title = if rules.is_empty() {
+        "No further rule will run: actionsequence names all sections that are in use."
+    } else {
+        "These rules will now run, although no actionsequence names their section:"
+    };
+    let rules = rules.iter().map(|rule| format!("    {}", dsau_base::log::clean(rule)));
+    let mut lines = [title.to_string()].into_iter().chain(rules);
+    lines
+        .try_for_each(|line| dialog.line(&line))
+        .map_err(|error| failed(error.into()))
 }
 
 /// The answers in a file. An empty one is a mistake: it would make any machine a master.

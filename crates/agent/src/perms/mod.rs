@@ -90,6 +90,9 @@ impl Run<'_> {
     fn known_ids(&mut self, job: &Job, attribute: &str, one: fn(&BStr) -> Result<u32, String>) -> Vec<u32> {
         let names = self.query.value(job, attribute).unwrap_or_default();
         let (ids, unknown) = owner::known(names.as_bstr(), one);
+        if self.effects.part_of(job).is_some() {
+            return ids;
+        }
         let object = if job.other.is_empty() { &job.object } else { &job.other };
         if !unknown.is_empty() && self.may_follow(job, object, format_args!("{attribute} changed to {names}")) {
             return ids;

@@ -100,8 +100,22 @@ pub(crate) struct AccountPasses {
     pub is_repeated: bool,
 }
 
+/// What is done of a promise ahead of the rest; see `schedule/turn`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// Of a tree, the [`crate::prerequisites`].
+    Prerequisites,
+    /// A missing account is created without its supplementary groups, which packages may bring.
+    UserId,
+    /// A missing account and missing groups are created.
+    Account,
+    /// All but owners and groups that do not exist yet.
+    KnownOwners,
+}
+
 /// A promise that has begun.
 pub(crate) struct OpenPromise {
+    pub part: Option<Part>,
     /// Its lock (`IfElapsed`) kept it from running.
     pub locked: bool,
     pub action: &'static str,
@@ -124,6 +138,7 @@ pub(crate) struct OpenPromise {
 impl OpenPromise {
     pub fn new(action: &'static str) -> OpenPromise {
         OpenPromise {
+            part: None,
             action,
             is_reversible: true,
             key: None,
@@ -328,9 +343,14 @@ impl Effects<'_> {
     /// Interrupts a promise while others run: their messages do not belong to it.
     pub fn park(&mut self, job: &Job) {
         if let (Some(begun), Some(heard)) = (self.begun.get_mut(&job.id), self.report.heard()) {
-            begun.earlier = Some(Box::new(heard));
+            begun.earlier.get_or_insert_default().join(heard);
         }
         self.report.forget_heard();
+    }
+
+    /// `None` if the promise is carried out as a whole.
+    pub(crate) fn part_of(&self, job: &Job) -> Option<Part> {
+        self.begun.get(&job.id)?.part
     }
 
     /// Sets no lock at the end: the promise continues in the next run.

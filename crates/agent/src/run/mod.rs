@@ -40,7 +40,7 @@ pub use crate::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
 pub(crate) use conflicts::Permissions;
 pub use effects::{Effects, StopReason};
-pub(crate) use effects::{FileVersion, OpenPromise};
+pub(crate) use effects::{FileVersion, OpenPromise, Part};
 pub use file_changes::ShownDiff;
 pub use query::Query;
 
@@ -302,6 +302,10 @@ impl Run<'_> {
 
     /// Sets the classes of an outcome without counting an object.
     pub fn record_classes(&mut self, job: &Job, outcome: Outcome) {
+        // The rest of the promise checks the object again.
+        if outcome == Outcome::Kept && self.effects.part_of(job).is_some() {
+            return;
+        }
         self.effects.report.tally.add(outcome);
         let attribute = match outcome {
             Outcome::Kept if self.effects.state.services.is_held(job.id) => return,

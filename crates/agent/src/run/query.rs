@@ -169,6 +169,11 @@ impl Query<'_> {
         super::settings::setting(&self.context, name)
     }
 
+    /// Whether this is the main phase on a strict site.
+    pub fn is_strict(&self) -> bool {
+        self.phase == Phase::Main && self.context.is_strict()
+    }
+
     /// Whether a switch of `control:` is on.
     pub fn is_on(&self, name: &str) -> bool {
         super::settings::is_on(&self.context, name, false)

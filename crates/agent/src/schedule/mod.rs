@@ -2,8 +2,9 @@
 
 mod dependents;
 mod promise;
+mod turn;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
@@ -14,10 +15,10 @@ use super::job::Job;
 use super::outcome::Outcome;
 use super::perms::acl;
 use super::report::RuleSwitches;
-use super::run::{Run, StopReason};
+use super::run::{OpenPromise, Run, StopReason};
 use super::{module, no_effect, owed_commands, owner};
 use dependents::Definer;
-use dsau_policy::{ClassExpr, Phase, PolicyError, Section, SequenceEntry};
+use dsau_policy::{BEFORE_PACKAGES, ClassExpr, Phase, PolicyError, Section, SequenceEntry, Stage};
 use promise::ActionPromises;
 
 /// How often a service is carried out at most in one phase. What is left fails, and stays owed.
@@ -35,6 +36,14 @@ pub struct Schedule {
     pub(super) entry_minutes: EntryMinutes,
     /// The class of the current entry of the action sequence.
     entry_class: ClassExpr,
+    /// Its stage.
+    stage: Stage,
+    /// See [`turn::providers_follow`]. Only in the first pass, so that every promise gets its turn.
+    providers_follow: bool,
+    /// A promise of this pass waits for the next one.
+    has_postponed: bool,
+    /// Promises of which only a part is done.
+    unfinished: BTreeMap<(usize, usize), (Job, OpenPromise)>,
     /// Entries of the action sequence that `-j` or `-o` excludes.
     left_out: Vec<BString>,
     /// Promises that a rejection held, and that run again.
@@ -61,6 +70,10 @@ impl Schedule {
             pass: 0,
             entry_minutes: EntryMinutes::default(),
             entry_class: ClassExpr::any(),
+            stage: Stage::Main,
+            providers_follow: false,
+            has_postponed: false,
+            unfinished: BTreeMap::new(),
             left_out: Vec::new(),
             released: Vec::new(),
             locked_classes: HashSet::new(),
@@ -85,6 +98,7 @@ impl Schedule {
             self.pass_over_left_out(run);
             self.report_dependents(run);
         }
+        self.end_unfinished(run);
         owed_commands::report(run);
         (self.actions.unwatch)(run);
         run.effects.state.save_digests();
@@ -95,14 +109,17 @@ impl Schedule {
     fn passes(&mut self, run: &mut Run<'_>, count: u32) -> bool {
         for _ in 0..count {
             self.pass += 1;
-            for entry in self.sequence.clone() {
+            let sequence = self.sequence.clone();
+            for (at, entry) in sequence.iter().enumerate() {
                 let effects = &mut run.effects;
                 if effects.stop.is_some() {
                     return false;
                 }
                 owner::forget();
                 let before = effects.report.tally;
-                self.entry(run, &entry);
+                self.providers_follow =
+                    self.pass == 1 && turn::providers_follow(&run.query, entry, &sequence[at + 1..]);
+                self.entry(run, entry);
                 let effects = &mut run.effects;
                 let tally = effects.report.tally;
                 // After changes the locks are written at once, otherwise once a second.
@@ -112,7 +129,7 @@ impl Schedule {
                     effects.state.save(&mut effects.report);
                 }
             }
-            if run.effects.stop.is_some() || !self.more_to_do(run) {
+            if run.effects.stop.is_some() || !(std::mem::take(&mut self.has_postponed) || self.more_to_do(run)) {
                 break;
             }
         }
@@ -184,7 +201,7 @@ impl Schedule {
             let rules = self.ordered(run, action);
             self.done.retain(|(rule, _)| !rules.contains(rule));
             // The suffixes of an entry define classes.
-            let is_users = |entry: &&SequenceEntry| entry.text.split_str(".").next() == Some(action.name.as_bytes());
+            let is_users = |entry: &&SequenceEntry| entry.is_of(action.name) && entry.stage == Stage::Main;
             for entry in self.sequence.clone().iter().filter(is_users) {
                 self.entry(run, entry);
             }
@@ -240,8 +257,9 @@ impl Schedule {
             return;
         }
         self.entry_class = entry.class.clone();
+        self.stage = entry.stage;
         let mut set = Vec::new();
-        for suffix in words {
+        for suffix in words.chain((entry.stage == Stage::BeforePackages).then_some(BEFORE_PACKAGES.as_bytes())) {
             if let Some(minutes) = minutes_of(suffix, b"IfElapsed") {
                 self.entry_minutes.if_elapsed = Some(minutes);
             } else if let Some(minutes) = minutes_of(suffix, b"ExpireAfter") {
@@ -288,6 +306,7 @@ impl Schedule {
         }
         self.entry_minutes = EntryMinutes::default();
         self.entry_class = ClassExpr::any();
+        self.stage = Stage::Main;
     }
 
     fn has_released(&self, run: &Run<'_>, action: &Action) -> bool {

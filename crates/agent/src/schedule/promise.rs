@@ -7,6 +7,7 @@ use bstr::{BString, ByteSlice};
 
 use super::Schedule;
 use super::dependents::classes_of;
+use super::turn::{self, Turn};
 use crate::action::{Action, Promises};
 use crate::event::{Event, ObjectCounts, Other, PromiseEvent, Promiser, program_of, seconds};
 use crate::history;
@@ -17,7 +18,7 @@ use crate::run::{OpenPromise, Run};
 use crate::run_state::RunState;
 use crate::{owed_commands, trial};
 use dsau_policy::data::unknown_references;
-use dsau_policy::{Phase, Section};
+use dsau_policy::{Phase, Section, Stage};
 
 /// The promises of one action, for [`crate::action::Work::All`].
 pub(super) struct ActionPromises<'s> {
@@ -95,17 +96,31 @@ impl Schedule {
     }
 
     fn begin_unlocked(&mut self, run: &mut Run<'_>, action: &Action, job: &Job) -> bool {
-        if !run.applies(job.id.0) || !self.done.insert(job.id) {
+        if !run.applies(job.id.0) || self.done.contains(&job.id) {
             return false;
         }
+        let error = value_error(run, job);
+        let turn = turn::of(run, job, self.stage, self.providers_follow);
+        self.has_postponed |= self.stage == Stage::Main && !matches!(turn, Turn::Whole);
+        let part = match turn {
+            Turn::Later => return false,
+            Turn::Only(part) => Some(part).filter(|_| error.is_none()),
+            Turn::Whole => None,
+        };
+        self.done.insert(job.id);
         enter(run, action, job);
-        let begun = OpenPromise {
+        let mut begun = OpenPromise {
+            part,
             is_reversible: action.is_reversible,
             operator: action.operator,
             ..OpenPromise::new(action.name)
         };
+        if let Some((_, earlier)) = self.unfinished.remove(&job.id) {
+            // What was kept or has failed is judged again.
+            (begun.objects.repaired, begun.earlier) = (earlier.objects.repaired, earlier.earlier);
+        }
         run.effects.begun.insert(job.id, begun);
-        if let Some(error) = value_error(run, job) {
+        if let Some(error) = error {
             run.effects.report.error(format_args!("{error}; the rule is skipped"));
             run.record(job, Outcome::Failed);
             self.end(run, job);
@@ -116,9 +131,17 @@ impl Schedule {
 
     /// See [`Promises::end`].
     pub(super) fn end(&mut self, run: &mut Run<'_>, job: &Job) {
+        if run.effects.part_of(job).is_some() {
+            run.effects.park(job);
+        }
         let Some(mut begun) = run.effects.begun.remove(&job.id) else {
             return;
         };
+        if begun.part.take().is_some() {
+            self.done.remove(&job.id);
+            self.unfinished.insert(job.id, (job.clone(), begun));
+            return;
+        }
         let took = begun.since.elapsed();
         // Nothing keeps the results of a method, and a revision that fails may be withdrawn and repaired.
         let is_retried = run.query.options.method.is_some() || run.effects.state.trial.is_first_run();
@@ -143,6 +166,16 @@ impl Schedule {
         }
         tell_trial(run, job, &begun);
         record_outcome(run, job, begun, took);
+    }
+
+    /// Ends the promises whose rest had no turn, because the run was stopped or their class no longer holds.
+    pub(super) fn end_unfinished(&mut self, run: &mut Run<'_>) {
+        for (job, mut begun) in std::mem::take(&mut self.unfinished).into_values() {
+            (begun.left, begun.key) = (true, None);
+            run.effects.report.forget_heard();
+            run.effects.begun.insert(job.id, begun);
+            self.end(run, &job);
+        }
     }
 
     /// Skips a promise that did not begin.

@@ -255,6 +255,16 @@ impl<'s> Host<'s> {
         self.site.policy(&self.key, self.name)
     }
 
+    pub fn rules_of_unnamed_sections(&self) -> Vec<Rule> {
+        let Ok(program) = &*self.policy() else {
+            return Vec::new();
+        };
+        let runs = |rule: &&Rule| {
+            program.unnamed_sections.contains(&rule.section) && self.holds(&rule.class) != Membership::No
+        };
+        program.rules.iter().filter(runs).cloned().collect()
+    }
+
     /// The policy may be that of a similar host.
     fn personalize(&self, context: &mut Context) {
         let other = context.get("fqhost").unwrap_or_default().to_string();

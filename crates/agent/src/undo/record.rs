@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
+use super::path_of;
 use dsau_transfer::fsx::{Dir, Meta};
 use dsau_transfer::state::key_of;
 
@@ -140,6 +141,8 @@ pub struct ObjectChange {
 /// What a run changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunRecord {
+    /// By the path of a change: a directory above it that was a link before the run, or is one afterwards.
+    retyped_parents: HashMap<BString, BString>,
     pub header: RunHeader,
     /// In order, each object once.
     pub changes: Vec<ObjectChange>,
@@ -278,7 +281,30 @@ impl RunRecord {
                 }
             }
         }
+        record.note_retyped_parents();
         Ok(record)
+    }
+
+    fn note_retyped_parents(&mut self) {
+        for (at, parent) in self.changes.iter().enumerate() {
+            let while_directory = match (&parent.was, &parent.after) {
+                (ObjectState::Dir(_), After::Is(ObjectState::Link { .. })) => &self.changes[..at],
+                (ObjectState::Link { .. }, After::Is(ObjectState::Dir(_))) => &self.changes[at + 1..],
+                _ => continue,
+            };
+            let inside = while_directory
+                .iter()
+                .filter(|change| path_of(&change.path).starts_with(path_of(&parent.path)));
+            self.retyped_parents
+                .extend(inside.map(|change| (change.path.clone(), parent.path.clone())));
+        }
+    }
+
+    /// Whether a link has the place of the directory in which an object was changed. Its path then leads to another object.
+    pub(super) fn is_behind_link(&self, change: &ObjectChange) -> bool {
+        self.retyped_parents
+            .get(&change.path)
+            .is_some_and(|parent| path_of(parent).is_symlink())
     }
 }
 

@@ -88,7 +88,7 @@ impl Restore {
 
     /// Compares only, changes nothing.
     pub fn look(&self, change: &ObjectChange) -> io::Result<Verdict> {
-        match place_of(change)? {
+        match place_of(&self.record, change)? {
             Some(place) => {
                 let now = place.look()?;
                 self.judge(change, &place, now.as_ref())
@@ -100,7 +100,7 @@ impl Restore {
 
     /// Restores an object. With `force` also one that somebody changed since.
     pub fn put(&self, change: &ObjectChange, force: bool) -> io::Result<Restored> {
-        let Some(place) = place_of(change)? else {
+        let Some(place) = place_of(&self.record, change)? else {
             return match change.was {
                 ObjectState::Nothing => Ok(Restored::Already),
                 _ => Err(io::Error::new(io::ErrorKind::NotFound, "its directory does not exist")),
@@ -348,7 +348,10 @@ impl Restore {
 }
 
 /// `None`: the directory that held the object does not exist.
-fn place_of(change: &ObjectChange) -> io::Result<Option<Place>> {
+fn place_of(record: &RunRecord, change: &ObjectChange) -> io::Result<Option<Place>> {
+    if record.is_behind_link(change) {
+        return Ok(None);
+    }
     match Place::of(&path_of(change.location())) {
         Ok(place) => Ok(Some(place)),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),

@@ -57,6 +57,8 @@ pub enum Doubt {
     Stopped(StoppedChange),
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
+    #[error("this push switches StrictSite off")]
+    EndsStrict,
 }
 
 fn others(count: usize) -> String {

@@ -114,6 +114,9 @@ impl Prepared<'_> {
         if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
             request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
         }
+        if review.ends_strict && request.kind == Kind::Push {
+            request.settle(Doubt::EndsStrict, operator)?;
+        }
         if !request.is_dry {
             PrivateFiles::remember(self.master, &frozen, &review, operator.closed_by_rules())
                 .map_err(StagingError::from)?;

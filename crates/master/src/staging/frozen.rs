@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::decrypted::Decrypted;
-use super::{CANDIDATE, GOLDEN, StagingError, VALUES};
+use super::{CANDIDATE, GOLDEN, StagingError, VALUES, persons};
 use crate::Master;
 use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, file_of, path_of};
+use dsau_base::sys::accounts::PersonalIds;
 use dsau_policy::Outline;
 use dsau_policy::data::MEMBERS_FILE;
 use dsau_transfer::fsx::{Entry, Kind, Revision};
@@ -45,6 +46,9 @@ impl FrozenTree {
         }
         let outline = state.outline("cfagent.conf", &Contents::of(&pushes));
         let (mut entries, secrets) = (entries(&state), Decrypted::of(master, &state));
+        if outline.is_strict() {
+            persons::anonymize(&mut entries, &PersonalIds::read(master.paths()));
+        }
         secrets.apply(&mut entries);
         Ok(FrozenTree {
             directories: top_names(&state).collect(),

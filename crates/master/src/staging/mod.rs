@@ -24,6 +24,7 @@ mod frozen;
 mod hosts;
 mod local;
 mod members;
+mod persons;
 mod plan;
 pub mod review;
 mod rollback;

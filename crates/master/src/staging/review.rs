@@ -23,6 +23,7 @@ use crate::pushes::{Contents, ObjectKind, TreeState, path_of};
 use crate::secrets::SUFFIX;
 use audience::Privacy;
 pub use directories::{Directory, Owner};
+use dsau_base::sys::accounts::PersonalIds;
 use dsau_base::template::{GoldenTemplate, TemplateError};
 use dsau_policy::Outline;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
@@ -32,7 +33,7 @@ pub use refusal::Refusal;
 /// A push that deletes more than half of the golden files needs a confirmation if they are at least this many.
 const MANY_DELETIONS: usize = 10;
 
-/// A private file that is less protected than it seems.
+/// A file that is less protected than it seems.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Warning {
     /// Its mode now lets everybody read it.
@@ -55,6 +56,8 @@ pub enum Warning {
     Unowned(BString),
     /// Its directory has the short name of several listed hosts.
     Namesakes(BString),
+    /// On a site that is not strict: the first golden file that has come to belong to a person.
+    Personal(BString),
 }
 
 impl fmt::Display for Warning {
@@ -85,6 +88,10 @@ impl fmt::Display for Warning {
                 f,
                 "{file} is served to several hosts that have this short name; use a full name, or define a group"
             ),
+            Warning::Personal(file) => write!(
+                f,
+                "{file} belongs to a person's account, and keeps that owner on the hosts; use chown, or 'csync_wizard --enable strict'"
+            ),
             Warning::Published { from, to } => {
                 write!(f, "{to} has the same content as {from}, and is served to every host")
             }
@@ -105,6 +112,8 @@ pub struct Review {
     pub refusals: Vec<Refusal>,
     /// How many golden files are deleted, and of how many, if they are all or most. Of several revisions, the one that loses most.
     pub mass_deletion: Option<(usize, usize)>,
+    /// The tree is not strict, and replaces a revision that is.
+    pub ends_strict: bool,
     /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
     private_by_rule: BTreeSet<BString>,
     /// Those of them that were never private on the master, under their former names.
@@ -125,6 +134,16 @@ fn golden_files(tree: &TreeState) -> BTreeMap<BString, &str> {
     let mut files = files_of_classes(tree);
     files.retain(|path, _| directory(path).is_some());
     files
+}
+
+fn newly_personal(old: &TreeState, new: &TreeState, persons: &PersonalIds) -> Option<BString> {
+    let mut files = new
+        .objects
+        .iter()
+        .filter(|(key, object)| object.kind == ObjectKind::File && key.starts_with("master_files/"));
+    let found = files
+        .find(|(key, file)| persons.has_user(file.uid) && old.objects.get(*key).is_none_or(|old| old.uid != file.uid));
+    found.map(|(key, _)| path_of(key))
 }
 
 /// What follows the directory of the class; the whole path if it has none.
@@ -232,11 +251,20 @@ impl Staging<'_> {
         }
         let log = self.master.push_log()?;
         let (mut review, known) = (Review::default(), PrivateFiles::read(self.master)?);
-        let mut seen = BTreeSet::new();
+        let contents = Contents::of(&self.master.records().join("pushes"));
+        let mut inputs = Inputs::frozen(frozen, &contents);
+        let outline = Outline::read("cfagent.conf", &mut inputs);
+        let (mut seen, persons) = (BTreeSet::new(), PersonalIds::read(self.master.paths()));
         for number in revisions {
             // A push is the remedy for a lost revision, so that must not prevent it.
             let old = log.tree(number).ok().flatten().unwrap_or_default();
-            let change = Review::of_change(&old, frozen, targets, &known);
+            let mut change = Review::of_change(&old, frozen, targets, &known);
+            if !outline.is_strict() {
+                review.ends_strict |= old.outline("cfagent.conf", &contents).is_strict();
+                change
+                    .warnings
+                    .extend(newly_personal(&old, frozen, &persons).map(Warning::Personal));
+            }
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
             review.private_by_rule.extend(change.private_by_rule);
             review.only_ruled.extend(change.only_ruled);
@@ -245,9 +273,6 @@ impl Staging<'_> {
                 .warnings
                 .extend(warnings.filter(|warning| seen.insert(warning.to_string())));
         }
-        let contents = Contents::of(&self.master.records().join("pushes"));
-        let mut inputs = Inputs::frozen(frozen, &contents);
-        let outline = Outline::read("cfagent.conf", &mut inputs);
         let groups = outline.groups();
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, targets), &inputs);
         for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {

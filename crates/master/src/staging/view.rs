@@ -10,7 +10,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::frozen::{FrozenTree, below, class_of};
 use super::hosts::access::{Access, Site};
-use super::{Assignment, GOLDEN, VALUES};
+use super::{Assignment, GOLDEN, VALUES, persons};
 use crate::pushes::Contents;
 use crate::secrets::SUFFIX;
 use dsau_policy::canonify;
@@ -50,6 +50,8 @@ pub struct RevisionView {
     earlier: Vec<(Arc<FrozenTree>, i64)>,
     access: Access,
     hides_secrets: bool,
+    /// The revision is strict, and the client knows what that means.
+    is_strict: bool,
 }
 
 /// A directory or host as a class name in lower case.
@@ -69,6 +71,7 @@ impl RevisionView {
         let targets = &assignment.snapshot.targets;
         RevisionView {
             access: Site::new(&tree.outline, &tree.groups, targets).access(targets.known_host(&assignment.host)),
+            is_strict: tree.outline.is_strict(),
             assignment,
             tree,
             earlier,
@@ -80,6 +83,17 @@ impl RevisionView {
     pub fn without_secrets(self) -> Self {
         let hides_secrets = true;
         RevisionView { hides_secrets, ..self }
+    }
+
+    /// For a client that does not know `StrictSite`.
+    pub fn without_strict(self) -> Self {
+        let is_strict = false;
+        RevisionView { is_strict, ..self }
+    }
+
+    /// Whether the client gives no file to a user ID by its number, so that it may get the private files of any owner.
+    pub fn is_strict(&self) -> bool {
+        self.is_strict
     }
 
     pub fn revision(&self) -> &Revision {
@@ -165,7 +179,7 @@ impl RevisionView {
     pub fn listing_key(&self, root: &BStr, select: &Select) -> BString {
         let Revision { number, id, .. } = self.revision();
         let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
-        let mut key = format!("{number} {id} {ends:?}");
+        let mut key = format!("{number} {id} {ends:?} {}", self.is_strict);
         // The names in `master_files`, which every run asks for, are the same for all hosts.
         if root.is_empty() || root == GOLDEN && (select.recurse > 1 || select.digest) {
             let directories = self.tree.directories.iter().enumerate();
@@ -239,6 +253,9 @@ impl RevisionView {
                 _ => 1,
             };
             rest = &rest[skipped..];
+        }
+        if !self.is_strict {
+            entries.iter_mut().for_each(persons::give_to_root);
         }
         (entries, unread)
     }

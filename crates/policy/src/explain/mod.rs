@@ -114,5 +114,5 @@ fn sequence_index(program: &Program, section: super::Section) -> Option<usize> {
         let word = text.split(|byte| *byte == b'.').next().unwrap_or_default().to_vec();
         words.iter().any(|known| word == known.as_bytes()) && program.context.holds(&entry.class)
     };
-    program.sequence.iter().position(fits).map(|at| at + 1)
+    program.main_sequence().position(fits).map(|at| at + 1)
 }

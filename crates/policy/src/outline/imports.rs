@@ -117,7 +117,9 @@ impl Outline {
             let bytes = (count <= MAX_FILES)
                 .then(|| files.read(import.name.as_bstr()))
                 .flatten();
-            let Some((source, _)) = bytes.and_then(|bytes| look_alikes::source(&Arc::from(entry), bytes).ok()) else {
+            let Some((source, _)) =
+                bytes.and_then(|bytes| look_alikes::source(&Arc::from(import.name.to_str_lossy()), bytes).ok())
+            else {
                 outline.add_unread(&import);
                 continue;
             };

@@ -92,6 +92,11 @@ impl Connection<'_> {
             Served::Revision(assignment, cached) => {
                 let view = self.context.catalog.view(assignment, !self.session.revisions());
                 let view = view.map_err(|error| unavailable(&error))?;
+                let view = if self.session.strict() {
+                    view
+                } else {
+                    view.without_strict()
+                };
                 *cached = Some(Arc::new(if self.session.values() {
                     view
                 } else {

@@ -63,6 +63,12 @@ impl AccessView<'_> {
         self.withheld().any(|top| covers(top, real))
     }
 
+    /// Whether a path is served from a strict revision, which needs no `root=`.
+    pub(super) fn is_strict(&self, real: &BStr) -> bool {
+        self.revision
+            .is_some_and(|revision| revision.is_strict() && covers(revision.top(), real))
+    }
+
     /// Opens one file below a root of the revision. `whole` is its path on this machine.
     pub(super) fn staged_file<'w>(
         &self,

@@ -42,6 +42,6 @@ pub use replace::{StagedFile, Sync, Wanted, rename_or_overwrite, sync_staged, wr
 pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, scan, scan_in};
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};
 pub use tree::{
-    BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,
+    BasisFiles, ContentReader, Deliver, Entry, Kind, LARGE, OwnerNames, PERSON, RefetchWhole, Revision, Select, Source,
     SourceError, WriteAt,
 };

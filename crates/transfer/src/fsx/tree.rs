@@ -76,6 +76,9 @@ pub struct Entry {
 /// The device of an entry whose content is decrypted, or made from a secret. No file system has this number.
 const SECRET_DEVICE: u64 = u64::MAX;
 
+/// In a strict revision, the owner and group of an object that belongs to a person on the master. No account has this ID.
+pub const PERSON: u32 = u32::MAX;
+
 impl Entry {
     /// Whether neither its content nor its digest may be shown, whatever its mode.
     pub fn is_secret(&self) -> bool {
@@ -86,7 +89,12 @@ impl Entry {
     /// checked it out.
     pub fn mark_secret(&mut self) {
         (self.inode.0, self.nlink) = (SECRET_DEVICE, 1);
-        if self.mode & 0o004 != 0 {
+        if self.mode & 0o004 == 0 {
+            return;
+        }
+        if self.uid == PERSON {
+            (self.mode, self.gid) = (self.mode & 0o700, PERSON);
+        } else {
             self.keep_to_self();
         }
     }

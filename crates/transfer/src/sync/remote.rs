@@ -215,6 +215,11 @@ impl Remote {
         self.features & wire::GENERATIONS != 0
     }
 
+    /// Whether the server's agent knows `StrictSite`.
+    pub fn supports_strict(&self) -> bool {
+        self.features & wire::STRICT != 0
+    }
+
     /// Whether the server can send the result of a run again, also after its own restart.
     pub fn keeps_transcripts(&self) -> bool {
         self.features & wire::TRANSCRIPTS != 0

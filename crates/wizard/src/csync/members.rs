@@ -76,6 +76,9 @@ impl Members<'_> {
             // Without the package files it cannot become the master.
             client::supports_staging(host).run(self.remote).map_err(at_host)?;
         }
+        if crate::strict::is_enabled(self.paths) {
+            client::supports_strict(host).run(self.remote).map_err(at_host)?;
+        }
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
         local::trust(&store, &member.addresses, &key)?;

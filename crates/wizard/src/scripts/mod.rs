@@ -53,3 +53,5 @@ pub const SUPPORTS_STAGING: &str = include_str!("supports_staging.sh");
 /// Fails if a member could not decrypt secrets.
 pub const SUPPORTS_SECRETS: &str = include_str!("supports_secrets.sh");
 pub const SUPPORTS_VALUES: &str = include_str!("supports_values.sh");
+/// Fails if a member could not serve a strict site.
+pub const SUPPORTS_STRICT: &str = include_str!("supports_strict.sh");

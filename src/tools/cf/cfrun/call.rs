@@ -19,7 +19,7 @@ use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
-use dsau_master::calls::{MAX_PARALLEL, Run, default_parallel};
+use dsau_master::calls::{Lacks, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
 use dsau_master::push::{Kind, Prepared, Request};
 use dsau_master::rollout::Batches;
@@ -81,9 +81,11 @@ impl<'a> Call<'a> {
         let form = self.form(&mut options, output_dir, is_readable);
         let at_once = given.parallel.or_else(|| u16::try_from(list.max_child?).ok());
         let (new_rule, old_hosts) = (OnceLock::new(), Mutex::new(Vec::new()));
-        let warn_of_old_host = |host: &CfrunHost, lacks_services: bool| {
+        let warn_of_old_host = |host: &CfrunHost, lacks: Lacks| {
             let find = || self.master.and_then(|_| policy_check::rule_for_new_agents(paths));
-            if lacks_services && let Some(rule) = new_rule.get_or_init(find) {
+            if lacks == Lacks::Services
+                && let Some(rule) = new_rule.get_or_init(find)
+            {
                 stderr_line(&format!(
                     "cfrun: warning: dsau on {} is too old for the rule at {rule}, and will refuse this policy",
                     host.name
@@ -92,7 +94,7 @@ impl<'a> Call<'a> {
                     "  hint: upgrade it, or move the rule to a file that is imported under the class dsau_services",
                 );
             } else if let Ok(mut hosts) = old_hosts.lock() {
-                hosts.push(host.name.clone());
+                hosts.push((host.name.clone(), lacks));
             }
         };
         let run = Run {
@@ -130,7 +132,7 @@ impl<'a> Call<'a> {
         let exit = self.call(&run, results, push.as_mut());
         let old_hosts = old_hosts.into_inner().unwrap_or_default();
         if self.master.is_some() && !old_hosts.is_empty() {
-            policy_check::warn_of_hosts_without_values(paths, &old_hosts);
+            policy_check::warn_of_old_hosts(paths, &old_hosts);
         }
         exit
     }

@@ -67,6 +67,9 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::Stopped(_)) => {
             "nothing was pushed; try it again with --batch, discard it with --rollback, or confirm it with --allow-stopped"
         }
+        PushError::Refused(Doubt::EndsStrict) => {
+            "nothing was pushed; restore it with 'csync_wizard --enable strict', or confirm with --allow-non-strict"
+        }
         PushError::Rollback(RollbackError::NoEarlier) => "cfrun --history lists them",
         _ => NOT_PUSHED,
     };
@@ -171,6 +174,7 @@ impl Operator for Terminal<'_> {
             Doubt::MassDeletion { .. } => self.options.allow_deletions,
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Readable(_) => self.options.allow_readable,
+            Doubt::EndsStrict => self.options.allow_non_strict,
         };
         is_allowed || io::stdin().is_terminal() && ask_yes_no(&format!("cfrun: {doubt}. Continue? (yes/no)"))
     }

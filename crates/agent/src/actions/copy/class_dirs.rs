@@ -4,9 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
+use super::host_links::HostLinks;
 use super::ledger::{self, Ledger};
 use super::options::CopyOptions;
 use super::taken_paths::TakenPaths;
@@ -43,7 +45,7 @@ pub(super) fn copy(
         Err(error) => return Err(error),
     };
     if source.unread().iter().any(|(path, _)| path.is_empty()) {
-        tree::report_unread(run, job, source, from);
+        tree::report_unread(run, job, source.unread(), from);
         return Ok(());
     }
     let listed = entries
@@ -62,12 +64,16 @@ pub(super) fn copy(
         let part = bstr::join("\0", [&job.object, &job.other, name]);
         run.effects.state.trial.note_part(&part);
     }
+    let ledger = Ledger::open(run, job, options, source);
     let mut layers = Layers {
+        links: HostLinks::new(to, run.effects.files.clone(), Rc::clone(&ledger.copied)),
         taken: TakenPaths::default(),
-        ledger: Ledger::open(run, job, source).filter(|_| !options.warn),
+        ledger,
         has_errors: false,
     };
+    let has_turn = |rel: &[u8]| options.has_turn(to, rel);
     let mut rendered = Rendered::new(source, run.query.context());
+    rendered.is_needed = &has_turn;
     for (position, (_, name)) in dirs.iter().enumerate().rev() {
         let from = from.join(name.as_path());
         match tree::copy(run, job, options, &mut rendered, (&from, to), Some(&mut layers)) {
@@ -89,10 +95,12 @@ pub(super) fn copy(
             break;
         }
     }
-    match layers.ledger {
-        Some(ledger) if !layers.has_errors => ledger.remove_dropped(run, job, source, &layers.taken),
-        _ => Ok(()),
+    if layers.has_errors {
+        return Ok(());
     }
+    layers
+        .ledger
+        .remove_dropped(run, (job, options), source, (&layers.taken, &mut layers.links))
 }
 
 /// Adds the directories of the previous run that still exist but are no longer listed: a `deny` rule hides a directory from the

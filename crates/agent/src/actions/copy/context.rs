@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::copied::CopiedPaths;
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
 use super::options::{Compare, CopyOptions};
 use crate::perms::DesiredPerms;
@@ -50,6 +51,12 @@ pub(super) struct CopyContext<'c> {
     pub compare: Compare,
     /// `classdirs=true`: the objects that did not exist.
     pub created: RefCell<Vec<BString>>,
+    /// The paths at which something of another type stays.
+    pub refused: RefCell<Vec<BString>>,
+    /// `classdirs=true`: what the rule has copied before.
+    pub copied: Option<Rc<CopiedPaths>>,
+    /// `classdirs=true`: the links of the host that stand for directories.
+    pub followed: Vec<BString>,
     pub last_swept: LastSwept,
     /// With `--diff`: the directories of the source that others cannot enter. Their files are private.
     pub closed_directories: HashSet<BString>,
@@ -93,6 +100,9 @@ impl<'c> CopyContext<'c> {
                 options.compare
             },
             created: RefCell::default(),
+            refused: RefCell::default(),
+            copied: None,
+            followed: Vec::new(),
             last_swept: LastSwept::default(),
             last_desired: RefCell::default(),
         }
@@ -263,13 +273,20 @@ impl<'c> CopyContext<'c> {
     }
 
     /// Reports that something of another type is in the way, and may not be replaced.
-    pub fn report_type_mismatch(&self, run: &mut Run<'_>, item: &Item, to: &Path) {
+    pub fn report_type_mismatch(&self, run: &mut Run<'_>, item: &Item, to: &Path, why: Option<&str>) {
         run.effects.report.error(format_args!(
-            "Image exists but src/dest type mismatch source={}, dest={}",
+            "Image exists but src/dest type mismatch source={}, dest={}{}",
             self.source_path(item).display(),
-            to.display()
+            to.display(),
+            why.map(|why| format!(": {why}")).unwrap_or_default()
         ));
         run.record(self.job, Outcome::Failed);
+    }
+
+    /// How the old file at a path is kept. A service could read a backup beside its files.
+    pub fn backup_of(&self, run: &mut Run<'_>, path: &Path) -> Option<Backup> {
+        let backup = self.options.backup(path, &run.effects.backups_made);
+        backup.filter(|backup| backup.repository.is_some() || !run.effects.state.undo().is_watched(path))
     }
 
     /// Moves an object of another type out of the way, if the rule allows that. With `replaced_by_rename` the new object is
@@ -278,9 +295,7 @@ impl<'c> CopyContext<'c> {
         let mut backup = Backup::beside(&place.path);
         backup.stamp = self.options.backup_stamp.clone();
         backup.made = run.effects.backups_made.clone();
-        if let Destination::Tree(dirs, _) = &self.destination {
-            dirs.close();
-        }
+        self.destination.close();
         let saved = backup.name_of(place.name());
         let aside = place.path.with_file_name(saved.as_path());
         if run.effects.dry {

@@ -8,7 +8,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::class_dirs::changed_class;
 use super::context::{CopyContext, Item};
 use super::options::Compare;
-use super::{held, preview, special};
+use super::{held, preview, special, type_change};
 use crate::Run;
 use crate::perms::Enforcement;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
@@ -84,10 +84,9 @@ pub(super) fn decide(
         // A dangling link at the destination itself may be replaced by a file.
         Some(meta)
             if !meta.is_file()
-                && copy.options.typecheck
-                && !(rel.is_empty() && is_dead_link(copy, &dir, name, &meta)) =>
+                && !(rel.is_empty() && is_dead_link(copy, &dir, name, &meta))
+                && !type_change::is_allowed(run, copy, item, &meta)? =>
         {
-            copy.report_type_mismatch(run, item, &shown());
             Ok(None)
         }
         Some(meta)

@@ -1,5 +1,5 @@
-//! Where a copy goes. Each directory is opened once, by its name in the one above: no path is resolved twice, and no link
-//! on the way is followed.
+//! Where a copy goes. Each directory is opened once, by its name in the one above: no path is resolved twice, and only the
+//! links of [`super::host_links`] are followed.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -22,8 +22,15 @@ pub(super) enum Destination {
 
 impl Destination {
     /// A tree with its top directory.
-    pub fn tree(top: Dir, path: PathBuf) -> Destination {
-        Destination::Tree(OpenDirs::new(top), path)
+    pub fn tree(top: Dir, path: PathBuf, followed: Vec<BString>) -> Destination {
+        Destination::Tree(OpenDirs::following(top, followed), path)
+    }
+
+    /// Closes all directories but the top. To be called when a name in the tree may mean another directory than before.
+    pub fn close(&self) {
+        if let Destination::Tree(dirs, _) = self {
+            dirs.open.borrow_mut().clear();
+        }
     }
 
     pub fn path(&self) -> &Path {
@@ -37,6 +44,8 @@ impl Destination {
 /// The open directories from the top of a tree down to the current one.
 pub(super) struct OpenDirs {
     top: Arc<Dir>,
+    /// The links that stand for directories.
+    followed: Vec<BString>,
     /// Paths below the top, each one component longer than the one before.
     open: RefCell<Vec<(BString, Arc<Dir>)>>,
 }
@@ -55,7 +64,12 @@ impl LastSwept {
 
 impl OpenDirs {
     pub fn new(top: Dir) -> OpenDirs {
+        OpenDirs::following(top, Vec::new())
+    }
+
+    pub fn following(top: Dir, followed: Vec<BString>) -> OpenDirs {
         OpenDirs {
+            followed,
             top: Arc::new(top),
             open: RefCell::default(),
         }
@@ -90,14 +104,11 @@ impl OpenDirs {
             }
             let rest = &parent[done..];
             let end = done + rest.find_byte(b'/').unwrap_or(rest.len());
-            let inner = dir.dir(parent[done..end].as_bstr())?;
+            let is_followed = self.followed.iter().any(|link| *link == parent[..end]);
+            let enter = if is_followed { Dir::dir_following } else { Dir::dir };
+            let inner = enter(dir, parent[done..end].as_bstr())?;
             open.push((parent[..end].into(), Arc::new(inner)));
         }
-    }
-
-    /// Closes all but the top. To be called when a name in the tree may mean another directory than before.
-    pub fn close(&self) {
-        self.open.borrow_mut().clear();
     }
 }
 

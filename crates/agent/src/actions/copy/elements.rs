@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice, ByteVec};
 
-use super::ledger::{self, Copied, short};
+use super::copied::{Copied, short};
+use super::ledger;
 use crate::{BytesPath, Job, Outcome, Run};
 use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::Place;

@@ -10,7 +10,7 @@ use super::decide::{Fetch, report_needed};
 use super::install_batch::{InstallBatch, InstallReport};
 use super::options::{Compare, is_in_future};
 use super::preview::{diff_with_old, old_digest, preview};
-use super::{held, validate};
+use super::{held, type_change, validate};
 use crate::event::Digest;
 use crate::perms::acl;
 use crate::undo::ExpectedFile;
@@ -239,14 +239,11 @@ fn stage(
         return Ok(());
     }
     if is_dir {
-        copy.set_aside(run, &place, true)
-            .inspect_err(|_| drop(dir.unlink(temp.as_bstr())))?;
+        type_change::make_way(run, copy, item, &place).inspect_err(|_| drop(dir.unlink(temp.as_bstr())))?;
     }
     let backup = copy
-        .options
-        .backup(&shown, &run.effects.backups_made)
-        .filter(|_| !is_update || old.is_some_and(|old| !old.is_dir()))
-        .filter(|backup| backup.repository.is_some() || !run.effects.state.undo().is_watched(&shown));
+        .backup_of(run, &shown)
+        .filter(|_| !is_update || old.is_some_and(|old| !old.is_dir()));
     let source = copy.source_path(item);
     let from = format!("{}:{}", copy.host, source.display());
     let mut messages = Vec::new();
@@ -341,7 +338,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Ite
         return Ok(());
     }
     if old.is_some_and(|old| !old.is_file()) {
-        copy.report_type_mismatch(run, item, &to.path);
+        copy.report_type_mismatch(run, item, &to.path, None);
         return Ok(());
     }
     if held::is_held(run, copy, item) {

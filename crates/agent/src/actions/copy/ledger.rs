@@ -1,68 +1,38 @@
 //! What a `classdirs=true` rule has copied from revisions of a master. A file that the rule created is removed when a later
 //! revision lacks it, unless somebody has changed it since.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
-use serde::{Deserialize, Serialize};
 
 use super::context::{CopyContext, Item};
+use super::copied::{Copied, CopiedPaths, short};
 use super::decide::Fetch;
+use super::destination::OpenDirs;
+use super::host_links::HostLinks;
+use super::options::CopyOptions;
 use super::taken_paths::TakenPaths;
 use super::{elements, special};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Section;
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_transfer::fsx::{self, Dir, Kind, Meta, Revision, Select, Source, SourceError};
+use dsau_transfer::fsx::{Dir, Kind, Meta, Revision, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
 
 pub(super) const DIR: &str = "classdirs";
-/// Versions of a file that are remembered: the newest may have failed to arrive, or have been reverted.
-const MAX_DIGESTS: usize = 4;
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Copied {
-    /// The class directory.
-    from: String,
-    /// The path was free when the rule first wrote it.
-    pub created: bool,
-    /// Of the content of a file, or the target of a link; none for a directory.
-    digests: Vec<String>,
-}
-
-impl Copied {
-    pub fn is_blank(&self) -> bool {
-        self.digests.is_empty()
-    }
-
-    pub fn note(&mut self, is_new: bool, digest: Option<[u8; 32]>) {
-        self.created |= is_new;
-        if let Some(digest) = digest.as_ref().map(short) {
-            self.digests.retain(|known| *known != digest);
-            self.digests.insert(0, digest);
-            self.digests.truncate(MAX_DIGESTS);
-        }
-    }
-}
 
 pub(super) struct Ledger {
-    store: Store,
-    /// The file of the entries. Another one has the last revision that left nothing to remove, so that a run without changes
-    /// need not read them.
-    name: String,
-    revision: Revision,
+    pub copied: Rc<CopiedPaths>,
+    /// Without staging only links are recorded, to tell them from those of the host, and nothing is removed.
+    revision: Option<Revision>,
+    /// This revision has left nothing to remove, so that a run without changes need not read the entries.
     is_current: bool,
-    /// By the path below the destination; read when first needed.
-    entries: Option<BTreeMap<String, Copied>>,
-    is_dry: bool,
-}
-
-pub(super) fn short(digest: &[u8; 32]) -> String {
-    blake3::Hash::from_bytes(*digest).to_hex()[..32].to_string()
+    is_read_only: bool,
 }
 
 /// What the names of the state files of a rule begin with.
@@ -71,47 +41,36 @@ pub(super) fn name_of(job: &Job) -> String {
 }
 
 impl Ledger {
-    /// `None` without staging, or without a state directory.
-    pub fn open(run: &Run<'_>, job: &Job, source: &dyn Source) -> Option<Ledger> {
-        let revision = source.revision()?.clone();
-        let store = Store::reading(&run.effects.state.store()?.dir().join(DIR));
+    pub fn open(run: &Run<'_>, job: &Job, options: &CopyOptions, source: &dyn Source) -> Ledger {
+        let state = run.effects.state.store();
+        let revision = source.revision().filter(|_| state.is_some() && !options.warn).cloned();
+        let dir = state
+            .map_or_else(|| run.query.paths.state(), |store| store.dir().into())
+            .join(DIR);
         let name = name_of(job);
-        let checked = Store::peek::<String>(&store.dir().join(format!("{name}.revision")))
-            .ok()
-            .flatten();
-        Some(Ledger {
-            is_current: checked.as_ref() == Some(&revision.id),
-            store,
-            name,
-            revision,
-            entries: None,
-            is_dry: run.effects.dry,
-        })
-    }
-
-    /// A damaged file reads as empty: then nothing is removed.
-    fn entries(&mut self) -> io::Result<&mut BTreeMap<String, Copied>> {
-        let entries = match self.entries.take() {
-            Some(entries) => entries,
-            None => self.store.read(&self.name)?.0,
+        let checked = || {
+            Store::peek::<String>(&dir.join(format!("{name}.revision")))
+                .ok()
+                .flatten()
         };
-        Ok(self.entries.insert(entries))
+        Ledger {
+            is_current: revision
+                .as_ref()
+                .is_some_and(|revision| checked().as_ref() == Some(&revision.id)),
+            copied: Rc::new(CopiedPaths::new(Store::reading(&dir), name)),
+            revision,
+            is_read_only: run.effects.dry || options.warn || state.is_none(),
+        }
     }
 
     fn save(&self) -> io::Result<()> {
-        let Some(entries) = self.entries.as_ref().filter(|_| !self.is_dry) else {
-            return Ok(());
-        };
-        let store = Store::open(self.store.dir())?;
-        store
-            .update(&self.name, |old: &mut BTreeMap<String, Copied>| old.clone_from(entries))
-            .map(drop)
+        if self.is_read_only { Ok(()) } else { self.copied.save() }
     }
 
     /// Records the objects of one class directory, before its files are installed. `inherited` are the keys of the destinations
     /// that another rule has created.
     pub fn record(
-        &mut self,
+        &self,
         copy: &CopyContext<'_>,
         items: &[Item],
         wanted: &[Fetch],
@@ -127,9 +86,16 @@ impl Ledger {
         }
         let created: HashSet<&BString> = created.iter().collect();
         let from = key_of(copy.roots[0].file_name().unwrap_or_default().as_bytes());
-        let entries = self.entries()?;
+        let refused = copy.refused.borrow();
+        let is_recorded = |item: &&Item| {
+            item.root == 0
+                && !item.rel.is_empty()
+                && (self.revision.is_some() || item.entry.kind == Kind::Link)
+                && !refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()))
+        };
         let mut has_changed = false;
-        for item in items.iter().filter(|item| item.root == 0 && !item.rel.is_empty()) {
+        for item in items.iter().filter(is_recorded) {
+            let mut entries = self.copied.entries()?;
             let (key, is_new) = (key_of(&item.rel), created.contains(&item.rel) || is_inherited(item));
             let digest = match item.entry.kind {
                 Kind::File => item.entry.digest,
@@ -141,6 +107,7 @@ impl Ledger {
             let before = entry.clone();
             entry.from.clone_from(&from);
             entry.note(is_new, digest);
+            entry.is_dir = item.entry.kind == Kind::Dir;
             has_changed |= *entry != before;
         }
         if has_changed { self.save() } else { Ok(()) }
@@ -148,39 +115,54 @@ impl Ledger {
 
     /// Removes what the revision no longer has. Only for a listing without errors.
     pub fn remove_dropped(
-        mut self,
+        &self,
         run: &mut Run<'_>,
-        job: &Job,
+        (job, options): (&Job, &CopyOptions),
         source: &mut dyn Source,
-        taken: &TakenPaths,
+        (taken, links): (&TakenPaths, &mut HostLinks),
     ) -> Result<(), SourceError> {
-        if self.is_current {
+        let Some(revision) = self.revision.as_ref().filter(|_| !self.is_current) else {
             return Ok(());
-        }
-        let unlisted = self
+        };
+        let is_unlisted = |(key, _): &(&String, &Copied)| {
+            let rel = BString::from(Vec::unescape_bytes(key));
+            taken.provider(&links.resolve(rel.as_bstr())) != Some(rel.as_bstr())
+                && options.has_turn(job.other.as_path(), &rel)
+        };
+        // Files come before their directories.
+        let unlisted: Vec<(String, Copied)> = self
+            .copied
             .entries()?
             .iter()
-            .filter(|(key, _)| !taken.has(Vec::unescape_bytes(key).as_bstr()));
-        // Files come before their directories.
-        let unlisted: Vec<(String, Copied)> = unlisted
+            .filter(is_unlisted)
             .rev()
             .map(|(key, entry)| (key.clone(), entry.clone()))
             .collect();
         let (mut is_settled, mut has_changed) = (true, false);
         for (key, entry) in unlisted {
             let rel = BString::from(Vec::unescape_bytes(&key));
+            links.inspect_above(rel.as_bstr())?;
+            // It has moved, as from `lib` to `usr/lib`, and is still the same object here.
+            if let Some(golden) = taken.provider(&links.resolve(rel.as_bstr())) {
+                let (mut entries, created) = (self.copied.entries()?, entry.created);
+                entries.remove(&key);
+                entries.entry(key_of(golden)).or_insert(entry).note(created, None);
+                has_changed = true;
+                continue;
+            }
             let from = job
                 .path()
                 .join(Vec::unescape_bytes(&entry.from).as_bstr().as_path())
                 .join(rel.as_path());
             // Its class may have ceased to hold, or the rule may exclude it now.
-            if !is_missing(source, &from)? {
+            if !taken.is_covered(rel.as_bstr()) && !is_missing(source, &from)? {
                 continue;
             }
-            match self.remove(run, job, rel.as_bstr(), &entry) {
+            match self.remove(run, job, (rel.as_bstr(), links), &entry) {
                 // The entry stays until a later run finds the file gone: a service may still revert the removal.
                 Ok(true) => is_settled = false,
-                Ok(false) => has_changed |= self.entries()?.remove(&key).is_some(),
+                Ok(false) if taken.is_covered(rel.as_bstr()) => {}
+                Ok(false) => has_changed |= self.copied.entries()?.remove(&key).is_some(),
                 Err(error) => {
                     is_settled = false;
                     let path = job.other.as_path().join(rel.as_path());
@@ -194,21 +176,33 @@ impl Ledger {
         if has_changed {
             self.save()?;
         }
-        if !self.is_dry {
-            let id = if is_settled { self.revision.id.as_str() } else { "" };
-            Store::open(self.store.dir())?
-                .update(&format!("{}.revision", self.name), |old: &mut String| *old = id.into())?;
+        if !self.is_read_only && !options.only_prerequisites {
+            let id = if is_settled { revision.id.as_str() } else { "" };
+            Store::open(self.copied.store.dir())?
+                .update(&format!("{}.revision", self.copied.name), |old: &mut String| {
+                    *old = id.into()
+                })?;
         }
         Ok(())
     }
 
     /// False if the object is gone, or stays for good.
-    fn remove(&self, run: &mut Run<'_>, job: &Job, rel: &BStr, entry: &Copied) -> io::Result<bool> {
+    fn remove(
+        &self,
+        run: &mut Run<'_>,
+        job: &Job,
+        (rel, links): (&BStr, &HostLinks),
+        entry: &Copied,
+    ) -> io::Result<bool> {
         let path = job.other.as_path().join(rel.as_path());
         if elements::take_over(run, &path, entry)? {
             return Ok(false);
         }
-        let (dir, name) = match Dir::open(job.other.as_path()).and_then(|top| top.parent_of(rel)) {
+        if links.is_behind_other_link(rel) || run.effects.dry && !matches!(run.effects.files.node(&path), Ok(Some(_))) {
+            return Ok(false);
+        }
+        let top = Dir::open(job.other.as_path()).map(|top| OpenDirs::following(top, links.followed()));
+        let (dir, name) = match top.and_then(|top| top.parent_of(rel)) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(false);
             }
@@ -236,7 +230,7 @@ pub(super) fn remove(
                 .and_then(|dir| files.names(&dir, path))
                 .is_ok_and(|names| names.is_empty())
         };
-        if !entry.created || !entry.digests.is_empty() {
+        if !entry.created || !(entry.is_dir || entry.is_blank()) {
             return Ok(false);
         }
         if !is_empty() {
@@ -303,11 +297,5 @@ fn reason_to_keep(
     if run.query.is_edited(path) || destinations.any(|to| run.query.expand(to.value.as_bstr()).as_path() == path) {
         return Ok(Some("another rule manages it"));
     }
-    let digest = match meta {
-        meta if meta.is_link() => Some(*blake3::hash(&dir.read_link(name)?).as_bytes()),
-        meta if meta.is_file() => Some(fsx::digest_of(dir.read(name)?)?),
-        _ => None,
-    };
-    let is_known = digest.is_some_and(|digest| entry.digests.contains(&short(&digest)));
-    Ok((!is_known).then_some("it was changed on this host"))
+    Ok((!entry.is_unchanged(dir, name, meta)?).then_some("it was changed on this host"))
 }

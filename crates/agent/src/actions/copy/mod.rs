@@ -6,12 +6,14 @@
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | one copy from its manifest to its purge |
 //! | `class_dirs`, `taken_paths` | `classdirs=true`: a directory for each class, and which of them gave a path |
-//! | `ledger` | `classdirs=true`: removing what a later revision lacks |
+//! | `copied`, `ledger` | `classdirs=true`: what the rule has copied, and removing what a later revision lacks |
+//! | `host_links` | `classdirs=true`: the links of the host that stand for directories |
+//! | `type_change` | replacing an object by one of another type |
 //! | `templates` | golden files with values of the host |
 //! | `values` | the values that come with the policy |
 //! | `elements` | a file for each element of a list: removing that of a former one |
 //! | `context` | what the steps of a copy share |
-//! | `owners` | users and groups of the source, by name |
+//! | `owners`, `exposure` | owners and modes on this host; private files that it would leave readable |
 //! | `destination` | the directories of the destination, each opened once |
 //! | `plan` | from the manifest to the files that are wanted; makes everything that has no content |
 //! | `decide` | whether one file is wanted |
@@ -25,10 +27,13 @@
 mod background_writer;
 mod class_dirs;
 mod context;
+mod copied;
 mod decide;
 mod destination;
 mod elements;
+mod exposure;
 mod held;
+mod host_links;
 mod install;
 mod install_batch;
 mod ledger;
@@ -42,6 +47,7 @@ mod special;
 mod taken_paths;
 mod templates;
 mod tree;
+mod type_change;
 mod validate;
 mod values;
 

@@ -6,7 +6,8 @@ use bstr::{BString, ByteSlice};
 
 use crate::mode::ModeChange;
 use crate::perms::DesiredPerms;
-use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job};
+use crate::run::Part;
+use crate::{BadAttr, BytesPath, Job, Query, Run, filters, job, prerequisites};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Backup, BackupsMade, Entry, Kind, Meta, Select};
 
@@ -72,7 +73,11 @@ pub struct CopyOptions {
     pub is_template: bool,
     /// The copy is that of [`super::values`].
     pub is_values: bool,
+    /// Only the [`crate::prerequisites`] are copied, and nothing is purged.
+    pub only_prerequisites: bool,
     pub typecheck: bool,
+    /// See [`super::type_change`].
+    pub changes_types: bool,
     /// Move aside what is in the way of a directory.
     pub forcedirs: bool,
     pub preserve_times: bool,
@@ -180,7 +185,9 @@ impl CopyOptions {
             class_dirs,
             is_template,
             is_values: false,
+            only_prerequisites: run.effects.part_of(rule) == Some(Part::Prerequisites),
             typecheck: run.query.flag(rule, "typecheck", true) && !purge,
+            changes_types: class_dirs && rule.rule.attrs.get("typecheck").is_none(),
             forcedirs: run.query.flag(rule, "forcedirs", false) || purge,
             preserve_times: matches!(word("timestamps").as_slice(), b"preserve" | b"keep"),
             checkroot: run.query.flag(rule, "checkroot", false),
@@ -216,7 +223,9 @@ impl CopyOptions {
             class_dirs: false,
             is_template: false,
             is_values: false,
+            only_prerequisites: false,
             typecheck: true,
+            changes_types: false,
             forcedirs: false,
             preserve_times: false,
             checkroot: false,
@@ -247,6 +256,12 @@ impl CopyOptions {
             desired.groups = vec![entry.gid];
         }
         desired
+    }
+
+    /// Whether this turn of the rule concerns a path below the destination.
+    pub fn has_turn(&self, destination: &Path, rel: &[u8]) -> bool {
+        let rel = rel.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rel);
+        !self.only_prerequisites || prerequisites::overlaps(&destination.join(rel.as_bstr().as_path()))
     }
 
     /// How the file that is replaced is backed up.

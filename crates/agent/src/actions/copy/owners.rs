@@ -1,43 +1,210 @@
-//! Owners by name: a file of the user `app` belongs to `app` here, whatever the numbers are. Where this machine has no such
-//! user, or the source has no name, the number counts; but a secret then belongs to root.
+//! The owners and modes that copies get on this host. Owners travel by name: a file of the user `app` belongs to `app` here, whatever
+//! the numbers are. Without such a user a strict site refuses the file; elsewhere the number counts, but a secret belongs to root.
 
 use std::collections::{BTreeSet, HashMap};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
+use nix::unistd::{Uid, User};
 
-use super::context::Item;
-use crate::owner;
-use dsau_transfer::fsx::{Entry, Source, SourceError};
+use super::context::{CopyContext, Item};
+use super::options::CopyOptions;
+use crate::file_rules::{FileRule, FileRules};
+use crate::sources::is_local;
+use crate::{Run, owner};
+use dsau_base::sys::accounts::PersonalIds;
+use dsau_transfer::fsx::{Entry, Kind, OwnerNames, PERSON, Source, SourceError};
 
-/// Replaces the numbers of the source by those of this machine. 0 is root everywhere.
-pub(super) fn translate(source: &mut dyn Source, items: &mut [Item]) -> Result<(), SourceError> {
-    let ids = |of: fn(&Entry) -> u32| -> Vec<u32> {
-        let ids: BTreeSet<u32> = items.iter().map(|item| of(&item.entry)).filter(|id| *id != 0).collect();
-        ids.into_iter().collect()
-    };
-    let (users, groups) = (ids(|entry| entry.uid), ids(|entry| entry.gid));
-    if users.is_empty() && groups.is_empty() {
-        return Ok(());
+/// Why objects must not be installed, by their paths below the destination.
+pub(super) type Refusals = HashMap<BString, String>;
+
+/// A copy applies these at once, so that a file never has the mode and owner of its source in between.
+pub(super) fn file_rules(run: &Run<'_>, options: &CopyOptions) -> FileRules {
+    if options.is_values || !run.query.has_files {
+        return FileRules::default();
     }
-    let names = source.owner_names(&users, &groups)?;
-    let (users, groups) = (local_ids(names.users, owner::uid), local_ids(names.groups, owner::gid));
-    for item in items {
-        let entry = &mut item.entry;
-        let (uid, gid) = if entry.is_secret() {
-            (0, 0)
-        } else {
-            (entry.uid, entry.gid)
-        };
-        entry.uid = users.get(&entry.uid).copied().unwrap_or(uid);
-        entry.gid = groups.get(&entry.gid).copied().unwrap_or(gid);
-    }
-    Ok(())
+    FileRules::of(
+        run.query.all_rules().iter().map(|rule| &**rule),
+        run.query.current_context(),
+    )
 }
 
-/// The numbers here, by those of the source.
-fn local_ids(names: Vec<(u32, BString)>, find: fn(&BStr) -> Result<u32, String>) -> HashMap<u32, u32> {
-    let names = names.into_iter();
-    names
-        .filter_map(|(id, name)| Some((id, find(name.as_bstr()).ok()?)))
-        .collect()
+/// The users or the groups of a source.
+struct Accounts {
+    /// The attribute that sets one.
+    attribute: &'static str,
+    /// The copy rule has it.
+    is_given: bool,
+    names: HashMap<u32, BString>,
+    local_ids: HashMap<u32, u32>,
+    lookup: fn(&BStr) -> Result<u32, String>,
+    of_rule: fn(&FileRule) -> &BString,
+}
+
+impl Accounts {
+    fn of(source: &mut dyn Source, options: &CopyOptions, items: &[Item]) -> Result<[Accounts; 2], SourceError> {
+        let is_root = nix::unistd::geteuid().is_root();
+        let ids = |of: fn(&Entry) -> u32| -> Vec<u32> {
+            let ids = items
+                .iter()
+                .map(|item| of(&item.entry))
+                .filter(|id| !matches!(*id, 0 | PERSON));
+            Vec::from_iter(BTreeSet::from_iter(ids))
+        };
+        let (users, groups) = (ids(|entry| entry.uid), ids(|entry| entry.gid));
+        let is_needless =
+            !is_root || options.owners_given && options.groups_given || users.is_empty() && groups.is_empty();
+        let names = if is_needless {
+            OwnerNames::default()
+        } else {
+            source.owner_names(&users, &groups)?
+        };
+        let new = |attribute,
+                   is_given: bool,
+                   names: Vec<(u32, BString)>,
+                   lookup: fn(&BStr) -> Result<u32, String>,
+                   of_rule| Accounts {
+            attribute,
+            is_given: is_given || !is_root,
+            local_ids: names
+                .iter()
+                .filter_map(|(id, name)| Some((*id, lookup(name.as_bstr()).ok()?)))
+                .collect(),
+            names: names.into_iter().collect(),
+            lookup,
+            of_rule,
+        };
+        Ok([
+            new("owner", options.owners_given, names.users, owner::uid, |rule| {
+                &rule.owner
+            }),
+            new("group", options.groups_given, names.groups, owner::gid, |rule| {
+                &rule.group
+            }),
+        ])
+    }
+
+    /// The ID after the rules of `files:`. Those report an account that does not exist; until it does, the file is root's.
+    fn apply(&self, rules: &[&FileRule], id: u32) -> u32 {
+        rules.iter().fold(id, |id, rule| {
+            match owner::known((self.of_rule)(rule).as_bstr(), self.lookup) {
+                (allowed, unknown) if allowed.contains(&id) || allowed.is_empty() && unknown.is_empty() => id,
+                (allowed, _) => allowed.first().copied().unwrap_or(0),
+            }
+        })
+    }
+
+    /// For an ID that has no account here. `None` if a rule replaces it.
+    fn refusal(&self, rules: &[&FileRule], id: u32) -> Option<String> {
+        if self.is_given || rules.iter().any(|rule| !(self.of_rule)(rule).is_empty()) {
+            return None;
+        }
+        let attribute = self.attribute;
+        Some(match self.names.get(&id) {
+            Some(name) => format!(
+                "its {attribute} {name} does not exist on this host; create it, or set {attribute}= in 'files:'"
+            ),
+            None => format!("its {attribute} {id} has no name on the master; set {attribute}= in 'files:'"),
+        })
+    }
+}
+
+/// Gives the entries the owners and modes that they are to have here.
+pub(super) fn assign(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    source: &mut dyn Source,
+    file_rules: &FileRules,
+    items: &mut [Item],
+) -> Result<Refusals, SourceError> {
+    let accounts = Accounts::of(source, copy.options, items)?;
+    let is_strict = run.query.is_strict();
+    let needs_names = is_strict && !is_local(copy.host.as_str().into());
+    let (mut refusals, mut homes) = (Refusals::new(), None);
+    for Item { rel, entry, .. } in items {
+        if (entry.uid, entry.gid) == (0, 0) && file_rules.is_empty() {
+            continue;
+        }
+        let (path, is_dir) = (copy.target_path(rel.as_bstr()), entry.kind == Kind::Dir);
+        let has_rules = is_dir || entry.kind == Kind::File;
+        let rules = Vec::from_iter(file_rules.naming(&path, is_dir).filter(|_| has_rules));
+        let mut resident = [0; 2];
+        if entry.uid == PERSON {
+            let dir = path.parent().filter(|_| !is_dir).unwrap_or(&path);
+            resident = homes.get_or_insert_with(|| Homes::new(run)).owner_of(dir);
+            if entry.mode & 0o6000 != 0 && copy.options.desired.mode.is_none() && !file_rules.sets_mode(&path) {
+                let why = "it has a set-ID bit and belongs to a person on the master; set mode= in 'files:'";
+                refusals.insert(rel.clone(), why.into());
+            }
+            entry.mode &= !0o6000;
+        }
+        // The owner of a link means nothing, and a class directory does not change an existing directory.
+        let is_kept = || {
+            is_dir
+                && (copy.options.class_dirs || rel.is_empty() && !copy.options.checkroot)
+                && copy.files.meta(&path).is_ok()
+        };
+        let (is_link, is_secret) = (entry.kind == Kind::Link, entry.is_secret());
+        for ((id, accounts), resident) in [&mut entry.uid, &mut entry.gid]
+            .into_iter()
+            .zip(&accounts)
+            .zip(resident)
+        {
+            let local = match (*id, accounts.local_ids.get(id)) {
+                (0, _) => 0,
+                (PERSON, _) => resident,
+                (_, Some(local)) => *local,
+                (id, None) if needs_names => {
+                    if let Some(why) = accounts.refusal(&rules, id).filter(|_| !is_link && !is_kept())
+                        && !run
+                            .effects
+                            .may_follow(path.display(), format_args!("{} changed", accounts.attribute))
+                    {
+                        refusals.entry(rel.clone()).or_insert(why);
+                    }
+                    0
+                }
+                (_, None) if is_secret && !is_strict => 0,
+                (id, None) => id,
+            };
+            *id = accounts.apply(&rules, local);
+        }
+        if !rules.is_empty() {
+            entry.mode = file_rules.mode_for(&path, entry.mode, is_dir);
+        }
+    }
+    Ok(refusals)
+}
+
+/// The home directories of the persons on this host.
+struct Homes {
+    persons: PersonalIds,
+    owners: HashMap<PathBuf, [u32; 2]>,
+}
+
+impl Homes {
+    fn new(run: &Run<'_>) -> Homes {
+        Homes {
+            persons: PersonalIds::read(run.query.paths),
+            owners: HashMap::new(),
+        }
+    }
+
+    /// User and group of the person in whose home a directory is; root's outside of homes.
+    fn owner_of(&mut self, dir: &Path) -> [u32; 2] {
+        if let Some(owner) = self.owners.get(dir) {
+            return *owner;
+        }
+        let resident = || {
+            let meta = dir.metadata().ok().filter(|meta| self.persons.has_user(meta.uid()))?;
+            let user = User::from_uid(Uid::from_raw(meta.uid())).ok()??;
+            (user.dir == dir).then(|| [user.uid.as_raw(), user.gid.as_raw()])
+        };
+        let owner = resident()
+            .or_else(|| Some(self.owner_of(dir.parent()?)))
+            .unwrap_or_default();
+        self.owners.insert(dir.into(), owner);
+        owner
+    }
 }

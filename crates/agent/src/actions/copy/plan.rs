@@ -8,7 +8,7 @@ use bstr::{BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
 use super::decide::{Fetch, decide};
-use super::{held, preview, special};
+use super::{held, preview, special, type_change};
 use crate::Run;
 use crate::perms::Enforcement;
 use dsau_transfer::fsx::{Kind, Node};
@@ -99,10 +99,8 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, later: &[It
             }
             Ok(Directory::Open)
         }
-        Some(_) if copy.options.typecheck && !copy.options.forcedirs => {
-            copy.report_type_mismatch(run, item, &place.path);
-            Ok(Directory::Barred)
-        }
+        Some(_) if copy.followed.contains(&item.rel) => Ok(Directory::Open),
+        Some(meta) if !type_change::is_allowed(run, copy, item, &meta)? => Ok(Directory::Barred),
         _ if held::is_dir_held(run, copy, item, later) => Ok(Directory::Held),
         other => {
             if copy.dry && !copy.plans(run) {
@@ -110,7 +108,7 @@ fn directory(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, later: &[It
                 return Ok(Directory::Open);
             }
             if other.is_some() {
-                copy.set_aside(run, &place, false)?;
+                type_change::make_way(run, copy, item, &place)?;
             } else {
                 copy.note_created(item);
             }

@@ -7,6 +7,7 @@ use std::path::Path;
 use bstr::ByteSlice;
 
 use super::context::{CopyContext, Item};
+use super::type_change;
 use crate::event::Digest;
 use crate::run::{NewObject, ShownDiff};
 use crate::{Level, Outcome, Run, diff};
@@ -106,7 +107,7 @@ pub(super) fn plan_file(
     };
     let backup = copy.options.backup(&place.path, &run.effects.backups_made);
     match (run.effects.files.look_at(&place)?, backup) {
-        (Some(old), _) if old.is_dir() => copy.set_aside(run, &place, true)?,
+        (Some(old), _) if old.is_dir() => type_change::make_way(run, copy, item, &place)?,
         (Some(_), Some(backup)) if !run.effects.state.undo().is_watched(&place.path) => {
             run.effects.files.back_up(&place.path, &backup);
         }

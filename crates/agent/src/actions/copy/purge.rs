@@ -17,7 +17,7 @@ use dsau_base::sys::unix_sockets;
 use dsau_transfer::fsx::{Dir, Kind, any_matches, is_temporary};
 
 /// See [`dsau_transfer::fsx::Backup`].
-const BACKUP_SUFFIX: &[u8] = b".cfsaved";
+pub(super) const BACKUP_SUFFIX: &[u8] = b".cfsaved";
 
 const MAX_DEPTH: usize = 250;
 

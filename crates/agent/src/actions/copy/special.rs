@@ -7,8 +7,8 @@ use std::path::Path;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
-use super::held;
 use super::options::LinkType;
+use super::{held, type_change};
 use crate::path_text::{normalize, relative};
 use crate::perms::Enforcement;
 use crate::run::NewObject;
@@ -53,8 +53,9 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
         copy.record_kept(run);
         return Ok(());
     }
-    if old.is_some_and(|old| !old.is_link()) && copy.options.typecheck {
-        copy.report_type_mismatch(run, item, &shown);
+    if let Some(old) = old.filter(|old| !old.is_link())
+        && !type_change::is_allowed(run, copy, item, &old)?
+    {
         return Ok(());
     }
     if !copy.options.warn && run.effects.is_held(&shown, Intent::Link(target)) {
@@ -75,7 +76,7 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
     let (dir, name) = (&place.dir, place.name());
     run.effects.sweep(dir);
     if old.is_some_and(|old| !old.is_link()) {
-        copy.set_aside(run, &place, true)?;
+        type_change::make_way(run, copy, item, &place)?;
     }
     let desired = copy.options.desired_perms(&item.entry);
     if copy.dry {
@@ -119,15 +120,14 @@ pub(super) fn node(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, node:
             copy.record_kept(run);
             return Ok(());
         }
-        if copy.options.typecheck {
-            copy.report_type_mismatch(run, item, &shown);
+        if !type_change::is_allowed(run, copy, item, &meta)? {
             return Ok(());
         }
         if held::is_held(run, copy, item) {
             return Ok(());
         }
         if !copy.options.warn {
-            copy.set_aside(run, &place, false)?;
+            type_change::make_way(run, copy, item, &place)?;
         }
     } else if held::is_held(run, copy, item) {
         return Ok(());

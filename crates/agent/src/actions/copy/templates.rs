@@ -22,6 +22,8 @@ pub(super) struct Rendered<'s> {
     origin: Option<Arc<Origin>>,
     /// The root is the only template.
     is_single: bool,
+    /// Other templates are left out.
+    pub is_needed: &'s dyn Fn(&[u8]) -> bool,
     /// By the path at the source, without the suffix.
     contents: HashMap<PathBuf, Vec<u8>>,
     unread: Vec<(BString, String)>,
@@ -44,6 +46,7 @@ impl<'s> Rendered<'s> {
             context,
             origin: None,
             is_single: false,
+            is_needed: &|_| true,
             contents: HashMap::new(),
             unread: Vec::new(),
         }
@@ -115,7 +118,8 @@ impl Source for Rendered<'_> {
                     entry.path.ends_with(TEMPLATE_SUFFIX)
                 }
         };
-        let templates: Vec<Entry> = entries.extract_if(.., |entry| is_template(entry)).collect();
+        let templates = entries.extract_if(.., |entry| is_template(entry));
+        let templates: Vec<Entry> = templates.filter(|entry| (self.is_needed)(&entry.path)).collect();
         if templates.is_empty() {
             return Ok(entries);
         }

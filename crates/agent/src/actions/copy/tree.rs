@@ -2,21 +2,23 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
 
 use super::context::{CopyContext, Item, join};
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
+use super::host_links::HostLinks;
 use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
+use super::owners::Refusals;
 use super::plan::plan;
 use super::taken_paths::TakenPaths;
-use super::{elements, held, install, owners, preview, purge};
-use crate::file_rules::FileRules;
+use super::{elements, exposure, held, install, owners, preview, purge};
 use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
-use crate::{BytesPath, Job, Level, Outcome, Run, owner};
+use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::Phase;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Dir, Entry, Kind, Select, Source, SourceError, any_matches};
@@ -47,9 +49,9 @@ pub(super) fn report_failure(run: &mut Run<'_>, job: &Job, host: &str, from: &Pa
     }
 }
 
-/// Fails the rule for each path that the last manifest of `from` lacks.
-pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, source: &dyn Source, from: &Path) {
-    for (path, why) in source.unread() {
+/// Fails the rule for each path that a manifest of `from` lacks.
+pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, unread: &[(BString, String)], from: &Path) {
+    for (path, why) in unread {
         let path = join(from, path.as_bstr());
         run.effects
             .report
@@ -61,9 +63,29 @@ pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, source: &dyn Source, f
 /// What the class directories of one rule share.
 pub(super) struct Layers {
     pub taken: TakenPaths,
-    /// None without staging.
-    pub ledger: Option<Ledger>,
+    pub links: HostLinks,
+    pub ledger: Ledger,
     pub has_errors: bool,
+}
+
+impl Layers {
+    /// Drops the items that a more specific directory has provided, and keeps less specific ones away from the others.
+    fn take<'u>(&mut self, items: &mut Vec<Item>, unread: impl Iterator<Item = &'u BString>) -> io::Result<()> {
+        for item in items.iter().filter(|item| item.entry.kind == Kind::Dir) {
+            self.links.inspect(item.rel.as_bstr())?;
+        }
+        items.retain(|item| {
+            let rel = item.rel.as_bstr();
+            self.taken
+                .take(rel, &self.links.resolve(rel), item.entry.kind == Kind::Dir)
+        });
+        for rel in unread {
+            self.has_errors = true;
+            let rel = rel.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rel);
+            self.taken.block(&self.links.resolve(rel.as_bstr()));
+        }
+        Ok(())
+    }
 }
 
 /// Copies an object or a tree, without what other `layers` have provided.
@@ -80,7 +102,7 @@ pub(super) fn copy(
     let mut select = options.select.clone();
     select.digest |= source.revision().is_some() || run.effects.state.services.has_reverted_below(&to);
     let mut entries = source.manifest_while(from, &select, &mut |entries| {
-        early = EarlyTop::open(&to).filter(|_| run.effects.files.is_empty());
+        early = EarlyTop::open(&to).filter(|_| run.effects.files.is_empty() && !options.only_prerequisites);
         prefetched = early.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default();
     })?;
     if let Some(inside) = path_inside(&*source, from, &to, early.as_ref().map(|top| &top.dir)) {
@@ -94,15 +116,16 @@ pub(super) fn copy(
             to.display()
         ));
     }
-    let unread: Vec<BString> = source.unread().iter().map(|(path, _)| path.clone()).collect();
-    report_unread(run, job, source, from);
+    let mut unread = source.unread().to_vec();
+    entries.retain(|entry| options.has_turn(&to, &entry.path));
+    unread.retain(|(path, _)| options.has_turn(&to, path));
+    report_unread(run, job, &unread, from);
+    let mut unread: Vec<BString> = unread.into_iter().map(|(path, _)| path).collect();
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
     let mut items = items_of(entries);
     let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
-    if nix::unistd::geteuid().is_root() && !(options.owners_given && options.groups_given) {
-        owners::translate(source, &mut items)?;
-    }
-    apply_file_rules(run, options, copy.destination.path(), &mut items);
+    let file_rules = owners::file_rules(run, options);
+    let mut refusals = owners::assign(run, &copy, source, &file_rules, &mut items)?;
     if !options.filters.is_empty() {
         let local = is_local(copy.host.as_str().into());
         // Directories are entered whatever the filters say, as in files: and tidy:.
@@ -115,11 +138,13 @@ pub(super) fn copy(
         }
     }
     if let Some(layers) = &mut layers {
-        items.retain(|item| layers.taken.take(item));
-        for rel in unread.iter().chain(&unfollowed) {
-            layers.has_errors = true;
-            layers.taken.block(rel.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rel));
-        }
+        layers.take(&mut items, unread.iter().chain(&unfollowed))?;
+        (copy.copied, copy.followed) = (Some(Rc::clone(&layers.ledger.copied)), layers.links.followed());
+        exposure::check(run, &copy, &file_rules, &items, &mut refusals);
+    }
+    unread.extend(refuse(run, &copy, &mut items, &refusals));
+    if items.is_empty() && !refusals.is_empty() {
+        return Ok(());
     }
     let Some(top) = items.first() else {
         return Err(SourceError::Missing);
@@ -158,14 +183,45 @@ pub(super) fn copy(
         copy.closed_directories = below_top.filter(is_closed).map(|item| item.rel.clone()).collect();
     }
     let wanted = plan(run, &copy, &items);
-    if let Some(ledger) = layers.and_then(|layers| layers.ledger.as_mut()) {
-        ledger.record(&copy, &items, &wanted, &inherited)?;
+    if let Some(layers) = layers {
+        layers.has_errors |= !copy.refused.borrow().is_empty();
+        layers.ledger.record(&copy, &items, &wanted, &inherited)?;
     }
     install::install(run, &copy, source, &items, &wanted)?;
-    if is_tree && options.purge {
+    if is_tree && options.purge && !options.only_prerequisites {
         purge::purge(run, &copy, &items, &unread);
     }
     Ok(())
+}
+
+/// Fails the rule for the items that have a refusal, and drops them with all below them. Returns their paths.
+fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Vec<Item>, refusals: &Refusals) -> Vec<BString> {
+    let mut refused: Vec<BString> = Vec::new();
+    if refusals.is_empty() {
+        return refused;
+    }
+    items.retain(|item| {
+        if refused
+            .last()
+            .is_some_and(|top| item.rel.as_path().starts_with(top.as_path()))
+        {
+            return false;
+        }
+        let Some(why) = refusals.get(&item.rel) else {
+            return true;
+        };
+        // The rest of the promise judges it again, when packages and accounts are there.
+        if run.effects.part_of(copy.job).is_none() {
+            let path = copy.target_path(item.rel.as_bstr());
+            run.effects
+                .report
+                .error(format_args!("Cannot install {}: {why}", path.display()));
+            run.record(copy.job, Outcome::Failed);
+        }
+        refused.push(item.rel.clone());
+        false
+    });
+    refused
 }
 
 /// Frees a long manifest while it is converted, so that it is not in memory twice.
@@ -195,40 +251,6 @@ fn note_secrets(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &[Item]) -> io
         }
     }
     Ok(())
-}
-
-/// Gives the entries the modes and owners that `files:` asks for, so that a file never has those of the source in between.
-fn apply_file_rules(run: &Run<'_>, options: &CopyOptions, to: &Path, items: &mut [Item]) {
-    let rules = FileRules::of(
-        run.query.all_rules().iter().map(|rule| &**rule),
-        run.query.current_context(),
-    );
-    if rules.is_empty() || options.is_values || !run.query.has_files {
-        return;
-    }
-    for item in items
-        .iter_mut()
-        .filter(|item| matches!(item.entry.kind, Kind::File | Kind::Dir))
-    {
-        let (path, entry) = (join(to, item.rel.as_bstr()), &mut item.entry);
-        let is_dir = entry.kind == Kind::Dir;
-        entry.mode = rules.mode_for(&path, entry.mode, is_dir);
-        for rule in rules.naming(&path, is_dir) {
-            for (names, id, lookup) in [
-                (&rule.owner, &mut entry.uid, owner::uid as fn(&_) -> _),
-                (&rule.group, &mut entry.gid, owner::gid),
-            ] {
-                // The rule itself reports an account that does not exist yet. Until then the file is root's.
-                let (allowed, unknown) = owner::known(names.as_bstr(), lookup);
-                if !allowed.contains(id) {
-                    *id = allowed
-                        .first()
-                        .copied()
-                        .unwrap_or(if unknown.is_empty() { *id } else { 0 });
-                }
-            }
-        }
-    }
 }
 
 /// The path of a destination inside its own source, where each copy would contain the one before it. `open`: the destination,
@@ -265,7 +287,7 @@ fn open_destination(
     let place = if let Some(place) = place {
         place
     } else if to == Path::new("/") && is_tree {
-        copy.destination = Destination::tree(Dir::open(&to)?, to);
+        copy.destination = Destination::tree(Dir::open(&to)?, to, copy.followed.clone());
         return Ok(true);
     } else if copy.options.warn {
         match copy.files.place(&to) {
@@ -284,7 +306,7 @@ fn open_destination(
     let dir = match early.map_or_else(|| copy.files.enter_following(&place.dir, place.name(), &to), Ok) {
         Ok(dir) => dir,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory && !copy.options.forcedirs => {
-            copy.report_type_mismatch(run, top, &to);
+            copy.report_type_mismatch(run, top, &to, None);
             return Ok(false);
         }
         Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
@@ -308,7 +330,7 @@ fn open_destination(
         run.effects
             .check_held(&dir.as_object()?, &to, &desired, Enforcement::Fix("Object"))?;
     }
-    copy.destination = Destination::tree(dir, to);
+    copy.destination = Destination::tree(dir, to, copy.followed.clone());
     Ok(true)
 }
 
@@ -380,7 +402,7 @@ fn follow_links(
             continue;
         };
         if options.class_dirs && !source.unread().is_empty() {
-            report_unread(run, copy.job, source, &path);
+            report_unread(run, copy.job, source.unread(), &path);
             unread.push(item.rel.clone());
         }
         copy.roots.push(path);

@@ -132,7 +132,7 @@ impl User<'_, '_> {
         self.check_shell(wanted)?;
         let database = self.create_groups(wanted, true)?;
         let mut edit = wanted.edit(&database, name, None)?;
-        if wanted.password.is_none() {
+        if !wanted.has_password {
             // sshd also refuses keys when the password is too old.
             edit.options.extend(["--key".into(), "PASS_MAX_DAYS=-1".into()]);
         }
@@ -166,6 +166,8 @@ impl User<'_, '_> {
         if makes_home {
             super::home::create(self.run.query.paths, &account).map_err(UserError::file(&home))?;
         }
+        self.adopt_home(&self.database()?, &account)
+            .map_err(UserError::file(&home))?;
         Ok(Some(account))
     }
 
@@ -248,7 +250,7 @@ impl User<'_, '_> {
     }
 
     /// Creates the missing groups of a rule. Returns a database that has them, also if nothing is changed.
-    fn create_groups(&mut self, wanted: &Attributes, is_new: bool) -> Result<Database, UserError> {
+    pub(super) fn create_groups(&mut self, wanted: &Attributes, is_new: bool) -> Result<Database, UserError> {
         let mut database = self.database()?;
         let own = self.job.object.clone();
         // useradd(8) creates the group with the name of a new user.
@@ -352,7 +354,7 @@ impl User<'_, '_> {
     }
 
     /// The tools only warn about a missing shell, and the user could not log in any more.
-    fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
+    pub(super) fn check_shell(&self, wanted: &Attributes) -> Result<(), UserError> {
         let exists = |shell: &BString| shell.as_path().is_file() || self.run.effects.is_planned(shell.as_path());
         match wanted.shell.as_ref().filter(|shell| !exists(shell)) {
             Some(shell) => Err(UserError::UnknownShell(shell.clone())),

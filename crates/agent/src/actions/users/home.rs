@@ -1,14 +1,19 @@
-//! Makes a home directory in the place of useradd(8), which SELinux allows to do so only where the policy expects homes.
+//! The home directory of a new account, where useradd(8) does not provide it: it exists already, or SELinux expects no home there.
 
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 
 use bstr::{BStr, ByteSlice};
 
-use super::database::Account;
+use super::database::{Account, Database};
+use super::{CHANGE, User};
+use crate::{BytesPath, Level};
 use dsau_base::sys::Paths;
+use dsau_base::sys::accounts::{LOGIN_DEFS, setting};
 use dsau_base::sys::selinux::{Kind, Label};
+use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::{self, Dir, Place, StagedFile, Wanted};
 
 /// Whether `home` is missing, and unknown to the SELinux policy as a home.
@@ -17,18 +22,9 @@ pub(super) fn is_unexpected(home: &Path) -> io::Result<bool> {
     Ok(label.is_some_and(|label| label.type_name() != "user_home_dir_t") && fs::symlink_metadata(home).is_err())
 }
 
-/// The last value of a setting, in the form of login.defs(5) or of /etc/default/useradd.
-fn setting(paths: &Paths, file: &str, name: &str) -> Option<String> {
-    let text = fs::read(paths.at(file)).ok()?;
-    text.to_str_lossy().lines().rev().find_map(|line| {
-        let (key, value) = line.trim().split_once([' ', '\t', '='])?;
-        (key == name).then(|| value.trim().trim_matches('"').to_string())
-    })
-}
-
 /// With the mode and the skeleton that useradd would use.
 pub(super) fn create(paths: &Paths, account: &Account) -> io::Result<()> {
-    let octal = |name| u32::from_str_radix(&setting(paths, "/etc/login.defs", name)?, 8).ok();
+    let octal = |name| u32::from_str_radix(&setting(paths, LOGIN_DEFS, name)?, 8).ok();
     let mode = octal("HOME_MODE").unwrap_or_else(|| 0o777 & !octal("UMASK").unwrap_or(0o022));
     let skeleton = setting(paths, "/etc/default/useradd", "SKEL").unwrap_or_else(|| "/etc/skel".into());
     let skeleton = match Dir::open(&paths.at(&skeleton)) {
@@ -43,6 +39,55 @@ pub(super) fn create(paths: &Paths, account: &Account) -> io::Result<()> {
         mode,
         (account.uid, account.gid),
     )
+}
+
+impl User<'_, '_> {
+    /// Gives a new account the home directory that existed before it, as a mount point or the parent of a golden file does. useradd
+    /// leaves that to root. A directory that may have another purpose is only reported.
+    pub(super) fn adopt_home(&mut self, database: &Database, account: &Account) -> io::Result<()> {
+        let (home, query) = (account.home.as_path(), &self.run.query);
+        let Ok(dir) = Dir::open(&account.home_below(query.paths)) else {
+            return Ok(());
+        };
+        let owner = dir.self_meta()?.uid();
+        let rules = [Section::Directories, Section::Files]
+            .map(|section| query.rules(section))
+            .concat();
+        let sets_owner = |rule: &Rc<Rule>| {
+            let paths = query.iterate(rule.promiser.as_bstr());
+            query.holds(&rule.class)
+                && rule.attrs.get("owner").is_some()
+                && paths.iter().any(|path| path.as_path() == home)
+        };
+        if owner == account.uid || rules.iter().any(sets_owner) {
+            return Ok(());
+        }
+        let is_shared = database
+            .others(account)
+            .any(|other| other.home.as_path().starts_with(home));
+        let settings = self.settings(database, account);
+        let is_jail = settings.fixed("chrootdirectory").iter().any(|dir| dir != "none");
+        if owner == 0 && is_meant_for(home, account.name.as_path()) && !is_shared && !is_jail {
+            dir.as_object()?.chown(Some(account.uid), Some(account.gid))?;
+            self.report(CHANGE, &format!("owner of {}", account.home));
+        } else {
+            let text = format_args!(
+                "Warning: user {}: the home directory {} already exists and belongs to {}; set its owner in 'directories:'",
+                account.name,
+                account.home,
+                crate::owner::user_name(owner)
+            );
+            self.run.effects.report.say(Level::Silent, text);
+        }
+        Ok(())
+    }
+}
+
+/// Whether a directory is named after an account, and is no part of the system such as `/bin`, `/usr/games` or `/var/mail`.
+fn is_meant_for(home: &Path, name: &Path) -> bool {
+    let is_of_system = ["/etc", "/usr"].iter().any(|top| home.starts_with(top))
+        || ["/", "/var"].iter().any(|top| home.parent() == Some(Path::new(top)));
+    home.ends_with(name) && !is_of_system
 }
 
 /// The new directory is closed to the user until it is complete.

@@ -5,7 +5,7 @@
 //! | `rule`, `authorized_keys`, `key`, `keygen` | what a rule asks for |
 //! | `conflict`, `claims` | other rules for the same account, in this policy and in methods or callers |
 //! | `database`, `directory` | looking up accounts and groups; whether "not found" can be believed |
-//! | `account`, `before_lock`, `home`, `home_removal` | changing them |
+//! | `account`, `before_lock`, `early`, `home`, `home_removal` | changing them |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
 //! | `sshd_daemon`, `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources`, `key_file` | the places where sshd finds keys |
@@ -19,6 +19,7 @@ mod claims;
 mod conflict;
 mod database;
 mod directory;
+mod early;
 mod error;
 mod home;
 mod home_removal;
@@ -231,7 +232,6 @@ fn warns(run: &Run<'_>, job: &Job) -> bool {
 
 fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let warns = warns(run, job);
-    managed_files::note_sources(run, job);
     let mut user = User {
         run,
         job,
@@ -241,6 +241,10 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
         is_irreversible: false,
         errors: Vec::new(),
     };
+    if let Some(part) = user.run.effects.part_of(job) {
+        return user.create_early(part);
+    }
+    managed_files::note_sources(user.run, job);
     if let Err(error) = user.converge() {
         user.fail(error);
     }
@@ -251,7 +255,8 @@ fn keep(run: &mut Run<'_>, job: &Job, shared: &mut Shared) {
     let is_reversible = !user.is_irreversible && user.errors.is_empty();
     let User { differs, errors, .. } = user;
     if let Some(promise) = run.effects.begun.get_mut(&job.id) {
-        promise.is_reversible = is_reversible;
+        // An earlier stage may have created the account.
+        promise.is_reversible = is_reversible && promise.objects.repaired == 0;
     }
     managed_files::note_account(run, &job.object);
     let change = (job.object.clone(), Rc::as_ptr(&job.rule).addr());

@@ -127,11 +127,21 @@ pub(super) struct Attributes {
     comment: Option<BString>,
     /// A hash. It must not reach a message or the arguments of a command.
     pub password: Option<BString>,
+    /// The rule has one, whether it was read or not.
+    pub has_password: bool,
 }
 
 impl Attributes {
     pub fn of(run: &Run<'_>, job: &Job) -> Result<Attributes, UserError> {
-        let query = &run.query;
+        let attributes = Attributes::without_password(&run.query, job)?;
+        Ok(Attributes {
+            password: password(run, job)?,
+            ..attributes
+        })
+    }
+
+    /// The file of a password may not be there yet.
+    pub fn without_password(query: &Query<'_>, job: &Job) -> Result<Attributes, UserError> {
         let field = |value: &BString| {
             let fits = !value.iter().any(|byte| *byte == b':' || byte.is_ascii_control());
             (fits && !value.contains_str("$(") && !value.contains_str("${")).then(|| value.clone())
@@ -145,14 +155,17 @@ impl Attributes {
             shell: parsed(query, job, "shell", path)?,
             home: parsed(query, job, "home", path)?,
             comment: parsed(query, job, "comment", field)?,
-            password: password(run, job)?,
+            password: None,
+            has_password: ["password", "passwordfile"]
+                .iter()
+                .any(|name| job.rule.attrs.get(name).is_some()),
         })
     }
 
     /// Whether the rule sets something that only a local account can get.
     pub fn describes_account(&self) -> bool {
-        let fields = [&self.group, &self.shell, &self.home, &self.comment, &self.password];
-        self.uid.is_some() || fields.iter().any(|field| field.is_some())
+        let fields = [&self.group, &self.shell, &self.home, &self.comment];
+        self.uid.is_some() || self.has_password || fields.iter().any(|field| field.is_some())
     }
 
     /// The options of usermod(8) that make an account match, or those of useradd(8) if there is none.

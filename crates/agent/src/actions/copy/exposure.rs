@@ -1,0 +1,64 @@
+//! Golden files that only the mode of a directory keeps private. A class directory does not change the mode of a directory that
+//! exists, so such a file can be readable by every user of the host.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use bstr::{BStr, ByteSlice};
+
+use super::context::{CopyContext, Item};
+use super::owners::Refusals;
+use crate::file_rules::FileRules;
+use crate::{Level, Run};
+use dsau_transfer::fsx::Kind;
+
+/// A strict site refuses these files. Other sites get a warning when one is new, and in every push.
+pub(super) fn check(
+    run: &mut Run<'_>,
+    copy: &CopyContext<'_>,
+    rules: &FileRules,
+    items: &[Item],
+    refusals: &mut Refusals,
+) {
+    let is_open_here = |dir: &Path| {
+        let is_open = |dir: &Path| {
+            copy.files
+                .meta(dir)
+                .is_ok_and(|meta| rules.mode_for(dir, meta.mode(), true) & 0o001 != 0)
+        };
+        dir.ancestors().all(is_open)
+    };
+    let closed = items
+        .iter()
+        .skip(1)
+        .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0);
+    let closed = closed.map(|item| item.rel.as_bstr());
+    let is_open: HashMap<&BStr, bool> = closed.map(|rel| (rel, is_open_here(&copy.target_path(rel)))).collect();
+    if !is_open.values().any(|is_open| *is_open) || copy.options.desired.mode.is_some() {
+        return;
+    }
+    for item in items
+        .iter()
+        .filter(|item| item.entry.kind == Kind::File && item.entry.mode & 0o004 != 0)
+    {
+        let path = copy.target_path(item.rel.as_bstr());
+        let innermost = item
+            .rel
+            .rfind_iter("/")
+            .find_map(|end| is_open.get_key_value(item.rel[..end].as_bstr()));
+        let Some((dir, true)) = innermost.filter(|_| !rules.sets_mode(&path)) else {
+            continue;
+        };
+        let why = format!(
+            "readable by every user, because {} is private only on the master; set a mode in 'files:' or 'directories:'",
+            copy.target_path(dir).display()
+        );
+        if run.query.is_strict() {
+            refusals.insert(item.rel.clone(), format!("it would be {why}"));
+        } else if run.is_pushed() || !path.exists() {
+            run.effects
+                .report
+                .say(Level::Silent, format_args!("Warning: {} is {why}", path.display()));
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The links to directories that a class directory follows, such as `/lib`: those that the rule did not make, and that only root can
+//! change. Two golden paths can then be one file, so precedence and removal go by the path without these links.
+
+use std::borrow::Cow;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::copied::CopiedPaths;
+use crate::BytesPath;
+use crate::run::Planned;
+
+pub(super) struct HostLinks {
+    destination: PathBuf,
+    files: Planned,
+    copied: Rc<CopiedPaths>,
+    /// The links that were found, outer ones first. One that is followed has its target: below the destination, or else absolute.
+    found: Vec<(BString, Option<BString>)>,
+}
+
+impl HostLinks {
+    pub fn new(destination: &Path, files: Planned, copied: Rc<CopiedPaths>) -> HostLinks {
+        HostLinks {
+            destination: destination.into(),
+            files,
+            copied,
+            found: Vec::new(),
+        }
+    }
+
+    /// Finds out whether the host has a link in the place of a directory. The directories above it must have been inspected.
+    pub fn inspect(&mut self, rel: &BStr) -> io::Result<()> {
+        if rel.is_empty() || self.is_behind_other_link(rel) || self.found.iter().any(|(link, _)| link == rel) {
+            return Ok(());
+        }
+        let path = self.destination.join(rel.as_path());
+        if self.files.is_empty() && !path.is_symlink() {
+            return Ok(());
+        }
+        let Some(link) = self.files.node(&path).ok().flatten().filter(|node| node.meta.is_link()) else {
+            return Ok(());
+        };
+        let parent = self.files.meta(path.parent().unwrap_or(&path))?;
+        let is_trusted = |uid| uid == 0 || uid == nix::unistd::geteuid().as_raw();
+        let is_protected = is_trusted(link.meta.uid())
+            && is_trusted(parent.uid())
+            && (parent.mode() & 0o022 == 0 || parent.mode() & 0o1000 != 0);
+        let is_own = self
+            .copied
+            .get(rel)?
+            .is_some_and(|entry| entry.has_target(&link.target));
+        let top = self.files.follow(&self.destination)?.0;
+        let target = self.files.follow(&path).ok();
+        let target = target.filter(|(_, node)| node.meta.is_dir() && is_protected && !is_own);
+        let target = target.map(|(real, _)| real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into());
+        self.found.push((rel.into(), target));
+        Ok(())
+    }
+
+    /// Inspects the directories above a path.
+    pub fn inspect_above(&mut self, rel: &BStr) -> io::Result<()> {
+        rel.find_iter("/")
+            .try_for_each(|end| self.inspect(rel[..end].as_bstr()))
+    }
+
+    /// Whether a link that is not followed has the place of a directory above a path.
+    pub fn is_behind_other_link(&self, rel: &BStr) -> bool {
+        let is_above = |link: &BString| link != rel && rel.as_path().starts_with(link.as_path());
+        self.found
+            .iter()
+            .any(|(link, target)| target.is_none() && is_above(link))
+    }
+
+    pub fn followed(&self) -> Vec<BString> {
+        let followed = self.found.iter().filter(|(_, target)| target.is_some());
+        followed.map(|(link, _)| link.clone()).collect()
+    }
+
+    /// The path without the links that are followed.
+    pub fn resolve<'r>(&self, rel: &'r BStr) -> Cow<'r, BStr> {
+        let behind = |(link, target): &(BString, Option<BString>)| {
+            let rest = rel.as_path().strip_prefix(link.as_path()).ok()?;
+            let real = PathBuf::from_iter(target.as_ref()?.as_path().iter().chain(rest));
+            Some(BString::from(real.as_os_str().as_bytes()))
+        };
+        self.found
+            .iter()
+            .rev()
+            .find_map(behind)
+            .map_or(Cow::Borrowed(rel), Cow::Owned)
+    }
+}

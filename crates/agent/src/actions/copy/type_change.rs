@@ -1,0 +1,127 @@
+//! An object of another type is in the way. A class directory replaces what it has made itself, and files and links with each other;
+//! any other copy follows `typecheck=` and `forcedirs=`.
+
+use std::io;
+use std::path::PathBuf;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::context::{CopyContext, Item};
+use super::copied::CopiedPaths;
+use super::purge;
+use crate::Run;
+use crate::event::ChangeKind;
+use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
+
+/// Whether the attributes of the rule have the old object moved aside, whatever it is.
+fn is_forced(copy: &CopyContext<'_>, item: &Item) -> bool {
+    !copy.options.typecheck || copy.options.forcedirs && item.entry.kind == Kind::Dir
+}
+
+/// Whether `old` may be replaced by the item. If not, the rule has failed.
+pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, old: &Meta) -> io::Result<bool> {
+    let path = copy.target_path(item.rel.as_bstr());
+    let obstacle = match (&copy.copied, copy.place_of(item.rel.as_bstr())?) {
+        (Some(copied), Some(place)) => obstacle(copy, copied, item, &place, old)?,
+        _ => None,
+    };
+    if obstacle.is_none() && (is_forced(copy, item) || copy.options.changes_types) {
+        // What the rule replaces as a whole is its own from now on.
+        if old.is_dir() && copy.options.changes_types && !is_forced(copy, item) {
+            copy.note_created(item);
+        }
+        return Ok(true);
+    }
+    copy.refused.borrow_mut().push(item.rel.clone());
+    copy.report_type_mismatch(run, item, &path, obstacle.as_deref());
+    Ok(false)
+}
+
+/// Why a class directory must leave the old object alone.
+fn obstacle(
+    copy: &CopyContext<'_>,
+    copied: &CopiedPaths,
+    item: &Item,
+    place: &Place,
+    old: &Meta,
+) -> io::Result<Option<String>> {
+    let (entry, needs_dir) = (copied.get(&item.rel)?, item.entry.kind == Kind::Dir);
+    if old.is_link() {
+        let target = copy.files.read_link(place)?;
+        let is_own = entry.is_some_and(|entry| entry.created && entry.has_target(&target));
+        let why = match copy.files.meta(&place.path) {
+            _ if is_own => return Ok(None),
+            Ok(meta) if meta.is_dir() && needs_dir => {
+                "is followed only if root alone can change it and it was never a golden link"
+            }
+            Ok(meta) if meta.is_dir() => "leads to a directory, so it is not replaced",
+            _ if needs_dir && !is_forced(copy, item) => "leads to no directory",
+            _ => return Ok(None),
+        };
+        return Ok(Some(format!("the link to {target} {why}")));
+    }
+    if is_forced(copy, item) {
+        return Ok(None);
+    }
+    let foreign = if old.is_dir() {
+        first_foreign(
+            copy,
+            copied,
+            &copy.files.enter(&place.dir, place.name(), &place.path)?,
+            item.rel.as_bstr(),
+        )?
+    } else {
+        let is_replaceable = old.is_file() && (!needs_dir || entry.is_some_and(|entry| !entry.is_blank()));
+        (!is_replaceable).then(|| place.path.clone())
+    };
+    Ok(foreign.map(|path| {
+        format!(
+            "{} was not created by this rule, or was changed since; move it away",
+            path.display()
+        )
+    }))
+}
+
+/// The first object in a directory that is not as the rule has created it, nor the backup of such a file.
+fn first_foreign(copy: &CopyContext<'_>, copied: &CopiedPaths, dir: &Dir, rel: &BStr) -> io::Result<Option<PathBuf>> {
+    for name in copy.files.names(dir, &copy.target_path(rel))? {
+        let (name, rel) = (name.as_bstr(), BString::from(bstr::join("/", [rel, name.as_bstr()])));
+        let original = rel.strip_suffix(purge::BACKUP_SUFFIX);
+        let entry = copied.get(original.unwrap_or(&rel))?.filter(|entry| entry.created);
+        let foreign = match (entry, dir.look(name)?) {
+            (Some(_), Some(meta)) if meta.is_dir() => first_foreign(copy, copied, &dir.dir(name)?, rel.as_bstr())?,
+            (Some(entry), Some(meta)) if entry.is_unchanged(dir, name, &meta)? => None,
+            _ => Some(copy.target_path(rel.as_bstr())),
+        };
+        if foreign.is_some() {
+            return Ok(foreign);
+        }
+    }
+    Ok(None)
+}
+
+/// Frees the name for the item, after [`is_allowed`]. A file or link stays until a new file or link is renamed over it.
+pub(super) fn make_way(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, place: &Place) -> io::Result<()> {
+    let is_renamed = matches!(item.entry.kind, Kind::File | Kind::Link);
+    if is_forced(copy, item) {
+        return copy.set_aside(run, place, is_renamed);
+    }
+    let old = copy.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
+    let backup = copy.backup_of(run, &place.path).filter(|_| old.is_file());
+    match backup {
+        Some(backup) if run.effects.dry => copy.files.back_up(&place.path, &backup),
+        Some(backup) => run.effects.back_up(place, &backup)?,
+        None => {}
+    }
+    if is_renamed && !old.is_dir() {
+        return Ok(());
+    }
+    if run.effects.dry {
+        run.effects.plan_removal(&place.path);
+        return Ok(());
+    }
+    copy.destination.close();
+    purge::remove(run, (&place.dir, place.name(), &place.path), 0)?;
+    run.effects.changed(place.path.display(), ChangeKind::Removed, "");
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Creates an account ahead of the rest of its rule, so that files can belong to it. It gets neither keys nor a password yet.
+
+use std::rc::Rc;
+
+use bstr::ByteSlice;
+
+use super::rule::{self, Attributes, State};
+use super::{User, UserError, database};
+use crate::run::Part;
+use crate::{Outcome, owner};
+
+/// Stands in for a shell that a package or a copy has yet to bring.
+const NO_SHELL: &str = "/bin/false";
+
+impl User<'_, '_> {
+    /// The rest of the rule meets any error again, and reports it.
+    pub(super) fn create_early(&mut self, part: Part) {
+        if let Err(error) = self.create_missing(part) {
+            let text = format_args!("user {} cannot be created yet: {error}", self.job.object);
+            self.run.effects.report.verbose(text);
+        }
+        if self.differs {
+            let change = (self.job.object.clone(), Rc::as_ptr(&self.job.rule).addr());
+            self.run.effects.accounts.changed.insert(change);
+            self.run.record(self.job, Outcome::Repaired);
+        }
+    }
+
+    fn create_missing(&mut self, part: Part) -> Result<(), UserError> {
+        let (query, name) = (&self.run.query, &self.job.object);
+        rule::check_action(query, self.job)?;
+        rule::check_switches(query, self.job)?;
+        let (state, mut wanted) = (
+            State::of(query, self.job)?,
+            Attributes::without_password(query, self.job)?,
+        );
+        if part == Part::UserId {
+            wanted.groups.clear();
+        }
+        let mut groups = wanted.group.iter().chain(&wanted.groups);
+        let is_complete = owner::uid(name.as_bstr()).is_ok() && groups.all(|group| owner::gid(group.as_bstr()).is_ok());
+        if is_complete || self.warns || state == Some(State::Absent) || !rule::is_name(name) {
+            return Ok(());
+        }
+        if !self.check_conflicts(&self.other_rules()) || !self.claim(state) {
+            return Ok(());
+        }
+        if self.run.effects.dry {
+            let home = wanted.home.unwrap_or_else(|| database::default_home(name));
+            self.run
+                .effects
+                .plan(&database::below(self.run.query.paths, &home), None);
+            self.run.effects.plan_unknown_effects();
+            return Ok(());
+        }
+        match self.database()?.account(name)? {
+            Some(account) if account.is_local() && part == Part::Account => {
+                self.create_groups(&wanted, false).map(drop)
+            }
+            Some(_) => Ok(()),
+            None => {
+                self.shared.directory.confirm_missing(("passwd", name))?;
+                if self.check_shell(&wanted).is_err() {
+                    wanted.shell = Some(NO_SHELL.into());
+                }
+                self.create(&wanted, state).map(drop)
+            }
+        }
+    }
+}

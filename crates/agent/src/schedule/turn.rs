@@ -1,0 +1,102 @@
+//! How much of a promise is carried out when the action sequence reaches it. The rule: no promise fails for the lack of something
+//! that the same run provides.
+
+use bstr::{BStr, ByteSlice};
+
+use crate::job::{BytesPath, Job};
+use crate::path_text::is_pattern;
+use crate::run::{Part, Query, Run};
+use crate::{owner, prerequisites};
+use dsau_policy::{BEFORE_PACKAGES, Body, Section, SequenceEntry, Stage};
+
+pub(super) enum Turn {
+    Later,
+    /// The promise stays open, and is carried out as a whole later.
+    Only(Part),
+    Whole,
+}
+
+/// `providers_follow` says whether later entries may bring files or accounts.
+pub(super) fn of(run: &Run<'_>, job: &Job, stage: Stage, providers_follow: bool) -> Turn {
+    let query = &run.query;
+    let turn = match stage {
+        // Its class holds at no other time.
+        Stage::BeforePackages if job.rule.class.names().contains(&BEFORE_PACKAGES.into()) => return Turn::Whole,
+        Stage::BeforePackages => before_packages(job),
+        // The files that follow must get the new ID.
+        Stage::Accounts if has_other_uid(query, job) => Turn::Whole,
+        Stage::Accounts => Turn::Only(Part::Account),
+        Stage::Main => Turn::Whole,
+    };
+    match turn {
+        Turn::Only(Part::Prerequisites) if !providers_follow || lacks_file(run, job) => Turn::Later,
+        Turn::Whole if providers_follow && lacks_file(run, job) => Turn::Later,
+        Turn::Whole if providers_follow && lacks_owner(query, job) => Turn::Only(Part::KnownOwners),
+        turn => turn,
+    }
+}
+
+/// Whether one of the `later` entries has a rule that may bring files or accounts which `entry` needs.
+pub(super) fn providers_follow(query: &Query<'_>, entry: &SequenceEntry, later: &[SequenceEntry]) -> bool {
+    let follows = |word: &str, section| {
+        later.iter().any(|entry| entry.is_of(word)) && query.rules(section).iter().any(|rule| query.holds(&rule.class))
+    };
+    follows("packages", Section::Packages)
+        || follows("users", Section::Users)
+        || query.is_strict() && !entry.is_of("copy") && follows("copy", Section::Copy)
+}
+
+fn before_packages(job: &Job) -> Turn {
+    use Section::{Copy, Directories, Disable, EditFiles, Files, Links, Tidy, Users};
+    let (rule, destination) = (&job.rule, job.other.as_path());
+    match rule.section {
+        Users if rule.attrs.get("uid").is_some() => Turn::Only(Part::UserId),
+        Copy if prerequisites::contains(destination) => Turn::Whole,
+        Copy if destination.is_absolute() && prerequisites::overlaps(destination) => Turn::Only(Part::Prerequisites),
+        Directories | Disable | EditFiles | Files | Links | Tidy if prerequisites::contains(job.path()) => Turn::Whole,
+        _ => Turn::Later,
+    }
+}
+
+fn has_other_uid(query: &Query<'_>, job: &Job) -> bool {
+    let differs = |wanted| owner::uid(job.object.as_bstr()).is_ok_and(|uid| wanted != uid.to_string());
+    query.value(job, "uid").is_some_and(differs)
+}
+
+/// Whether the promise needs a file that it does not create itself, and that is missing.
+fn lacks_file(run: &Run<'_>, job: &Job) -> bool {
+    let (query, rule) = (&run.query, &job.rule);
+    let is_missing = |name: &BStr| {
+        let path = job.path().with_file_name(name.as_path());
+        path.is_absolute() && !is_pattern(name) && matches!(run.effects.files.node(&path), Ok(None))
+    };
+    match rule.section {
+        Section::Copy => rule.attrs.get("server").is_none() && is_missing(job.object.as_bstr()),
+        Section::EditFiles => is_missing(job.object.as_bstr()) && !is_auto_created(query, job),
+        Section::Files => {
+            let action = query.value(job, "action").unwrap_or_default().to_ascii_lowercase();
+            !matches!(action.as_slice(), b"create" | b"touch") && is_missing(job.object.as_bstr())
+        }
+        Section::Links => {
+            let is_single = matches!(rule.body, Body::Link { children: false, .. });
+            is_single && rule.attrs.get("nofile").is_none() && is_missing(job.other.as_bstr())
+        }
+        _ => false,
+    }
+}
+
+/// All blocks for one file are carried out together.
+fn is_auto_created(query: &Query<'_>, job: &Job) -> bool {
+    query.rules(Section::EditFiles).iter().any(|rule| {
+        query.edit_setting(rule, "AutoCreate").is_some() && query.iterate(rule.promiser.as_bstr()).contains(&job.object)
+    })
+}
+
+fn lacks_owner(query: &Query<'_>, job: &Job) -> bool {
+    let lacks = |attribute, lookup| {
+        let names = query.value(job, attribute).unwrap_or_default();
+        !owner::known(names.as_bstr(), lookup).1.is_empty()
+    };
+    matches!(job.rule.section, Section::Copy | Section::Directories | Section::Files)
+        && (lacks("owner", owner::uid as fn(&_) -> _) || lacks("group", owner::gid))
+}
