@@ -235,14 +235,12 @@ impl Remote {
     pub fn send_report(&mut self, report: &[u8]) -> bool {
         self.params.options.connect = REPORT_TIMEOUT;
         self.params.options.timeout = REPORT_TIMEOUT;
-        let deadline = self.params.deadline();
         if self.stream().is_err() || !self.reports() {
             return false;
         }
         let Some(stream) = &mut self.stream else { return false };
         let request = Request::Report(report.into());
-        let sent =
-            stream.arm(deadline).is_ok() && request.encode(0, stream.buffer()).is_ok() && stream.out().flush().is_ok();
+        let sent = request.encode(0, stream.buffer()).is_ok() && stream.out().flush().is_ok();
         if !sent {
             self.stream = None;
         }
@@ -253,18 +251,19 @@ impl Remote {
     pub fn tell_policy(&mut self, policy: RunningPolicy) {
         self.params.options.policy = Some(policy.clone());
         if let (Some(stream), true) = (&mut self.stream, self.features & wire::FLEET != 0)
+            && stream.arm(self.params.deadline()).is_ok()
             && Request::Policy(policy).encode(0, stream.buffer()).is_ok()
         {
             let _ = stream.out().flush();
         }
     }
 
-    /// The connection; made again if the server closed it while it was idle.
+    /// The connection with a new deadline, because it may have been idle for any time. It is made again if the server has closed it.
     pub(super) fn stream(&mut self) -> Result<&mut FrameStream, SourceError> {
         if self.stream.as_ref().is_some_and(FrameStream::stale) {
             self.stream = None;
         }
-        let stream = match self.stream.take() {
+        let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
                 let mut session = self.params.greet(self.params.tcp()?)?;
@@ -274,6 +273,9 @@ impl Remote {
                 session.stream
             }
         };
+        stream
+            .arm(self.params.deadline())
+            .map_err(|error| self.params.lost(error))?;
         Ok(self.stream.insert(stream))
     }
 
