@@ -3,6 +3,8 @@
 set -eu
 umask 022
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive
+# needrestart(1) would restart every service that still uses an outdated library.
+export NEEDRESTART_SUSPEND=1
 new=$(mktemp -d /var/tmp/dsau-install.XXXXXXXX)
 trap 'rm -rf "$new"' EXIT
 chmod 755 "$new"
