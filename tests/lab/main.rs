@@ -25,6 +25,7 @@ mod methods;
 mod modular;
 mod network;
 mod overview;
+mod package_rules;
 mod policy;
 mod private_files;
 mod rollout;

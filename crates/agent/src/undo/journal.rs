@@ -12,6 +12,7 @@ use std::time::Duration;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
+use super::packaged::{Adoption, PackagedFiles};
 use super::{
     ObjectChange, ObjectState, OldContent, Restore, Restored, Scope, Undo, UndoStore, Verdict, expand, path_of,
 };
@@ -373,6 +374,7 @@ impl Journal {
             .flat_map(Restore::changes)
             .filter(|change| self.is_idle(change));
         let idle: BTreeSet<&BString> = idle.map(|change| &change.path).collect();
+        let packaged = PackagedFiles::since(&logs);
         let mut reverted = Reverted::default();
         self.0.state.borrow_mut().is_reverting = true;
         for log in logs.iter().rev() {
@@ -382,7 +384,12 @@ impl Journal {
                     continue;
                 }
                 reverted.failed.retain(|(failed, _)| *failed != path);
-                match log.put(change, true) {
+                let result = match packaged.adoption(log, change) {
+                    Some(Adoption::Replaced(default)) => default.restore(undo),
+                    Some(Adoption::Directory | Adoption::Kept(_)) => Ok(Restored::Stays),
+                    None => log.put(change, true),
+                };
+                match result {
                     Ok(Restored::Back) => drop(reverted.restored.insert(path)),
                     Ok(Restored::Already | Restored::Stays) => {}
                     Err(error) => reverted.failed.push((path, error)),

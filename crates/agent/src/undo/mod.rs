@@ -11,6 +11,7 @@
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `scope` | which paths a journal records: [`Scope`] |
 //! | `net_change` | the net effect of a journal on each object, and reverting it: [`NetChange`] |
+//! | `packaged` | new objects that a package has adopted, which a revert does not remove |
 //! | `content` | saving and restoring content |
 //! | `compare` | whether an object is as a run left it |
 //! | `describe` | the changes of a run as text and JSON |
@@ -23,6 +24,7 @@ pub mod describe;
 mod journal;
 mod log;
 mod net_change;
+mod packaged;
 mod record;
 mod recording;
 mod restore;

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use bstr::BString;
 
 use super::compare::differs;
+use super::packaged::{Adoption, PackagedFiles};
 use super::record::{After, FileState, LogLine, ObjectChange, ObjectState, OldContent, Perms, RunRecord};
 use super::{Journal, Restore, Restored, Undo, Verdict, hex, path_of};
 use dsau_transfer::fsx::{Place, digest_of};
@@ -25,6 +26,8 @@ pub struct NetChange {
     log: Rc<Restore>,
     /// Somebody has changed the file between two runs, and the later one has built on that.
     has_foreign_content: bool,
+    adoption: Option<Adoption>,
+    undo: Undo,
 }
 
 impl NetChange {
@@ -32,9 +35,12 @@ impl NetChange {
         path_of(&self.change.path)
     }
 
-    /// The object before its first change.
+    /// The object before its first change, or the version of a package that has adopted it since.
     pub fn was(&self) -> &ObjectState {
-        &self.change.was
+        match &self.adoption {
+            Some(Adoption::Replaced(default)) => &default.state,
+            _ => &self.change.was,
+        }
     }
 
     /// Whether only mode and owner were changed.
@@ -43,7 +49,10 @@ impl NetChange {
     }
 
     pub fn old_content(&self) -> Option<File> {
-        self.log.old_content(&self.change)
+        match &self.adoption {
+            Some(Adoption::Replaced(default)) => default.open().ok(),
+            _ => self.log.old_content(&self.change),
+        }
     }
 
     /// Whether the object is a backup that the agent has made, such as `motd.cfsaved`.
@@ -94,6 +103,9 @@ impl NetChange {
     }
 
     pub fn verdict(&self) -> io::Result<Verdict> {
+        if let Some(Adoption::Kept(package)) = &self.adoption {
+            return Ok(Verdict::Changed(format!("it now belongs to package {package}")));
+        }
         Ok(match self.log.look(&self.change)? {
             Verdict::Changed(_) if self.is_own_difference() => Verdict::Can,
             Verdict::Can if self.has_foreign_content => Verdict::Changed("its content was changed".into()),
@@ -102,7 +114,10 @@ impl NetChange {
     }
 
     pub fn revert(&self) -> io::Result<Restored> {
-        self.log.put(&self.change, self.is_own_difference())
+        match &self.adoption {
+            Some(Adoption::Replaced(default)) => default.restore(&self.undo),
+            _ => self.log.put(&self.change, self.is_own_difference()),
+        }
     }
 
     /// Adds the change of a later run. What somebody wrote to the file between the two may still be in it, unless that run has
@@ -124,7 +139,9 @@ impl Journal {
     pub fn net_changes(&self, undo: &Undo) -> io::Result<Vec<NetChange>> {
         let mut all: Vec<NetChange> = Vec::new();
         let mut places: HashMap<BString, usize> = HashMap::new();
-        for mut log in self.logs(undo)? {
+        let logs = self.logs(undo)?;
+        let packaged = PackagedFiles::since(&logs);
+        for mut log in logs {
             let changes = std::mem::take(&mut log.record.changes);
             let log = Rc::new(log);
             for change in changes {
@@ -132,6 +149,8 @@ impl Journal {
                 let Some(net) = all.get_mut(at) else {
                     let log = Rc::clone(&log);
                     all.push(NetChange {
+                        adoption: packaged.adoption(&log, &change),
+                        undo: undo.clone(),
                         change,
                         log,
                         has_foreign_content: false,
@@ -141,6 +160,7 @@ impl Journal {
                 net.follow(change, &log);
             }
         }
+        all.retain(|net| !matches!(net.adoption, Some(Adoption::Directory)));
         all.reverse();
         Ok(all)
     }
