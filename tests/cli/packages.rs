@@ -1,5 +1,7 @@
 //! `packages:` with the real apt, dnf and zypper and a local repository. Each test has package databases of its own.
 
+mod together;
+
 use support::policy::PolicyFixture;
 
 /// Runs a script after `packages/machine.sh`, and returns what it prints. In it, `agent RULES [OPTION...]` runs the agent and

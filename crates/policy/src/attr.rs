@@ -112,6 +112,7 @@ pub(super) static NAMES: &[&str] = &[
     "password",
     "passwordfile",
     "unless",
+    "hold",
 ];
 
 static COMMON: &[&str] = &[
@@ -252,7 +253,7 @@ pub(super) fn allowed(section: Section) -> Option<&'static [&'static str]> {
             "noabspath",
             "unless",
         ],
-        Section::Packages => &["pkgmgr", "cmp", "version", "action", "allowremove"],
+        Section::Packages => &["pkgmgr", "cmp", "version", "action", "allowremove", "hold"],
         Section::Disks => &["freespace", "force", "scanarrivals"],
         Section::Mountables => &["readonly", "mountoptions"],
         Section::Unmount => &["deletedir", "deletefstab", "force"],

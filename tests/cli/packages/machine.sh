@@ -3,6 +3,7 @@
 # write to /etc, /usr, /var and /run ends with the namespace.
 cfagent=$1
 control=
+sequence=packages
 work=$PWD/work
 repo=$work/repo
 mkdir "$work"
@@ -16,23 +17,28 @@ mount -t tmpfs -o mode=755 tmpfs /run
 mount -t proc proc /proc
 ln -s /run /var/run
 mkdir -p "$repo" /var/tmp /var/log /var/lib /var/cache
+# The agent reads the marks of packages below its own root.
+mkdir -p "$DSAU_ROOT/var/lib" "$DSAU_ROOT/etc"
+for dir in /var/lib/apt /var/lib/zypp /etc/zypp; do ln -s "$dir" "$DSAU_ROOT$dir"; done
 
 # agent RULES [OPTION...]
 agent() {
-    printf 'control:\nactionsequence = ( packages )\nDefaultPkgMgr = ( %s )\n%s\npackages:\n%s\n' "$manager" "$control" "$1" \
-        >"$work/policy"
+    printf 'control:\nactionsequence = ( %s )\nDefaultPkgMgr = ( %s )\n%s\npackages:\n%s\n' "$sequence" "$manager" \
+        "$control" "$1" >"$work/policy"
     shift
     status=0
     "$cfagent" -qKI --exit-status -f "$work/policy" "$@" || status=$?
     echo "status $status"
 }
 
-# package NAME VERSION [needs|conflicts OTHER]: adds a package with the release 1 to the repository.
+# package NAME VERSION [needs|recommends|conflicts OTHER]: adds a package with the release 1 to the repository.
 package() {
     case $manager:${3-} in
     dpkg:needs) deb "$1" "$2-1" "Depends: $4" ;;
+    dpkg:recommends) deb "$1" "$2-1" "Recommends: $4" ;;
     dpkg:*) deb "$1" "$2-1" "${4:+Conflicts: $4}" ;;
     rpm:needs) rpm_package "$1" "$2" "Requires: $4" ;;
+    rpm:recommends) rpm_package "$1" "$2" "Recommends: $4" ;;
     rpm:*) rpm_package "$1" "$2" "${4:+Conflicts: $4}" ;;
     esac
 }
@@ -67,7 +73,7 @@ file = open(sys.argv[1], "w"); fcntl.lockf(file, fcntl.LOCK_EX); open(sys.argv[2
 }
 
 use_apt() {
-    manager=dpkg
+    manager=dpkg frontend=apt-get
     rm -rf /etc/apt /etc/dpkg/dpkg.cfg.d
     mkdir -p /etc/apt/apt.conf.d /etc/apt/preferences.d /var/lib/dpkg/updates /var/lib/dpkg/info /var/lib/apt/lists/partial \
         /var/cache/apt/archives/partial /var/log/apt
@@ -91,7 +97,7 @@ deb() {
 
 # use_rpm dnf|zypper: leaves only this one of the two.
 use_rpm() {
-    manager=rpm
+    manager=rpm frontend=$1
     [ "$1" = zypper ] || rm -f /usr/bin/zypper
     rm -rf /etc/yum.repos.d /etc/zypp/repos.d
     mkdir -p /etc/yum.repos.d /etc/zypp/repos.d /etc/rpm /etc/dnf/vars
@@ -103,9 +109,47 @@ use_rpm() {
     rpm --initdb
 }
 
-# rpm_package NAME VERSION [TAG]: adds a package to the repository.
+# rpm_package NAME VERSION [TAG [FILES]]: adds a package to the repository.
 rpm_package() {
-    printf 'Name: %s\nVersion: %s\nRelease: 1\nSummary: test\nLicense: MIT\nBuildArch: noarch\n%s\n%%description\n%%files\n' \
-        "$1" "$2" "${3-}" >"$work/spec"
+    printf 'Name: %s\nVersion: %s\nRelease: 1\nSummary: test\nLicense: MIT\nBuildArch: noarch\n%s\n%%description\n%%files\n%s\n' \
+        "$1" "$2" "${3-}" "${4-}" >"$work/spec"
     rpmbuild --quiet -bb --define "_topdir $work/build" --define "_rpmdir $repo" "$work/spec" >/dev/null 2>&1
+}
+
+# configured_package NAME: adds a package whose configuration files, main.conf and same.conf in /etc/NAME, contain "default".
+configured_package() {
+    mkdir -p "$work/$1_1/etc/$1" "$work/$1_1/DEBIAN"
+    for file in "/etc/$1/main.conf" "/etc/$1/same.conf"; do
+        echo default >"$work/$1_1$file"
+        echo "$file" >>"$work/$1_1/DEBIAN/conffiles"
+    done
+    if [ "$manager" = rpm ]; then
+        rpm_package "$1" 1 '' "%config(noreplace) /etc/$1/*
+%install
+cp -r $work/$1_1/etc %{buildroot}"
+    else
+        deb "$1" 1
+    fi
+}
+
+# Enables this plugin of dnf, and no other.
+use_versionlock() {
+    sed -i /plugins=False/d /etc/dnf/dnf.conf
+    find /usr/lib/python3*/*/dnf-plugins -name '*.py' ! -name versionlock.py -delete
+}
+
+# Upgrades all packages, as an administrator would.
+upgrade() {
+    case $frontend in
+    zypper) zypper -n update ;;
+    *) "$frontend" -y upgrade ;;
+    esac >/dev/null 2>&1
+}
+
+# autoremove NAME: removes a package and the dependencies that nothing else needs.
+autoremove() {
+    case $frontend in
+    zypper) zypper -n remove --clean-deps "$1" ;;
+    *) "$frontend" -y autoremove "$1" ;;
+    esac >/dev/null 2>&1
 }

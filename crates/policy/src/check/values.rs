@@ -65,7 +65,7 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
         | "classdirs" | "typecheck" | "oldserver" | "inform" | "syslog" | "audit" | "rxdirs" | "deletedir"
         | "deletefstab" | "background" | "preview" | "noabspath" | "scanarrivals" | "purge" | "readonly"
         | "compress" | "enabled" | "optional" | "system" | "purgegroups" | "purgekeys" | "deletehome"
-        | "allowremove" | "containers" => one_of(value, SWITCH, || {
+        | "allowremove" | "containers" | "hold" => one_of(value, SWITCH, || {
             format!("Illegal switch value: {}={value} (true/false or on/off)", attr.name)
         }),
         "useshell" => one_of(value, SHELL, || {

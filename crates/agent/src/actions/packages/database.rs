@@ -14,7 +14,7 @@ use crate::Query;
 use crate::event::ChangeKind;
 use dsau_base::sys::process;
 
-const DPKG_QUERY: &str = "/usr/bin/dpkg-query";
+pub(super) const DPKG_QUERY: &str = "/usr/bin/dpkg-query";
 
 /// The state of one package.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +65,11 @@ fn is_configured(state: &[u8]) -> bool {
 /// The name without the release that apt is to take it from: `nginx/bookworm-backports`.
 pub(super) fn without_release(name: &[u8]) -> &[u8] {
     name.split_once_str("/").map_or(name, |(name, _)| name)
+}
+
+/// The name without apt's release and architecture.
+pub(super) fn bare_name(name: &[u8]) -> &[u8] {
+    &name[..name.find_byteset(b"/:").unwrap_or(name.len())]
 }
 
 impl Database {
@@ -132,22 +137,48 @@ impl Database {
                 }
             }
         }
-        found.is_provided = by_provider && found.versions.is_empty() && self.is_provided(name)?;
+        found.is_provided = by_provider && found.versions.is_empty() && !self.providers(name)?.is_empty();
         Ok(found)
     }
 
-    fn is_provided(&self, name: &BStr) -> Result<bool, PackageError> {
+    fn providers(&self, name: &BStr) -> Result<Vec<BString>, PackageError> {
         Ok(match self.manager {
             Manager::Dpkg => {
-                // `installed default-mta, mail-transport-agent (= 1.0)`
-                let lines = self.query(&["-W", "-f=${db:Status-Status} ${Provides}\\n"], None)?;
-                let lists = lines.iter().filter_map(|line| line.strip_prefix(b"installed "));
-                let mut provided = lists.flat_map(|list| list.split_str(","));
-                provided.any(|one| one.fields().next() == Some(name.as_bytes()))
+                // `installed postfix default-mta, mail-transport-agent (= 1.0)`
+                let lines = self.query(&["-W", "-f=${db:Status-Status} ${Package} ${Provides}\\n"], None)?;
+                let packages = lines
+                    .iter()
+                    .filter_map(|line| line.strip_prefix(b"installed ")?.split_once_str(" "));
+                let has_name = |list: &[u8]| {
+                    list.split_str(",")
+                        .any(|one| one.fields().next() == Some(name.as_bytes()))
+                };
+                packages
+                    .filter(|(_, list)| has_name(list))
+                    .map(|(package, _)| package.into())
+                    .collect()
             }
-            Manager::Rpm => !self.query(&["-q", "--whatprovides", "--"], Some(name))?.is_empty(),
-            Manager::Portage => false,
+            Manager::Rpm => self.query(
+                &["-q", "--queryformat", "%{NAME}\\n", "--whatprovides", "--"],
+                Some(name),
+            )?,
+            Manager::Portage => Vec::new(),
         })
+    }
+
+    /// The bare names of the installed packages that a name stands for: the package itself, or else its providers.
+    pub fn packages_for(&self, name: &BStr) -> Result<Vec<BString>, PackageError> {
+        let mut packages = match self.manager {
+            Manager::Rpm => self.query(&["-q", "--queryformat", "%{NAME}\\n", "--"], Some(name))?,
+            _ if self.installed(name, false)?.versions.is_empty() => Vec::new(),
+            Manager::Dpkg => vec![bare_name(name).into()],
+            Manager::Portage => vec![name.into()],
+        };
+        if packages.is_empty() {
+            packages = self.providers(name)?;
+        }
+        packages.dedup();
+        Ok(packages)
     }
 
     /// Only for reports, so `None` is no failure.

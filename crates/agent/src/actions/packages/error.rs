@@ -4,6 +4,8 @@ use std::io;
 
 use bstr::{BString, ByteSlice};
 
+use dsau_policy::Pos;
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PackageError {
     #[error("invalid package name")]
@@ -38,6 +40,19 @@ pub(super) enum PackageError {
     NoVersion(String),
     #[error("installing it would remove {0}; set allowremove=true to allow this")]
     WouldRemove(String),
+    #[error("this would {effect} {package}, which the rule at {pos} {demand}")]
+    Contradiction {
+        effect: &'static str,
+        package: BString,
+        pos: Pos,
+        demand: &'static str,
+    },
+    #[error("hold=true cannot be combined with action=remove")]
+    HeldRemoval,
+    #[error("hold=true needs apt, zypper, or the versionlock plugin of dnf or yum")]
+    NoHolds,
+    #[error("cannot access {path}: {source}")]
+    File { path: &'static str, source: io::Error },
     #[error("changing {0} would restart the running cluster; halt this node first (cmhaltnode)")]
     WouldRestartCluster(BString),
     #[error("{state} after the package manager has run{requirement}")]

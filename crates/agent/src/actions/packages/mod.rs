@@ -4,10 +4,15 @@
 //! says afterwards: package managers succeed without having done what was asked, and fail after having done it.
 
 mod database;
+mod demands;
 mod error;
+mod lock;
 mod manager;
+mod marks;
 mod plan;
+mod planner;
 mod program;
+mod protection;
 mod rule;
 mod tool;
 mod transaction;
@@ -21,10 +26,13 @@ use crate::action::whole;
 use crate::event::ChangeKind;
 use crate::{Action, Job, Level, Outcome, Promises, RuleSwitches, Run, Work};
 use database::{Database, Installed};
+use demands::Demands;
 use dsau_policy::Section;
 use error::PackageError;
+use lock::LockWait;
 use manager::{Manager, Operation};
 use plan::Step;
+use protection::Protection;
 use rule::PackageRule;
 use transaction::{History, Transaction};
 
@@ -45,16 +53,20 @@ struct BatchKey {
     allows_removal: bool,
 }
 
-/// A promise that needs the package manager.
+/// A promise that has begun.
 struct Pending {
     job: Job,
     rule: PackageRule,
+    manager: Manager,
     before: Installed,
 }
 
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let mut batches: BTreeMap<BatchKey, Vec<Pending>> = BTreeMap::new();
     let mut history = History::default();
+    let lock = LockWait::default();
+    let mut protection = Protection::new(&lock);
+    let mut holds = Vec::new();
     for job in promises.due(run) {
         if run.effects.stop.is_some() {
             break;
@@ -64,17 +76,19 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         run.effects.report.rule = run.rule_switches(&job);
         match compare(run, &job) {
-            Ok(Some((key, pending))) => {
+            Ok((Some(key), pending)) => {
                 run.effects.park(&job);
                 if key.operation == Operation::Remove {
                     history.unwanted.push(job.object);
                 }
                 batches.entry(key).or_default().push(pending);
             }
-            Ok(None) => {
-                run.effects.mark(&job, Outcome::Kept);
-                promises.end(run, &job);
+            // These come last, because another rule may install the plugin that dnf needs for them.
+            Ok((None, pending)) if pending.rule.hold == Some(true) => {
+                run.effects.park(&job);
+                holds.push(pending);
             }
+            Ok((None, pending)) => pending.finish(run, promises, &mut protection, Ok(Outcome::Kept)),
             Err(error) => {
                 fail(run, &job, &error);
                 promises.end(run, &job);
@@ -82,21 +96,30 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         run.effects.report.rule = RuleSwitches::default();
     }
-    for (key, batch) in batches {
+    // All holds are lifted first, because packages of different commands may have to change together.
+    for batch in batches.values_mut() {
+        batch.retain(|pending| pending.lift_hold(run, promises, &mut protection));
+    }
+    for (key, batch) in batches.into_iter().filter(|(_, batch)| !batch.is_empty()) {
         run.effects.report.forget_heard();
         let database = Database::new(&run.query, key.manager);
         let transaction = Transaction {
             run,
             history: &mut history,
+            lock: &lock,
             database: &database,
             operation: key.operation,
         };
-        run_batch(transaction, promises, &batch);
+        run_batch(transaction, promises, &mut protection, &batch);
+    }
+    for pending in holds {
+        run.enter(&pending.job);
+        pending.finish(run, promises, &mut protection, Ok(Outcome::Kept));
     }
 }
 
-/// `define=` and `elsedefine=` depend on the state before any command.
-fn compare(run: &mut Run<'_>, job: &Job) -> Result<Option<(BatchKey, Pending)>, PackageError> {
+/// `define=` and `elsedefine=` depend on the state before any command. A rule that needs no command gets no key.
+fn compare(run: &mut Run<'_>, job: &Job) -> Result<(Option<BatchKey>, Pending), PackageError> {
     let rule = PackageRule::of(&run.query, job)?;
     let database = Database::new(&run.query, Manager::of(&run.query, job)?);
     let before = rule.state(&database)?;
@@ -105,16 +128,25 @@ fn compare(run: &mut Run<'_>, job: &Job) -> Result<Option<(BatchKey, Pending)>, 
         .report
         .verbose(format_args!("Package {} is {before}", rule.name));
     run.record_classes(job, if matches { Outcome::Repaired } else { Outcome::Kept });
-    let Some(operation) = rule.operation(matches) else {
-        return Ok(None);
-    };
-    let key = BatchKey {
-        manager: database.manager,
+    let manager = database.manager;
+    if rule.hold == Some(false) {
+        Demands::of(run, manager).check_release(&rule)?;
+    }
+    let key = rule.operation(matches).map(|operation| BatchKey {
+        manager,
         operation,
         allows_removal: rule.allows_removal,
-    };
+    });
     let job = job.clone();
-    Ok(Some((key, Pending { job, rule, before })))
+    Ok((
+        key,
+        Pending {
+            job,
+            rule,
+            manager,
+            before,
+        },
+    ))
 }
 
 fn fail(run: &mut Run<'_>, job: &Job, error: &PackageError) {
@@ -129,13 +161,19 @@ fn fail(run: &mut Run<'_>, job: &Job, error: &PackageError) {
 
 /// One call for all rules. One unknown name makes a package manager refuse all, so after a failure each rule that is not met
 /// gets a call of its own.
-fn run_batch(mut transaction: Transaction<'_, '_>, promises: &mut dyn Promises, batch: &[Pending]) {
+fn run_batch(
+    mut transaction: Transaction<'_, '_>,
+    promises: &mut dyn Promises,
+    protection: &mut Protection<'_>,
+    batch: &[Pending],
+) {
     if transaction.run.effects.stop.is_some() {
         let run = transaction.run;
         run.effects
             .report
             .verbose("The run was stopped before the package manager was called");
-        for Pending { job, .. } in batch {
+        for Pending { job, rule, .. } in batch {
+            protection.restore(run, transaction.database, rule);
             run.effects.left(job);
             promises.end(run, job);
         }
@@ -157,6 +195,7 @@ fn run_batch(mut transaction: Transaction<'_, '_>, promises: &mut dyn Promises, 
         Ok(steps) => (steps, None, true),
         Err(error) => (None, Some(error).filter(|_| batch.len() == 1), false),
     };
+    protection.invalidate();
     for pending in batch {
         let database = transaction.database;
         let result = match failure.take() {
@@ -164,7 +203,10 @@ fn run_batch(mut transaction: Transaction<'_, '_>, promises: &mut dyn Promises, 
             None if succeeded || (!is_dry && matches!(pending.verify(database), Ok(Outcome::Repaired))) => {
                 Ok(steps.clone())
             }
-            None => call(&mut transaction, std::slice::from_ref(pending)),
+            None => {
+                protection.invalidate();
+                call(&mut transaction, std::slice::from_ref(pending))
+            }
         };
         let run = &mut *transaction.run;
         run.enter(&pending.job);
@@ -173,15 +215,45 @@ fn run_batch(mut transaction: Transaction<'_, '_>, promises: &mut dyn Promises, 
         } else {
             pending.conclude(run, database, result.err())
         };
-        match outcome {
-            Ok(outcome) => run.effects.mark(&pending.job, outcome),
-            Err(error) => fail(run, &pending.job, &error),
-        }
-        promises.end(run, &pending.job);
+        pending.finish(run, promises, protection, outcome);
     }
 }
 
 impl Pending {
+    /// Returns false if that has failed, which ends the promise.
+    fn lift_hold(&self, run: &mut Run<'_>, promises: &mut dyn Promises, protection: &mut Protection<'_>) -> bool {
+        let database = Database::new(&run.query, self.manager);
+        let Err(error) = protection.lift(run, &database, &self.rule) else {
+            return true;
+        };
+        self.finish(run, promises, protection, Err(error));
+        false
+    }
+
+    /// Sets the marks of the package, and ends the promise.
+    fn finish(
+        &self,
+        run: &mut Run<'_>,
+        promises: &mut dyn Promises,
+        protection: &mut Protection<'_>,
+        outcome: Result<Outcome, PackageError>,
+    ) {
+        let database = Database::new(&run.query, self.manager);
+        let outcome = outcome.and_then(|outcome| {
+            let may_be_virtual = self.before.versions.is_empty();
+            let has_changed = protection.apply(run, &database, &self.rule, may_be_virtual)?;
+            Ok(if has_changed { Outcome::Repaired } else { outcome })
+        });
+        match outcome {
+            Ok(outcome) => run.effects.mark(&self.job, outcome),
+            Err(error) => {
+                protection.restore(run, &database, &self.rule);
+                fail(run, &self.job, &error);
+            }
+        }
+        promises.end(run, &self.job);
+    }
+
     fn verify(&self, database: &Database) -> Result<Outcome, PackageError> {
         let after = self.rule.state(database)?;
         self.rule.verify(database, &after)?;
@@ -235,16 +307,16 @@ impl Pending {
         steps: Result<Option<Vec<Step>>, PackageError>,
     ) -> Result<Outcome, PackageError> {
         let object = format!("package {}", self.rule.name);
+        let is_removal = self.rule.action == rule::PackageAction::Remove;
         let doubt = match steps {
             Ok(None) => None,
             Ok(Some(steps)) => {
-                let name = database::without_release(&self.rule.name);
-                let own = steps.iter().find(|step| name.split_str(":").next() == Some(&step.name));
+                let own = steps.iter().find(|step| step.name == self.rule.package());
                 let is_reached = match (own, self.rule.target()) {
                     (None, _) if self.rule.wants_newest() => return Ok(Outcome::Kept),
                     (Some(step), Some(target)) => target.accepts(database, step.version.as_bstr())?,
                     (None, Some(_)) => false,
-                    (_, None) => !steps.is_empty(),
+                    (_, None) => is_removal || !steps.is_empty(),
                 };
                 if is_reached {
                     run.effects.plan_unknown_effects();
@@ -259,7 +331,6 @@ impl Pending {
             Err(error) => return Err(error),
         };
         run.effects.plan_unknown_effects();
-        let is_removal = self.rule.action == rule::PackageAction::Remove;
         match doubt {
             Some(error) => {
                 let text = format!("Cannot predict the result for {object}: {error}");

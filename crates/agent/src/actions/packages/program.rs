@@ -34,6 +34,11 @@ pub(super) fn run(words: Vec<BString>, line: &mut dyn FnMut(&[u8])) -> Result<Ou
     command.env = variables.map(|(name, value)| (name.into(), value.into())).collect();
     let mut lines = Vec::new();
     let outcome = process::run(&command, &mut |text| {
+        // apt runs dpkg on a terminal, where lines end in CR LF and a progress display overwrites itself.
+        let text = text
+            .rsplit(|byte| *byte == b'\r')
+            .find(|part| !part.is_empty())
+            .unwrap_or_default();
         line(text);
         if lines.len() < MAX_LINES {
             lines.push(text.into());

@@ -4,10 +4,12 @@ use std::cmp::Ordering;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::database::{Database, Installed};
+use super::database::{Database, Installed, bare_name};
 use super::error::PackageError;
 use super::manager::Operation;
+use crate::job::boolean;
 use crate::{Job, Query};
+use dsau_policy::Pos;
 
 /// `action=`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,12 +94,16 @@ impl std::fmt::Display for Constraint {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct PackageRule {
+    pos: Pos,
     pub name: BString,
     pub action: PackageAction,
     constraint: Option<Constraint>,
     /// `allowremove=`
     pub allows_removal: bool,
+    /// `hold=`; without it, a hold is neither set nor released.
+    pub hold: Option<bool>,
 }
 
 /// Whether a name or version is safe for a shell and an option parser.
@@ -130,12 +136,41 @@ impl PackageRule {
             Some(version) if !is_plain(&version) => return Err(invalid("version", version)),
             version => version.map(|version| Constraint { comparison, version }),
         };
+        let hold = query
+            .value(job, "hold")
+            .map(|text| boolean(&text).ok_or_else(|| invalid("hold", text)))
+            .transpose()?;
+        if hold == Some(true) && action == PackageAction::Remove {
+            return Err(PackageError::HeldRemoval);
+        }
         Ok(PackageRule {
+            pos: job.rule.pos.clone(),
+            hold,
             name: job.object.clone(),
             action,
             constraint,
             allows_removal: query.flag(job, "allowremove", false),
         })
+    }
+
+    /// The name as the steps of a simulation have it.
+    pub fn package(&self) -> &[u8] {
+        bare_name(&self.name)
+    }
+
+    /// The error for another rule that would do this to the package.
+    pub fn contradicted_by(&self, effect: &'static str) -> PackageError {
+        let demand = match (self.action, self.hold) {
+            (PackageAction::Remove, _) => "removes",
+            (_, Some(true)) => "holds",
+            _ => "installs",
+        };
+        PackageError::Contradiction {
+            effect,
+            package: self.name.clone(),
+            pos: self.pos.clone(),
+            demand,
+        }
     }
 
     /// Whether only a package that works counts. One that is only unpacked is still there to be removed or upgraded.
@@ -155,6 +190,18 @@ impl PackageRule {
             Some(constraint) => constraint.accepts_any(database, &state.versions),
             None => Ok(state.is_provided || !state.versions.is_empty()),
         }
+    }
+
+    pub fn matches_version(&self, database: &Database, version: &BStr) -> Result<bool, PackageError> {
+        self.constraint
+            .as_ref()
+            .map_or(Ok(true), |constraint| constraint.accepts(database, version))
+    }
+
+    pub fn is_met(&self, database: &Database) -> bool {
+        self.state(database)
+            .and_then(|state| self.verify(database, &state))
+            .is_ok()
     }
 
     pub fn operation(&self, matches: bool) -> Option<Operation> {

@@ -30,6 +30,8 @@ pub(super) struct Request {
     pub may_remove: bool,
     pub may_downgrade: bool,
     pub wants_newest: bool,
+    /// Dependencies that nothing needs any more stay, whatever the tool's configuration says.
+    pub keeps_unused: bool,
 }
 
 impl Tool {
@@ -43,7 +45,7 @@ impl Tool {
         tools.iter().copied().find(|tool| Path::new(tool.program()).exists())
     }
 
-    fn program(self) -> &'static str {
+    pub fn program(self) -> &'static str {
         match self {
             Tool::Apt => APT_GET,
             Tool::Zypper => "/usr/bin/zypper",
@@ -56,7 +58,8 @@ impl Tool {
     /// The command that makes it fetch the package lists again.
     pub fn refresh(self) -> Vec<BString> {
         let arguments: &[&str] = match self {
-            Tool::Apt => &["update"],
+            // Without the option, an unreachable repository is only a warning. An apt that lacks the option ignores it.
+            Tool::Apt => &["update", "-o", "APT::Update::Error-Mode=any"],
             Tool::Zypper => &["--non-interactive", "refresh"],
             Tool::Dnf | Tool::Yum => &["clean", "expire-cache"],
             Tool::Microdnf => &["clean", "all"],
@@ -80,7 +83,12 @@ impl Tool {
     fn line(self, before: &[&str], request: Request, after: &[&str], names: &[BString]) -> Vec<BString> {
         let mut line = words(&[&[self.program()], before].concat());
         let (verb, options): (&str, &[(bool, &str)]) = match (request.operation, self) {
-            (Operation::Remove, _) => ("remove", &[]),
+            (Operation::Remove, Tool::Apt) => ("remove", &[(request.keeps_unused, "--no-auto-remove")]),
+            (Operation::Remove, Tool::Zypper) => ("remove", &[(request.keeps_unused, "--no-clean-deps")]),
+            (Operation::Remove, _) => (
+                "remove",
+                &[(request.keeps_unused, "--setopt=clean_requirements_on_remove=0")],
+            ),
             (_, Tool::Apt) => ("install", &[(request.may_downgrade, "--allow-downgrades")]),
             (_, Tool::Zypper) => (
                 "install",
@@ -147,6 +155,23 @@ impl Tool {
         Ok(steps.cloned().collect())
     }
 
+    /// The argument that keeps a package out of an installation. zypper can only leave out all recommended packages.
+    pub fn exclusion(self, name: &BString) -> BString {
+        match self {
+            Tool::Apt => format!("{name}-").into(),
+            Tool::Zypper => "--no-recommends".into(),
+            _ => format!("--exclude={name}").into(),
+        }
+    }
+
+    /// The argument that makes an installation do without an installed package. dnf and yum may still count on it.
+    pub fn removal_argument(self, name: &BString) -> BString {
+        match self {
+            Tool::Zypper => format!("!{name}").into(),
+            _ => self.exclusion(name),
+        }
+    }
+
     /// The argument that installs what a rule requires.
     pub fn argument(self, database: &Database, rule: &PackageRule) -> Result<BString, PackageError> {
         let name = &rule.name;
@@ -166,7 +191,7 @@ fn apt_argument(database: &Database, rule: &PackageRule) -> Result<BString, Pack
     let name = without_release(&rule.name);
     let ask = |arguments: &[&str], name: &[u8]| capture([words(arguments), vec![name.into()]].concat());
     // apt-get(8) takes a name that it does not know for a regular expression, and one that ends in "-" for a removal.
-    let bare = name.split_once_str(":").map_or(name, |(name, _architecture)| name);
+    let bare = rule.package();
     if bare.find_byteset(b".+^").is_some() || bare.ends_with(b"-") {
         let known = ask(&[APT_CACHE, "pkgnames", "--all-names", "--"], bare)?;
         if !known.lines.iter().any(|line| line == bare) {

@@ -1,56 +1,39 @@
-//! Calls a package manager for several rules: simulates, waits for locks, repairs what keeps it from working, and reports
-//! what it changes.
+//! Calls a package manager for several rules: refreshes its lists, repairs what keeps it from working, and reports what it changes.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
 
 use bstr::{BString, ByteSlice};
 
 use super::database::Database;
-use super::error::{Output, PackageError};
-use super::manager::{Installer, Manager, Operation, fill};
+use super::error::PackageError;
+use super::lock::LockWait;
+use super::manager::{Installer, Manager, Operation};
 use super::plan::Step;
+use super::planner::{Forecast, Planner, Prepared};
 use super::program;
-use super::rule::{Comparison, PackageRule};
-use super::tool::{Request, Tool};
+use super::rule::{PackageAction, PackageRule};
+use super::tool::Tool;
 use crate::commands::label;
 use crate::event::ChangeKind;
 use crate::{Level, Run};
-use dsau_base::sys::procfs;
-
-/// How long all commands of a run wait for another package manager, such as unattended-upgrades.
-const LOCK_WAIT: Duration = Duration::from_secs(600);
-const LOCK_RETRY: Duration = Duration::from_secs(2);
-/// What apt, dpkg and zypper print then. dnf and yum wait by themselves.
-const LOCK_MESSAGES: [&str; 3] = [
-    "Could not get lock",
-    "locked by another process",
-    "System management is locked",
-];
-/// The scripts of these packages restart or stop the daemons of a cluster.
-const CLUSTER_PACKAGES: [&str; 4] = ["corosync", "corosync-qdevice", "pacemaker", "sbd"];
 
 /// What the transactions of one run share.
 #[derive(Default)]
 pub(super) struct History {
-    /// Packages that rules remove. An installation may replace them.
+    /// See [`Planner::unwanted`].
     pub unwanted: Vec<BString>,
-    /// Commands that repair or refresh, each of which runs once.
-    remedies: Vec<Vec<BString>>,
+    /// The commands that have repaired or refreshed, each with the number of changes up to its end.
+    remedies: BTreeMap<Vec<BString>, usize>,
     reported: Vec<Step>,
-    waited: Duration,
+    forecasts: BTreeMap<Manager, Forecast>,
 }
 
 pub(super) struct Transaction<'a, 'r> {
     pub run: &'a mut Run<'r>,
     pub history: &'a mut History,
+    pub lock: &'a LockWait,
     pub database: &'a Database,
     pub operation: Operation,
-}
-
-/// A command, and what it would do if that is known.
-struct Prepared {
-    words: Vec<BString>,
-    steps: Option<Vec<Step>>,
 }
 
 impl Transaction<'_, '_> {
@@ -61,7 +44,16 @@ impl Transaction<'_, '_> {
             let text = format!("execute script {}", bstr::join(" ", &words).as_bstr());
             self.run.effects.report.say(Level::Silent, text);
         }
-        self.report(steps.as_deref().unwrap_or_default());
+        if let Some(steps) = &steps {
+            self.report(steps);
+            let forecast = self.history.forecasts.entry(self.database.manager).or_default();
+            let installations = rules
+                .iter()
+                .copied()
+                .filter(|rule| rule.action == PackageAction::Install);
+            forecast.installations.extend(installations.cloned());
+            forecast.steps.extend_from_slice(steps);
+        }
         Ok(steps)
     }
 
@@ -69,13 +61,17 @@ impl Transaction<'_, '_> {
     pub fn apply(&mut self, rules: &[&PackageRule]) -> Result<(), PackageError> {
         let tool = self.installer()?.tool(self.database.manager);
         let refresh = tool.filter(|_| self.operation == Operation::Install).map(Tool::refresh);
-        if rules.iter().any(|rule| rule.wants_newest()) {
+        // Old lists can succeed with the wrong version, and anything may have changed a repository since they were fetched.
+        if refresh
+            .as_ref()
+            .is_some_and(|words| !self.history.remedies.contains_key(words))
+        {
             self.try_remedy(refresh.clone())?;
         }
         loop {
             let result = self.prepare(rules).and_then(|prepared| self.execute(prepared));
             let remedy = match &result {
-                _ if self.are_met(rules) => None,
+                _ if rules.iter().all(|rule| rule.is_met(self.database)) => None,
                 Ok(()) => refresh.clone(),
                 Err(error) if error.may_be_stale() => {
                     let repair = tool.zip(error.output()).and_then(|(tool, output)| tool.remedy(output));
@@ -89,22 +85,23 @@ impl Transaction<'_, '_> {
         }
     }
 
-    fn are_met(&self, rules: &[&PackageRule]) -> bool {
-        let verify = |rule: &&PackageRule| rule.verify(self.database, &rule.state(self.database)?);
-        rules.iter().all(|rule| verify(rule).is_ok())
-    }
-
     fn installer(&self) -> Result<Installer, PackageError> {
         self.database.manager.installer(&self.run.query, self.operation)
     }
 
-    /// False if there is none, or it has run before. Its own failure is reported, and the next attempt shows whether it matters.
+    /// Returns false if there is none, or no package has changed since it last ran: a new package may add a repository. Its own
+    /// failure is reported, and the next attempt shows whether it matters.
     fn try_remedy(&mut self, remedy: Option<Vec<BString>>) -> Result<bool, PackageError> {
-        let Some(words) = remedy.filter(|words| !self.history.remedies.contains(words)) else {
+        let Some(words) = remedy.filter(|words| self.history.remedies.get(words) != Some(&self.history.reported.len()))
+        else {
             return Ok(false);
         };
-        self.history.remedies.push(words.clone());
-        match self.execute(Prepared { words, steps: None }) {
+        let result = self.execute(Prepared {
+            words: words.clone(),
+            steps: None,
+        });
+        self.history.remedies.insert(words, self.history.reported.len());
+        match result {
             Err(PackageError::Command(output)) => self.run.effects.report.say(Level::Silent, output),
             other => other?,
         }
@@ -112,60 +109,15 @@ impl Transaction<'_, '_> {
     }
 
     fn prepare(&mut self, rules: &[&PackageRule]) -> Result<Prepared, PackageError> {
-        let installer = self.installer()?;
-        let mut names = Vec::new();
-        for rule in rules {
-            let name = match (&installer, self.operation) {
-                (Installer::BuiltIn(tool), Operation::Install) => tool.argument(self.database, rule)?,
-                _ => rule.name.clone(),
-            };
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        match installer {
-            Installer::Policy(command) => Ok(Prepared {
-                words: fill(&command, &names),
-                steps: None,
-            }),
-            Installer::BuiltIn(tool) => self.simulate(tool, rules, &names),
-        }
-    }
-
-    fn simulate(&mut self, tool: Tool, rules: &[&PackageRule], names: &[BString]) -> Result<Prepared, PackageError> {
-        let mut targets = rules.iter().filter_map(|rule| rule.target());
-        let allows_removal = self.operation == Operation::Remove || rules.iter().all(|rule| rule.allows_removal);
-        let mut request = Request {
+        let mut planner = Planner {
+            run: self.run,
+            lock: self.lock,
+            database: self.database,
             operation: self.operation,
-            // The solver may then propose removals, which are checked below.
-            may_remove: allows_removal || !self.history.unwanted.is_empty(),
-            may_downgrade: targets.any(|target| !matches!(target.comparison, Comparison::Gt | Comparison::Ge)),
-            wants_newest: rules.iter().any(|rule| rule.wants_newest()),
+            unwanted: &self.history.unwanted,
+            forecast: self.history.forecasts.entry(self.database.manager).or_default(),
         };
-        let Some(simulation) = tool.simulation(request, names) else {
-            let words = tool.command(request, names);
-            return Ok(Prepared { words, steps: None });
-        };
-        let output = self.when_unlocked(|_| program::capture(simulation.clone()))?;
-        let steps = tool.read_simulation(output)?;
-        let removed = || steps.iter().filter(|step| step.is_removal()).map(|step| &step.name);
-        let refused: Vec<&BString> = removed().filter(|name| !self.history.unwanted.contains(name)).collect();
-        if !allows_removal && !refused.is_empty() {
-            return Err(PackageError::WouldRemove(
-                bstr::join(", ", refused).as_bstr().to_string(),
-            ));
-        }
-        let mut changed = steps.iter().filter(|step| step.kind != ChangeKind::Installed);
-        if let Some(step) = changed.find(|step| CLUSTER_PACKAGES.iter().any(|name| step.name == *name))
-            && procfs::daemon_runs("pacemakerd")
-        {
-            return Err(PackageError::WouldRestartCluster(step.name.clone()));
-        }
-        request.may_remove = allows_removal || removed().next().is_some();
-        Ok(Prepared {
-            words: tool.command(request, names),
-            steps: Some(steps),
-        })
+        planner.prepare(rules)
     }
 
     fn execute(&mut self, Prepared { words, steps }: Prepared) -> Result<(), PackageError> {
@@ -175,13 +127,12 @@ impl Transaction<'_, '_> {
         let shown = BString::from(bstr::join(" ", &words));
         self.run.effects.report.inform(format_args!("Executing {shown}"));
         let mut before = None;
-        let output = self.when_unlocked(|this| {
+        let output = self.lock.retry(self.run, |run| {
             // Taken for each attempt, so that it has what another package manager did meanwhile.
-            before = this.database.snapshot();
-            let report = &mut this.run.effects.report;
-            let is_repeated = !this.history.waited.is_zero();
+            before = self.database.snapshot();
+            let report = &mut run.effects.report;
             program::run(words.clone(), &mut |line| {
-                if report.shows(Level::Inform) && !line.trim().is_empty() && !(is_repeated && is_lock_message(line)) {
+                if report.shows(Level::Inform) && !line.trim().is_empty() && !self.lock.is_repetition(line) {
                     report.labelled(label(&shown), line);
                 }
             })
@@ -195,28 +146,6 @@ impl Transaction<'_, '_> {
             Ok(())
         } else {
             Err(PackageError::Command(output))
-        }
-    }
-
-    /// Repeats a command while another process holds a lock. A dry run does not wait.
-    fn when_unlocked(
-        &mut self,
-        mut attempt: impl FnMut(&mut Self) -> Result<Output, PackageError>,
-    ) -> Result<Output, PackageError> {
-        loop {
-            let start = Instant::now();
-            let output = attempt(self)?;
-            if output.status == 0 || !LOCK_MESSAGES.iter().any(|text| output.contains(text)) {
-                return Ok(output);
-            }
-            if self.run.effects.dry || self.history.waited >= LOCK_WAIT {
-                return Err(PackageError::Locked(output));
-            }
-            if self.history.waited.is_zero() {
-                self.run.effects.report.inform("Waiting for another package manager");
-            }
-            std::thread::sleep(LOCK_RETRY);
-            self.history.waited += start.elapsed();
         }
     }
 
@@ -238,10 +167,4 @@ impl Transaction<'_, '_> {
             effects.changed(object, step.kind, detail);
         }
     }
-}
-
-/// Includes the lines that apt prints after it.
-fn is_lock_message(line: &[u8]) -> bool {
-    let after = ["Unable to acquire", "Unable to lock", "removing the lock file"];
-    LOCK_MESSAGES.iter().chain(&after).any(|text| line.contains_str(text))
 }

@@ -1,0 +1,173 @@
+//! Reads and writes the marks that package managers keep for installed packages: automatically installed, and held.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::database::DPKG_QUERY;
+use super::error::{Output, PackageError};
+use super::lock::LockWait;
+use super::program::{capture, words};
+use super::tool::Tool;
+use crate::Run;
+use dsau_transfer::fsx::{Place, StagedFile, Wanted};
+
+const APT_MARK: &str = "/usr/bin/apt-mark";
+/// It is read directly, because apt-mark(8) would load all package lists in every run.
+const APT_STATES: &str = "/var/lib/apt/extended_states";
+/// zypper has no command that changes it.
+const ZYPP_AUTOMATIC: &str = "/var/lib/zypp/AutoInstalled";
+/// See locks(5).
+const ZYPP_LOCKS: &str = "/etc/zypp/locks";
+/// Keeps dnf and yum from loading or fetching package lists.
+const OFFLINE: &str = "--disablerepo=*";
+
+pub(super) struct Marks<'a, 'r> {
+    pub run: &'a mut Run<'r>,
+    pub lock: &'a LockWait,
+    pub tool: Tool,
+}
+
+impl Marks<'_, '_> {
+    fn call(&mut self, command: &[&str], name: Option<&BStr>) -> Result<Output, PackageError> {
+        let mut line = words(command);
+        line.extend(name.map(BString::from));
+        match self.lock.retry(self.run, |_| capture(line.clone()))? {
+            output if output.status == 0 => Ok(output),
+            output => Err(PackageError::Command(output)),
+        }
+    }
+
+    fn read(&self, path: &'static str) -> Result<Vec<u8>, PackageError> {
+        match fs::read(self.run.query.paths.at(path)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            result => result.map_err(|source| PackageError::File { path, source }),
+        }
+    }
+
+    /// The packages that were installed only as dependencies. Those of apt have the form `NAME:ARCHITECTURE`.
+    pub fn automatic(&mut self) -> Result<Vec<BString>, PackageError> {
+        Ok(match self.tool {
+            Tool::Apt => self
+                .read(APT_STATES)?
+                .split_str("\n\n")
+                .filter_map(automatic_of_apt)
+                .collect(),
+            Tool::Zypper => self.read(ZYPP_AUTOMATIC)?.lines().map(BString::from).collect(),
+            Tool::Dnf => {
+                let format = "--queryformat=%{name} %{reason}\\n";
+                let output = self.call(
+                    &[
+                        self.tool.program(),
+                        "-q",
+                        "--noplugins",
+                        "repoquery",
+                        "--installed",
+                        format,
+                    ],
+                    None,
+                )?;
+                let pairs = output.lines.iter().filter_map(|line| line.split_once_str(" "));
+                let automatic = pairs.filter(|(_, reason)| reason.to_ascii_lowercase().ends_with(b"dependency"));
+                automatic.map(|(name, _)| name.into()).collect()
+            }
+            Tool::Yum | Tool::Microdnf => Vec::new(),
+        })
+    }
+
+    /// Takes a name that [`Marks::automatic`] has returned.
+    pub fn set_manual(&mut self, name: &BStr) -> Result<(), PackageError> {
+        match self.tool {
+            Tool::Apt => self.call(&[APT_MARK, "manual"], Some(name)).map(drop),
+            Tool::Zypper => {
+                let path = ZYPP_AUTOMATIC;
+                remove_line(&self.run.query.paths.at(path), name).map_err(|source| PackageError::File { path, source })
+            }
+            tool => {
+                let mut mark = |word| self.call(&[tool.program(), "-y", OFFLINE, "mark", word], Some(name));
+                // dnf5 has renamed the subcommand.
+                mark("install")
+                    .or_else(|error| mark("user").map_err(|_| error))
+                    .map(drop)
+            }
+        }
+    }
+
+    pub fn held(&mut self) -> Result<Vec<BString>, PackageError> {
+        let after = |prefix: &str, line: &[u8]| line.strip_prefix(prefix.as_bytes()).map(|name| name.trim().into());
+        Ok(match self.tool {
+            Tool::Apt => {
+                let output = self.call(&[DPKG_QUERY, "-W", "-f=${db:Status-Want} ${Package}\\n"], None)?;
+                output.lines.iter().filter_map(|line| after("hold ", line)).collect()
+            }
+            Tool::Zypper => self
+                .read(ZYPP_LOCKS)?
+                .lines()
+                .filter_map(|line| after("solvable_name:", line))
+                .collect(),
+            Tool::Dnf | Tool::Yum => {
+                match self.call(&[self.tool.program(), "-q", OFFLINE, "versionlock", "list"], None) {
+                    Err(PackageError::Command(output)) if output.contains("No such command") => {
+                        return Err(PackageError::NoHolds);
+                    }
+                    result => result?.lines.iter().filter_map(|line| locked_name(line)).collect(),
+                }
+            }
+            Tool::Microdnf => return Err(PackageError::NoHolds),
+        })
+    }
+
+    pub fn set_held(&mut self, name: &BStr, is_held: bool) -> Result<(), PackageError> {
+        let program = self.tool.program();
+        let command: &[&str] = match (self.tool, is_held) {
+            (Tool::Apt, true) => &[APT_MARK, "hold"],
+            (Tool::Apt, false) => &[APT_MARK, "unhold"],
+            (Tool::Zypper, true) => &[program, "--non-interactive", "addlock"],
+            (Tool::Zypper, false) => &[program, "--non-interactive", "removelock"],
+            (_, true) => &[program, OFFLINE, "versionlock", "add"],
+            (_, false) => &[program, OFFLINE, "versionlock", "delete"],
+        };
+        self.call(command, Some(name)).map(drop)
+    }
+}
+
+fn automatic_of_apt(stanza: &[u8]) -> Option<BString> {
+    let field = |name: &str| stanza.lines().find_map(|line| line.strip_prefix(name.as_bytes()));
+    let name = [field("Package: ")?, b":", field("Architecture: ")?].concat();
+    (field("Auto-Installed: ")? == b"1").then(|| name.into())
+}
+
+/// Parses a line of `versionlock list`.
+fn locked_name(line: &[u8]) -> Option<BString> {
+    if let Some(name) = line.strip_prefix(b"Package name: ") {
+        return Some(name.into());
+    }
+    let name = line.rsplitn_str(3, "-").nth(2)?;
+    Some(name.split_once_str(":").map_or(name, |(_epoch, name)| name).into())
+}
+
+fn remove_line(path: &Path, unwanted: &[u8]) -> io::Result<()> {
+    let (place, old) = (Place::of(path)?, fs::read(path)?);
+    let new = bstr::concat(old.lines_with_terminator().filter(|line| line.trim() != unwanted));
+    let mut staged = StagedFile::new(&place.dir)?;
+    staged.fill(&mut new.as_slice())?;
+    let wanted = Wanted {
+        mode: 0o644,
+        ..Wanted::default()
+    };
+    staged.commit(place.name(), &wanted, None).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locks_of_dnf_yum_and_dnf5_are_read() {
+        for line in ["a-b-0:1.2-3.el9.*", "0:a-b-1.2-3.el7.*", "Package name: a-b"] {
+            assert_eq!(locked_name(line.as_bytes()).unwrap(), "a-b");
+        }
+    }
+}

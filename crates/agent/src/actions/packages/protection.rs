@@ -1,0 +1,198 @@
+//! Protects the package of a rule from other uses of the package manager: from `autoremove`, and with `hold=` from upgrades.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::database::{Database, without_release};
+use super::error::PackageError;
+use super::lock::LockWait;
+use super::manager::Manager;
+use super::marks::Marks;
+use super::rule::{PackageAction, PackageRule};
+use super::tool::Tool;
+use crate::event::ChangeKind;
+use crate::{Level, Run};
+
+/// Caches the marks, so that a run without changes reads each kind once.
+pub(super) struct Protection<'a> {
+    lock: &'a LockWait,
+    automatic: BTreeMap<Manager, Vec<BString>>,
+    held: BTreeMap<Manager, Vec<BString>>,
+    /// The names of the rules whose holds are lifted while the package manager runs.
+    lifted: Vec<BString>,
+}
+
+impl<'a> Protection<'a> {
+    pub fn new(lock: &'a LockWait) -> Self {
+        Protection {
+            lock,
+            automatic: BTreeMap::new(),
+            held: BTreeMap::new(),
+            lifted: Vec::new(),
+        }
+    }
+
+    /// Must be called after packages have changed.
+    pub fn invalidate(&mut self) {
+        self.automatic.clear();
+    }
+
+    /// Lets a rule with `hold=` change its own package. A hold that no rule mentions is the administrator's, and stays.
+    pub fn lift(&mut self, run: &mut Run<'_>, database: &Database, rule: &PackageRule) -> Result<(), PackageError> {
+        if rule.hold.is_some() && self.set_held(run, database, rule, false)? {
+            self.lifted.push(rule.name.clone());
+        }
+        Ok(())
+    }
+
+    /// Puts back the hold of a rule that has failed.
+    pub fn restore(&mut self, run: &mut Run<'_>, database: &Database, rule: &PackageRule) {
+        if self.lifted.contains(&rule.name)
+            && let Err(error) = self.set_held(run, database, rule, true)
+        {
+            run.effects
+                .report
+                .error(format_args!("Cannot hold package {} again: {error}", rule.name));
+        }
+    }
+
+    /// Sets the marks of a rule that is met, and returns whether any has changed.
+    pub fn apply(
+        &mut self,
+        run: &mut Run<'_>,
+        database: &Database,
+        rule: &PackageRule,
+        may_be_virtual: bool,
+    ) -> Result<bool, PackageError> {
+        let name = &rule.name;
+        // The package is installed, so the rule does not fail for the lack of this mark.
+        let is_marked = self
+            .set_manual(run, database, rule, may_be_virtual)
+            .unwrap_or_else(|error| {
+                let text = format_args!("Warning: cannot mark package {name} as manually installed: {error}");
+                run.effects.report.say(Level::Silent, text);
+                false
+            });
+        let Some(hold) = rule.hold else { return Ok(is_marked) };
+        let object = format!("package {name}");
+        let has_changed = match self.set_held(run, database, rule, hold) {
+            // An earlier rule of a dry run may install the plugin.
+            Err(error @ PackageError::NoHolds)
+                if run
+                    .effects
+                    .may_follow(&object, format_args!("held (currently: {error})")) =>
+            {
+                return Ok(true);
+            }
+            result => result? != self.lifted.contains(name),
+        };
+        if has_changed {
+            let (done, needed) = if hold {
+                ("Held", "hold")
+            } else {
+                ("Released", "release")
+            };
+            run.effects
+                .say_change(format_args!("{done} {object}"), format_args!("{needed} {object}"));
+            run.effects.changed(object, ChangeKind::Changed, done.to_lowercase());
+        }
+        Ok(is_marked || has_changed)
+    }
+
+    fn set_manual(
+        &mut self,
+        run: &mut Run<'_>,
+        database: &Database,
+        rule: &PackageRule,
+        may_be_virtual: bool,
+    ) -> Result<bool, PackageError> {
+        let Some(tool) = Tool::find(database.manager).filter(|_| rule.action == PackageAction::Install) else {
+            return Ok(false);
+        };
+        let mut marks = Marks {
+            run,
+            lock: self.lock,
+            tool,
+        };
+        let automatic = cached(&mut self.automatic, database.manager, || marks.automatic())?;
+        // Only in these cases may the name of the rule differ from that of the package.
+        let names = if may_be_virtual || (database.manager == Manager::Rpm && rule.name.contains(&b'.')) {
+            database.packages_for(rule.name.as_bstr())?
+        } else {
+            vec![without_release(&rule.name).into()]
+        };
+        let is_of = |entry: &BString, name: &BString| entry == name || entry.split_str(":").next() == Some(name);
+        // One manually installed provider is enough.
+        let is_exposed = names
+            .iter()
+            .all(|name| automatic.iter().any(|entry| is_of(entry, name)));
+        let Some(name) = names.first().filter(|_| is_exposed) else {
+            return Ok(false);
+        };
+        for entry in automatic.extract_if(.., |entry| is_of(entry, name)) {
+            if !marks.run.effects.dry {
+                marks.set_manual(entry.as_bstr())?;
+            }
+        }
+        let (object, state) = (format!("package {name}"), "as manually installed");
+        run.effects.say_change(
+            format_args!("Marked {object} {state}"),
+            format_args!("mark {object} {state}"),
+        );
+        run.effects
+            .changed(object, ChangeKind::Changed, format_args!("marked {state}"));
+        Ok(true)
+    }
+
+    /// Returns whether the hold has changed. Only an installed package is held.
+    fn set_held(
+        &mut self,
+        run: &mut Run<'_>,
+        database: &Database,
+        rule: &PackageRule,
+        hold: bool,
+    ) -> Result<bool, PackageError> {
+        let (lock, is_dry) = (self.lock, run.effects.dry);
+        let mut marks = Tool::find(database.manager).map(|tool| Marks { run, lock, tool });
+        let read = || marks.as_mut().ok_or(PackageError::NoHolds)?.held();
+        let held = match cached(&mut self.held, database.manager, read) {
+            Err(PackageError::NoHolds) if !hold => return Ok(false),
+            result => result?,
+        };
+        let mut packages = database.packages_for(rule.name.as_bstr())?;
+        if packages.is_empty() && (!hold || (is_dry && rule.action == PackageAction::Install)) {
+            packages.push(rule.package().into());
+        }
+        packages.retain(|package| held.contains(package) != hold);
+        for package in &packages {
+            if let Some(marks) = marks.as_mut().filter(|_| !is_dry) {
+                marks.set_held(with_architecture(package, rule), hold)?;
+            }
+            held.retain(|other| other != package);
+            held.extend(hold.then(|| package.clone()));
+        }
+        Ok(!packages.is_empty())
+    }
+}
+
+/// apt-mark(8) takes a bare name for the package of the native architecture.
+fn with_architecture<'n>(package: &'n BString, rule: &'n PackageRule) -> &'n BStr {
+    if package == rule.package() {
+        without_release(&rule.name).as_bstr()
+    } else {
+        package.as_bstr()
+    }
+}
+
+fn cached(
+    cache: &mut BTreeMap<Manager, Vec<BString>>,
+    manager: Manager,
+    read: impl FnOnce() -> Result<Vec<BString>, PackageError>,
+) -> Result<&mut Vec<BString>, PackageError> {
+    Ok(match cache.entry(manager) {
+        Entry::Occupied(entry) => entry.into_mut(),
+        Entry::Vacant(entry) => entry.insert(read()?),
+    })
+}
