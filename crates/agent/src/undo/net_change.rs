@@ -171,8 +171,9 @@ impl Journal {
         let Some(log) = self.own_log() else { return Ok(()) };
         log.flush();
         let record = log.0.borrow().open.as_ref().map(|open| RunRecord::read(&open.dir));
-        for change in record.transpose()?.unwrap_or_default().changes {
-            let Ok(Some(is)) = final_state(&change, ran_programs) else {
+        let record = record.transpose()?.unwrap_or_default();
+        for change in record.changes.iter().filter(|change| !record.is_behind_link(change)) {
+            let Ok(Some(is)) = final_state(change, ran_programs) else {
                 continue;
             };
             log.write(false, |open| {
