@@ -49,6 +49,7 @@ static SINGLE: &[&str] = &[
     "any",
     crate::facts::SERVICES_CLASS,
     crate::facts::VALUES_CLASS,
+    crate::facts::HOLD_CLASS,
     crate::facts::SCHEDULER_CLASS,
     "VMware",
     "lsb_compliant",

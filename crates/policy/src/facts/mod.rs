@@ -35,6 +35,9 @@ pub const SERVICES_CLASS: &str = "dsau_services";
 /// The hard class of agents that know values and `unless=`.
 pub const VALUES_CLASS: &str = "dsau_values";
 
+/// The hard class of agents that know `hold=`.
+pub const HOLD_CLASS: &str = "dsau_hold";
+
 /// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
 pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
 
