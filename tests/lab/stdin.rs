@@ -297,3 +297,31 @@ fn refused_sudo_copies_nothing() {
         lab.ok("master", "cexec --mux-exit");
     });
 }
+
+#[test]
+fn head_that_reads_ahead_loses_nothing() {
+    // Like that of BusyBox, it takes whatever has arrived.
+    const HEAD: &str =
+        "#!/bin/sh\nhead.real \"$@\" || exit\n[ \"$#$1\" != 2-c ] || timeout 0.2 cat >/dev/null\nexit 0\n";
+    let Some(lab) = Lab::trusted(2) else { return };
+    crate::install::cloud_image(&lab, "client1", "NOPASSWD:");
+    lab.write("client1", "/root/head", HEAD);
+    lab.ok(
+        "client1",
+        "mv /usr/bin/head /usr/bin/head.real && install /root/head /usr/bin",
+    );
+    let data = lab.ok(
+        "master",
+        "echo 'cat >/tmp/got' >/root/script; seq 30000 | tee /root/data",
+    );
+    for line in [
+        "cexec -w admin@client1 --stdin 'cat >/tmp/got' </root/data",
+        "cexec -w admin@client1 --stdin --script /root/script </root/data",
+        "ccp -w admin@client1 /root/data /tmp/got",
+        "setsid -w ccp -w admin@client1 --sudo /root/data /tmp/got",
+    ] {
+        lab.ok("master", line);
+        assert!(lab.ok("client1", "cat /tmp/got; rm /tmp/got") == data, "{line}");
+    }
+    lab.ok("master", "csync_wizard admin@client1 && cfrun --exit-status");
+}

@@ -9,7 +9,8 @@ if [ ! -e "$new" ]; then
     trap 'rm -rf "$new"' EXIT
     mkdir -p "$new"
 fi
-head -c "$1" >"$new/dsau"
+# head may read beyond its count.
+dd bs=131072 iflag=fullblock,count_bytes "count=$1" status=none >"$new/dsau"
 cat >"$new/cfservd"
 if [ "$(wc -c <"$new/dsau")" -ne "$1" ] || [ "$(wc -c <"$new/cfservd")" -ne "$2" ]; then
     echo 'the programs arrived truncated' >&2

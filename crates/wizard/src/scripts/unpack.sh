@@ -8,7 +8,8 @@ unpack() {
         if [ "$kind" = d ]; then
             mkdir -p "$to"
         else
-            head -c "$size" >"$to"
+            # head may read beyond its count.
+            dd bs=131072 iflag=fullblock,count_bytes "count=$size" status=none >"$to"
             chmod "$mode" "$to"
             touch -d "@$time" "$to"
         fi

@@ -69,6 +69,7 @@ impl Download {
 
     /// The command that sends the files on a host.
     pub fn command(&self) -> Vec<OsString> {
+        // head may read beyond its count, so nothing else is sent until the script has answered.
         const BEGIN: &str = "S=$(head -c \"$1\") || exit 1; shift; eval \"$S\"";
         let all: &[u8] = if self.recursive { b"all" } else { b"-" };
         ssh::script(BEGIN, &[DOWNLOAD_SCRIPT.len().to_string().as_bytes(), all])

@@ -94,6 +94,7 @@ impl Upload {
 
     /// The command that receives the copy on a host.
     pub fn command(&self) -> Vec<OsString> {
+        // head may read beyond its count, so nothing else is sent until the script has answered.
         const BEGIN: &str = "S=$(head -c \"$1\") || exit 1; shift; eval \"$S\"";
         let several = self.files.count() != 1 || self.options.target.ends_with(b"/");
         let only = match self.files.sources.as_slice() {

@@ -8,7 +8,7 @@
 #
 # sudo logs its standard input if log_input is set, and leaves a password unread that it does not need. So cat, as its askpass
 # helper, gets the name of a pipe for a prompt. The pipe has the password once: a wrong one is not tried three times.
-for x in cat head mktemp rm tail wc $3; do
+for x in cat dd head mktemp rm tail wc $3; do
     command -v "$x" >/dev/null || { echo "dsau: $x: command not found; install it on this host" >&2; exit 1; }
 done
 mask=$(umask)
@@ -25,7 +25,14 @@ if ! { f=$(keep) && exec 8<>"$f" && rm -f "$f" && f=$(keep) && exec 9<>"$f" && r
 fi
 umask "$mask"
 n=$(($1 + $2))
-head -c $n <&3 >&8
+# head may read beyond its count, as that of BusyBox does, so it serves only if no input follows. Not every dd has iflag.
+if [ "$6" != input ]; then
+    head -c $n
+elif dd iflag=fullblock,count_bytes count=0 status=none </dev/null 2>/dev/null; then
+    dd bs=131072 iflag=fullblock,count_bytes count=$n status=none
+else
+    dd bs=1 count=$n 2>/dev/null
+fi <&3 >&8
 [ "$(wc -c </dev/fd/8)" -eq $n ] || { echo 'dsau: the script arrived truncated' >&2; exit 1; }
 tail -c +$(($1 + 1)) /dev/fd/8 >&9
 in=0
