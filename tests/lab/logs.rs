@@ -93,7 +93,12 @@ fn host_refuses_ed25519(lab: &Lab) {
         "log",
         &format!("echo 'web {}' >>/root/.ssh/known_hosts", host_key.trim()),
     );
+    // Newer versions of OpenSSH print the keywords in mixed case.
+    let sshd = "#!/bin/sh\n[ \"$1\" = -T ] || exec \"$0.real\" \"$@\"\n\"$0.real\" \"$@\" | sed 's/^./\\u&/'\n";
+    lab.write("web", "/root/sshd", sshd);
+    lab.ok("web", "mv /usr/sbin/sshd{,.real} && install /root/sshd /usr/sbin");
     lab.ok("log", "clog_wizard --add web && systemctl restart clogd");
+    lab.ok("web", "mv /usr/sbin/sshd{.real,}");
     lab.ok("web", "logger -t fips host");
     lab.wait("log", "clog -t fips -g host");
     assert_eq!(lab.read("log", "/clog/.clog/key.pub"), first_key);

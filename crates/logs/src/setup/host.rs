@@ -71,7 +71,7 @@ pub(super) fn key_in(output: &str) -> Result<PublicKey, HostError> {
 
 /// `clog_host` of version 0.3.0 has no command for this.
 const PRINT_HOST_KEYS: &str = r#"PATH=$PATH:/usr/sbin
-sshd -T 2>/dev/null | sed -n 's/^hostkey //p' | while read -r file; do ssh-keygen -y -P '' -f "$file"; done
+sshd -T 2>/dev/null | sed -n 's/^hostkey //Ip' | while read -r file; do ssh-keygen -y -P '' -f "$file"; done
 cat /etc/ssh/ssh_host_*_key.pub
 exit 0"#;
 

@@ -9,7 +9,7 @@ uid=$(echo "$entry" | cut -d: -f3) h=$(echo "$entry" | cut -d: -f6) shell=$(echo
 files=.ssh/authorized_keys
 sshd=$(PATH=$PATH:/usr/sbin:/sbin command -v sshd) && t=$("$sshd" -T -C "user=$u,host=localhost,addr=127.0.0.1" 2>/dev/null)
 if [ -n "$t" ]; then
-    says() { echo "$t" | sed -n "s/^$1 //p"; }
+    says() { echo "$t" | grep -i "^$1 " | cut -d' ' -f2-; }
     [ "$(says pubkeyauthentication)" != no ] || echo "why sshd does not accept keys (PubkeyAuthentication no)"
     [ "$uid" != 0 ] || [ "$(says permitrootlogin)" != no ] || echo "why sshd does not let root log in (PermitRootLogin no)"
     for l in allowusers allowgroups denyusers denygroups; do
