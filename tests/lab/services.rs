@@ -6,7 +6,7 @@ const POLICY: &str = r#"control: actionsequence = ( copy shellcommands )
 copy: any:: /root/golden dest=/ classdirs=true
 shellcommands: crash:: "/bin/kill -9 $PPID"
 services: any::
-   sshd  watch=/etc/ssh   validate="/usr/sbin/sshd -t"  health="/usr/bin/ssh-keyscan -T 30 -t ed25519 localhost" settle=0 healthtimeout=60
+   sshd  watch=/etc/ssh   validate="/usr/sbin/sshd -t"  health="/bin/sleep 1; /usr/bin/ssh-keyscan -T 30 -t ed25519 localhost" settle=0 healthtimeout=60
    nginx watch=/etc/nginx validate="/usr/sbin/nginx -t" health="/usr/bin/curl -fsS http://127.0.0.1/" healthtimeout=2
    unit:: app
 "#;
@@ -108,6 +108,49 @@ fn sshd_and_nginx_survive_bad_changes() {
 }
 
 #[test]
+fn socket_of_sshd_follows_its_ports() {
+    // Does what Ubuntu's sshd-socket-generator does.
+    const GENERATOR: &str = r#"#!/bin/sh
+ports=$(sed -n 's/^Port /ListenStream=/p' /etc/ssh/sshd_config.d/*.conf)
+mkdir -p "$1/ssh.socket.d"
+printf '[Socket]\nListenStream=\n%s\n' "${ports:-ListenStream=22}" >"$1/ssh.socket.d/ports.conf"
+"#;
+    const POLICY: &str = r#"control: actionsequence = ( copy )
+copy: /root/golden dest=/ classdirs=true
+services: sshd watch=/etc/ssh health="/bin/sleep 1; /usr/bin/ssh-keyscan -t ed25519 localhost" settle=0 healthtimeout=4
+"#;
+    let Some(lab) = Lab::of(&["host:machine"]) else { return };
+    lab.write("host", "/root/p.cf", POLICY);
+    lab.write("host", "/root/ports", GENERATOR);
+    lab.ok(
+        "host",
+        "install -D /root/ports /etc/systemd/system-generators/ports
+        systemctl disable --now ssh.service pacemaker corosync && systemctl enable --now ssh.socket",
+    );
+    let answers = |port| {
+        lab.sh("host", &format!("ssh-keyscan -t ed25519 -p {port} localhost"))
+            .code
+            == 0
+    };
+    for verb in ["disable", "enable"] {
+        // systemd 252 can lose track of a running unit that gets an alias.
+        lab.ok(
+            "host",
+            &format!("systemctl stop ssh && systemctl {verb} ssh && systemctl start ssh"),
+        );
+        for (ports, status, expected) in [
+            ("Port 22\nPort 2222", 0, [true, true, false]),
+            ("Port 2223", 1, [true, true, false]),
+            ("Port 22", 0, [true, false, false]),
+        ] {
+            golden(&lab, "/etc/ssh/sshd_config.d/00-site.conf", ports);
+            agent(&lab, "", status, &["sshd"]);
+            assert_eq!([22, 2222, 2223].map(answers), expected, "{verb}: {ports}");
+        }
+    }
+}
+
+#[test]
 fn kinds_of_units_run_with_their_current_files() {
     let Some(lab) = Lab::of(&["host:machine"]) else { return };
     lab.write(
@@ -127,6 +170,7 @@ fn kinds_of_units_run_with_their_current_files() {
         "oneshot-inactive-running-file",
         "timer-running-running-unit",
         "refused_*",
+        "unmet_*",
         "environment_*",
         "service_that_requires_*",
         "clustered_*",
@@ -136,7 +180,7 @@ fn kinds_of_units_run_with_their_current_files() {
         "release_*",
     ];
     let ran = lab.sh("host", &format!("set -f; bash /root/service-cases {}", cases.join(" ")));
-    assert!(ran.code == 0 && ran.out.contains("15 cases"), "{}", ran.all());
+    assert!(ran.code == 0 && ran.out.contains("17 cases"), "{}", ran.all());
 }
 
 /// A master with ssh access to a client under systemd.

@@ -49,6 +49,8 @@ pub enum Failure {
     /// It keeps ending, and its manager has restarted it this often; with its log.
     Restarts(u64, Vec<String>),
     Blocked(Step, Obstacle),
+    /// systemd has skipped the step; with the unmet conditions.
+    Skipped(Step, Vec<String>),
     /// Of a part that was down before the change. The other parts run with the new files.
     Part(Box<Failure>),
     Dependents(Failed),
@@ -61,6 +63,7 @@ impl Failure {
             self,
             Failure::NotInstalled
                 | Failure::Blocked(..)
+                | Failure::Skipped(..)
                 | Failure::Part(_)
                 | Failure::Dependents(_)
                 | Failure::Step(Step::Enable | Step::Disable | Step::Stop, _)
@@ -85,6 +88,7 @@ impl Failure {
             Failure::Restarts(count, _) => format!("it does not stay running ({})", restarted(*count)),
             Failure::Part(failure) => failure.cause(),
             Failure::Dependents(failed) => format!("units that need it do not start again ({})", failed.exit),
+            Failure::Skipped(step, _) => format!("cannot {} it: a condition of the unit is not met", step.verb()),
             Failure::Blocked(step, obstacle) => {
                 let why = match obstacle {
                     Obstacle::Masked => "the unit is masked; run 'systemctl unmask', or set state=stopped",
@@ -104,7 +108,7 @@ impl Failure {
     pub fn output(&self) -> &[String] {
         match self {
             Failure::NotInstalled | Failure::Blocked(..) => &[],
-            Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) => log,
+            Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) | Failure::Skipped(_, log) => log,
             Failure::Part(failure) => failure.output(),
             Failure::Status(failed)
             | Failure::Dependents(failed)
@@ -409,9 +413,12 @@ fn perform(
         return Ok(());
     }
     match verify::after_step(spec, manager, step, before, probation) {
-        Err(Failure::Died(..)) if before.stopped && manager.is_skipped() => {
-            Err(Failure::Blocked(step, Obstacle::Condition))
-        }
+        Err(Failure::Died(step, log)) => Err(match manager.unmet_conditions() {
+            Some(conditions) if before.stopped => Failure::Skipped(step, conditions),
+            // It ran before, so the changed files are to blame.
+            Some(conditions) => Failure::Died(step, [log, conditions].concat()),
+            None => Failure::Died(step, log),
+        }),
         result => result,
     }
 }

@@ -56,6 +56,7 @@ pub enum Obstacle {
     Masked,
     RefusesStart,
     RefusesStop,
+    /// Only in records of version 0.4, which did not name the condition.
     Condition,
 }
 
@@ -140,9 +141,9 @@ pub trait Manager {
         false
     }
 
-    /// Whether the last [`Manager::status`] found that a condition of the unit has prevented its start.
-    fn is_skipped(&self) -> bool {
-        false
+    /// If the last [`Manager::status`] found that a condition of the unit has prevented its start: the lines that name it.
+    fn unmet_conditions(&self) -> Option<Vec<String>> {
+        None
     }
 
     /// By the last [`Manager::status`].

@@ -165,14 +165,6 @@ impl Systemd {
         self.history.parts.iter().map(String::as_str).filter(is_lost)
     }
 
-    /// systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
-    fn was_skipped_and_unloaded(&self) -> bool {
-        let unit = self.family.leader();
-        let matches = [format!("UNIT={}", unit.id())];
-        let says_so = |line: &String| line.to_lowercase().contains("skipped");
-        unit.state() == State::Inactive && self.journal(&matches).last().is_some_and(says_so)
-    }
-
     /// The messages since the manager was created.
     fn journal(&self, matches: &[String]) -> Vec<String> {
         let _ = check::program(&["journalctl", "--sync"], self.timeout);
@@ -265,6 +257,7 @@ impl Manager for Systemd {
         }
         if matches!(step, Step::Start | Step::Restart) {
             self.history.sockets = self.changed_sockets();
+            self.regenerate_sshd_socket()?;
             self.systemctl("stop", self.family.sockets().filter(|socket| !socket.exists()))?;
         }
         let family = &self.family;
@@ -351,8 +344,19 @@ impl Manager for Systemd {
         self.family.leader().has_install_setting("Alias")
     }
 
-    fn is_skipped(&self) -> bool {
-        self.family.leader().is_skipped() || self.was_skipped_and_unloaded()
+    fn unmet_conditions(&self) -> Option<Vec<String>> {
+        let unit = Some(self.family.leader()).filter(|unit| unit.state() == State::Inactive)?;
+        // systemd unloads a skipped unit that no other one refers to. Then only the journal knows.
+        let message = self.journal(&[format!("UNIT={}", unit.id())]).pop();
+        let message = message.filter(|line| line.to_lowercase().contains("skipped"));
+        if message.is_none() && !unit.is_skipped() {
+            return None;
+        }
+        // Not every message names the condition; then all of them are listed.
+        let named = message
+            .as_deref()
+            .and_then(|line| line.rsplit_once(" (Condition")?.1.strip_suffix(")."));
+        Some(named.map_or_else(|| unit.conditions(), |rest| vec![format!("Condition{rest}")]))
     }
 
     fn remember(&mut self, finding: Finding) -> io::Result<()> {

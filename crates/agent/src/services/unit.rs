@@ -191,18 +191,33 @@ impl Unit {
         self.text("UnitFileState") == "enabled"
     }
 
-    /// The words of a setting of the section `[Install]`, for which systemd has no properties.
-    pub fn install_setting(&self, name: &str) -> Vec<String> {
+    /// The keys and values in its files.
+    fn settings(&self) -> Vec<(String, String)> {
         let files = self.names(&["FragmentPath", "DropInPaths"]);
         let texts = Vec::from_iter(files.iter().filter_map(|path| std::fs::read_to_string(path).ok()));
         let settings = texts
             .iter()
             .flat_map(|text| text.lines())
             .filter_map(|line| line.split_once('='));
-        let values = settings.filter(|(key, _)| key.trim() == name);
+        settings
+            .map(|(key, value)| (key.trim().into(), value.trim().into()))
+            .collect()
+    }
+
+    /// The words of a setting of the section `[Install]`, for which systemd has no properties.
+    pub fn install_setting(&self, name: &str) -> Vec<String> {
+        let settings = self.settings();
+        let values = settings.iter().filter(|(key, _)| key == name);
         values
             .flat_map(|(_, value)| value.split_whitespace().map(String::from))
             .collect()
+    }
+
+    /// Its `Condition...=` and `ExecCondition=` lines. `systemctl show` cannot print the former.
+    pub fn conditions(&self) -> Vec<String> {
+        let settings = self.settings().into_iter();
+        let conditions = settings.filter(|(key, _)| key.starts_with("Condition") || key == "ExecCondition");
+        conditions.map(|(key, value)| format!("{key}={value}")).collect()
     }
 
     pub fn has_install_setting(&self, name: &str) -> bool {

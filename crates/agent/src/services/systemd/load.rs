@@ -19,12 +19,8 @@ impl Systemd {
     pub(super) fn load_on_demand(&self, step: Step, socket: &Unit) -> Result<(), Failed> {
         let service = &self.family.main;
         let has_new_units = self.before_reload.is_some();
-        if self.is_sshd() && step == Step::Restart {
-            // Ubuntu generates the addresses of the socket from sshd_config.
-            self.daemon_reload()?;
-        }
         let mut sockets = self.sockets_to_restart();
-        let is_affected = self.is_sshd() || has_new_units && !service.stores_descriptors();
+        let is_affected = has_new_units && !service.stores_descriptors();
         let is_listed = sockets.iter().any(|changed| changed.id() == socket.id());
         if service.is_clustered() && service.is_active() {
             sockets.extend(Some(socket).filter(|_| has_new_units && !is_listed));
@@ -80,6 +76,23 @@ impl Systemd {
             .filter(is_used)
             .filter(has_changed);
         changed.map(|socket| socket.id().into()).collect()
+    }
+
+    /// Ubuntu generates the addresses of sshd's socket from sshd_config. So a socket in use restarts whenever sshd loads its
+    /// files, whether or not the service is enabled too.
+    pub(super) fn regenerate_sshd_socket(&mut self) -> Result<(), Failed> {
+        let family = &self.family;
+        let is_used = |socket: &&Unit| {
+            // A socket with `Accept=` is an alternative to the daemon, and conflicts with it.
+            let serves_daemon =
+                !socket.flag("Accept") && (socket.is_active() || socket.is_enabled() || family.main.pulls_in(socket));
+            socket.exists() && (serves_daemon || family.activating_socket().is_some())
+        };
+        let Some(socket) = family.socket.as_ref().filter(|_| self.is_sshd()).filter(is_used) else {
+            return Ok(());
+        };
+        self.history.sockets.insert(socket.id().into());
+        self.daemon_reload()
     }
 
     fn sockets_to_restart(&self) -> Vec<&Unit> {
