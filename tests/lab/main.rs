@@ -18,6 +18,7 @@ mod documents;
 mod examples;
 mod fanout;
 mod install;
+mod logins;
 mod logs;
 mod manual;
 mod master_daily;

@@ -69,6 +69,19 @@ impl<'a> Site<'a> {
         self.lab.wait(lost, "/sbin/init.d/cfservd status");
     }
 
+    /// Closes root's login on the client for one command.
+    fn run_with_recorded_login(&self) {
+        self.lab.ok("client1", "id operator1 || useradd -m -p '*' operator1; echo 'operator1 ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/operator1
+            install -D -o operator1 /root/.ssh/authorized_keys ~operator1/.ssh/authorized_keys; mv /root/.ssh /root/ssh");
+        self.ok(&format!(
+            "sed -i '/^client1/s/$/ # ssh user operator1/' {INPUTS}/cfrun.hosts"
+        ));
+        let users = self.ok("setsid -w cexec --no-mux --sudo -N -w client1 'echo $SUDO_USER $(id -un)'");
+        assert_eq!(users, "operator1 root\n");
+        self.ok(&format!("sed -i 's/ # ssh user operator1//' {INPUTS}/cfrun.hosts"));
+        self.lab.ok("client1", "mv /root/ssh /root/.ssh");
+    }
+
     fn edit(&self, text: &str) -> String {
         let text = format!("{text} {}\n", self.round);
         self.lab.write(self.owner, &format!("{FILES}/all/etc/motd"), &text);
@@ -128,6 +141,8 @@ impl<'a> Site<'a> {
         let good = self.edit("good");
         self.ok("cfrun --exit-status");
         self.assert_motd(&["client1", self.owner], &good);
+
+        self.run_with_recorded_login();
 
         // Edit and preview.
         let new = self.edit("new");

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dsau_base::hosts::{Host, short_name};
-use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned};
+use dsau_fanout::ssh::known_hosts::{HostConfig, Pinned, alias_option};
 use dsau_fanout::ssh::{self, Cause, MultiplexOptions, SshFailure};
 
 use super::process::run_with_input;
@@ -202,11 +202,7 @@ impl SshRemote {
             let first = short_name(&call.host);
             ssh.options
                 .push(format!("HostName={}", moved.as_ref().unwrap_or(&call.host)));
-            // ssh looks an alias up as it is, without adding the port.
-            ssh.options.push(match host.port.filter(|port| *port != 22) {
-                Some(port) => format!("HostKeyAlias=[{first}]:{port}"),
-                None => format!("HostKeyAlias={first}"),
-            });
+            ssh.options.push(alias_option(first, host.port));
             host.name = first.to_string();
         }
         let password = self.sudo.password_for(&call.host);

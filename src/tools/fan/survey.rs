@@ -67,6 +67,8 @@ impl Survey {
         input: &Input,
         command: impl Fn(usize) -> Option<Arc<[OsString]>>,
     ) -> Result<Survey, Fail> {
+        let stop = StopSignals::catch().map_err(cannot_run)?;
+        targets.choose_logins(&[], &stop)?;
         let (mut jobs, mut labels) = (Vec::new(), Vec::new());
         for (at, (host, label)) in targets.hosts.iter().zip(targets.labels()).enumerate() {
             if let Some(command) = command(at) {
@@ -74,7 +76,6 @@ impl Survey {
                 labels.push(label);
             }
         }
-        let stop = StopSignals::catch().map_err(cannot_run)?;
         let answers = fan::collect(&jobs, &targets.options, Some(&stop), MAX_ANSWER).map_err(cannot_run)?;
         let survey = Survey {
             prog,

@@ -1,5 +1,6 @@
 //! The hosts a fan-out tool acts on and how ssh reaches them: options, environment and defaults.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -14,7 +15,8 @@ use dsau_base::hosts::{self, Host, HostFilter, HostSet, ListError, ListNote};
 use dsau_base::sys::Paths;
 use dsau_base::text;
 use dsau_fanout::fan::history::RunReport;
-use dsau_fanout::fan::{self, Input, Job, Options};
+use dsau_fanout::fan::logins::{Login, Prober};
+use dsau_fanout::fan::{self, Input, Job, Options, StopSignals};
 use dsau_fanout::ssh::{self, EndMarker, Ssh};
 
 pub struct Targets {
@@ -33,6 +35,8 @@ pub struct Targets {
     ranks: HashMap<Host, usize>,
     /// No host was named anywhere.
     by_default: bool,
+    /// The result of [`Targets::choose_logins`].
+    logins: RefCell<HashMap<Host, Login>>,
 }
 
 impl Targets {
@@ -156,6 +160,7 @@ impl Targets {
             notes: source.notes,
             ranks: HashMap::new(),
             by_default: local,
+            logins: RefCell::default(),
         })
     }
 
@@ -192,6 +197,31 @@ impl Targets {
         Some(self.status(Exit::Done))
     }
 
+    /// Decides which hosts get the login that csync_wizard has recorded. It must precede [`Targets::job`], and may contact hosts.
+    pub fn choose_logins(&self, gateways: &[Host], stop: &StopSignals) -> Result<(), Fail> {
+        if self.local {
+            return Ok(());
+        }
+        let prober = Prober {
+            ssh: &self.ssh,
+            gateways,
+            options: &self.options,
+            stop,
+        };
+        let paths = Paths::from_env();
+        let chosen = prober.choose(&self.hosts, &dsau_wizard::remembered_logins(&paths), &paths);
+        self.logins.replace(chosen.map_err(super::cannot_run)?);
+        Ok(())
+    }
+
+    pub fn login(&self, host: &Host) -> Login {
+        self.logins
+            .borrow()
+            .get(host)
+            .cloned()
+            .unwrap_or_else(|| Login::of(host))
+    }
+
     pub fn job(&self, host: &Host, command: &Arc<[OsString]>, input: Input) -> Job {
         if self.local {
             Job {
@@ -200,7 +230,7 @@ impl Targets {
                 input,
             }
         } else {
-            Job::over(&self.ssh, host.clone(), command, input)
+            self.login(host).job(&self.ssh, host, command, input)
         }
     }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use dsau_base::hosts::Host;
 use dsau_base::sys::{self, Paths};
+use dsau_fanout::ssh::user_config;
 use dsau_master::fleet::same_name;
 use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner, SshRemote};
 use dsau_wizard::remembered_logins;
@@ -88,7 +89,6 @@ impl Logins {
         {
             host.user.get_or_insert_with(|| "root".into());
         }
-        of_csync.retain(|host| host.user.is_some());
         Logins {
             remote,
             named: RefCell::default(),
@@ -98,7 +98,7 @@ impl Logins {
         }
     }
 
-    /// Returns the hosts without their users, which count from now on.
+    /// Returns the hosts without their users, which count from now on. A host without a port gets that of csync_wizard.
     pub fn take(&self, mut hosts: Vec<Host>) -> Vec<Host> {
         for host in hosts.iter_mut().filter(|host| host.user.is_some()) {
             self.named.borrow_mut().push(Host {
@@ -106,6 +106,14 @@ impl Logins {
                 ..host.clone()
             });
             host.user = None;
+        }
+        let config = user_config::read();
+        for host in hosts
+            .iter_mut()
+            .filter(|host| host.port.is_none() && !config.sets("port", &host.name))
+        {
+            let client = self.of_csync.iter().rfind(|client| same_name(&client.name, &host.name));
+            host.port = client.and_then(|client| client.port);
         }
         hosts
     }

@@ -29,7 +29,8 @@ pub struct Job {
 #[derive(Clone, Debug)]
 pub enum Start {
     /// A command over ssh. The command line is made when the host's turn comes, so that 10,000 waiting hosts cost little.
-    Over(Arc<Ssh>, Arc<[OsString]>),
+    /// The last field is the destination, if its user or port is not that of [`Job::host`].
+    Over(Arc<Ssh>, Arc<[OsString]>, Option<Box<Host>>),
     /// A process with this command line.
     Launch(Arc<Launch>),
 }
@@ -61,14 +62,22 @@ impl Job {
     pub fn over(ssh: &Arc<Ssh>, host: Host, command: &Arc<[OsString]>, input: Input) -> Self {
         Job {
             host,
-            start: Start::Over(Arc::clone(ssh), Arc::clone(command)),
+            start: Start::Over(Arc::clone(ssh), Arc::clone(command), None),
             input,
+        }
+    }
+
+    /// The host as ssh gets it.
+    pub(super) fn destination(&self) -> &Host {
+        match &self.start {
+            Start::Over(.., Some(destination)) => destination,
+            _ => &self.host,
         }
     }
 
     pub(super) fn launch(&self) -> Arc<Launch> {
         match &self.start {
-            Start::Over(ssh, command) => Arc::new(ssh.launch(&self.host, command)),
+            Start::Over(ssh, command, _) => Arc::new(ssh.launch(self.destination(), command)),
             Start::Launch(launch) => Arc::clone(launch),
         }
     }
@@ -76,7 +85,7 @@ impl Job {
     /// The text that the remote shell reads: the words joined with blanks, as ssh does it. None: not a command over ssh.
     pub(super) fn remote_command(&self) -> Option<OsString> {
         match &self.start {
-            Start::Over(_, command) => Some(command.join(OsStr::new(" "))),
+            Start::Over(_, command, _) => Some(command.join(OsStr::new(" "))),
             Start::Launch(_) => None,
         }
     }
@@ -84,7 +93,7 @@ impl Job {
     /// Whether the command writes this marker at its end.
     pub(super) fn writes(&self, marker: &EndMarker) -> bool {
         let last = match &self.start {
-            Start::Over(_, command) => command.last(),
+            Start::Over(_, command, _) => command.last(),
             Start::Launch(launch) => launch.argv.last(),
         };
         let [first, _] = marker.arguments();

@@ -9,6 +9,7 @@
 //! | `child` | one host being served |
 //! | [`protocol`] | a dialogue with the command on a host |
 //! | `wrapper` | a command with a script, a directory, variables or sudo around it |
+//! | [`logins`] | chooses between the default login of a host and the recorded one |
 //! | [`relay`] | runs through gateways |
 //! | [`upload`], [`download`] | copies to and from hosts |
 //! | [`trust`] | ssh keys and host keys: checks, and sets up |
@@ -21,6 +22,7 @@ pub mod download;
 pub mod history;
 mod job;
 mod lines;
+pub mod logins;
 mod pipes;
 pub mod protocol;
 pub mod relay;

@@ -144,7 +144,7 @@ impl Ssh {
         user.or_else(|| Some(local()?.name))
     }
 
-    fn has_option(&self, key: &str) -> bool {
+    pub(crate) fn has_option(&self, key: &str) -> bool {
         let is = |option: &String| {
             option
                 .split_once('=')

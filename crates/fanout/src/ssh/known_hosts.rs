@@ -115,6 +115,14 @@ impl Pinned {
     }
 }
 
+/// The option that makes ssh expect the host key of `name`. ssh looks an alias up as it is, without adding the port.
+pub fn alias_option(name: &str, port: Option<u16>) -> String {
+    match port.filter(|port| *port != 22) {
+        Some(port) => format!("HostKeyAlias=[{name}]:{port}"),
+        None => format!("HostKeyAlias={name}"),
+    }
+}
+
 /// The pinned keys in a known_hosts file by their names, without hashed names, patterns and marked lines.
 pub fn keys_by_name(text: &str) -> HashMap<String, Vec<PublicKey>> {
     let mut found: HashMap<String, Vec<PublicKey>> = HashMap::new();

@@ -24,9 +24,20 @@ pub struct UserConfig {
     pub ciphers: bool,
     /// It makes sessions interactive ones (`RemoteCommand`), or includes a file that may do so.
     pub interactive: bool,
+    /// The keyword of each `User` and `Port` line, with the patterns of its hosts.
+    logins: Vec<(String, Vec<String>)>,
 }
 
 impl UserConfig {
+    /// Whether a line with the keyword `user` or `port` may apply to this host.
+    pub fn sets(&self, keyword: &str, host: &str) -> bool {
+        let matches = |pattern: &str| fits(&pattern.to_lowercase(), &host.to_lowercase());
+        self.logins.iter().any(|(own, patterns)| {
+            let mut negated = patterns.iter().filter_map(|pattern| pattern.strip_prefix('!'));
+            own == keyword && patterns.iter().any(|pattern| matches(pattern)) && !negated.any(matches)
+        })
+    }
+
     /// Whether ssh would connect to this name and port 22 or the given one, and do nothing else.
     pub fn connects_directly(&self, host: &str) -> bool {
         let host = host.to_lowercase();
@@ -76,7 +87,7 @@ pub fn read() -> UserConfig {
 struct Scope {
     /// All hosts, without doubt.
     general: bool,
-    /// Patterns that cover at least those hosts.
+    /// Patterns that cover at least those hosts. One that begins with `!` excludes hosts.
     about: Vec<String>,
 }
 
@@ -116,17 +127,22 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
             continue;
         };
         let keyword = keyword.to_ascii_lowercase();
+        if matches!(keyword.as_str(), "user" | "port") {
+            found.logins.push((keyword.clone(), scope.about.clone()));
+        }
         match keyword.as_str() {
             "host" => {
                 scope.general = outer && rest == ["*"];
-                let named = rest.iter().filter(|word| !word.starts_with('!'));
-                scope.about = named.cloned().collect();
+                scope.about = rest.to_vec();
             }
             "match" => {
                 // `final all` is every host too, in the second pass of ssh.
                 let words = rest.join(" ").to_ascii_lowercase();
                 scope = Scope::all();
                 scope.general = outer && (words == "all" || words == "final all");
+                if let ["host" | "originalhost", patterns, ..] = Vec::from_iter(words.split(' '))[..] {
+                    scope.about = patterns.split(',').map(String::from).collect();
+                }
             }
             special if INDIRECT.contains(&special) => found.indirect.extend(scope.about.iter().cloned()),
             "remotecommand" | "sessiontype" | "forkafterauthentication" | "stdinnull" => found.interactive = true,
@@ -311,6 +327,17 @@ mod tests {
         assert!(!of("Host a\n Include special\n").connects_directly("a"));
         assert!(!of("Include special\n").connects_directly("b"));
         assert!(!of("Match user x\n Include special\n").connects_directly("b"));
+    }
+
+    #[test]
+    fn user_applies_to_its_hosts() {
+        let found = of("Host a* !ab\n User x\nHost b\n Port 23\nMatch host c,d\n User=y\n");
+        let hosts = ["a1", "ab", "b", "d", "e"];
+        assert_eq!(
+            hosts.map(|host| found.sets("user", host)),
+            [true, false, false, true, false]
+        );
+        assert!(of("Match exec x\n User y\n").sets("user", "a"));
     }
 
     #[test]

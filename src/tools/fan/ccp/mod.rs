@@ -230,6 +230,7 @@ pub(super) fn run(args: &[OsString], groups: &GroupsOf) -> Result<Exit, Fail> {
         Arc::make_mut(&mut targets.ssh).prefer_fast_cipher();
     }
     let stop = StopSignals::catch().map_err(cannot_run)?;
+    targets.choose_logins(&[], &stop)?;
     let mut record = CopyReport::begin(&options, &targets, &paths);
     let status = if options.rcopy {
         rcopy::run(&options, &targets, &paths, &stop, &mut record)

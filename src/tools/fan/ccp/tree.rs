@@ -36,7 +36,7 @@ const MAX_RELAY_OUTPUT: usize = 64 * 1024;
 pub(super) fn relays(options: &Options, targets: &Targets, target: &BStr, recipients: &[Recipient]) -> Option<usize> {
     let hosts = recipients.len();
     let relays = options.tree?.map_or_else(|| hosts.isqrt(), |relays| relays as usize);
-    let user = |(host, ..): &Recipient| host.user.clone().or(targets.ssh.user.clone());
+    let user = |(host, ..): &Recipient| targets.login(host).user.or(targets.ssh.user.clone());
     let first = user(recipients.first()?);
     let is_alike = recipients.iter().all(|other| user(other) == first) && (first.is_some() || target.starts_with(b"/"));
     (relays < hosts && is_alike && !options.recursive).then_some(relays)
@@ -81,7 +81,11 @@ fn pass_on(
     let wait = targets.ssh.connect_seconds.to_string();
     let job = |(&at, share): (&usize, &Vec<&Host>)| {
         let (host, _, delivery) = &recipients[at];
-        let list = share.iter().map(|host| host.to_string()).collect::<Vec<_>>().join(",");
+        let list = share
+            .iter()
+            .map(|host| targets.login(host).destination(host).to_string())
+            .collect::<Vec<_>>()
+            .join(",");
         let names: Vec<&BStr> = delivery.sources().map(|name| name.as_bstr()).collect();
         let named = delivery.outcome(at).named;
         // The paths on the relay. On the other hosts each source keeps its own name.

@@ -165,7 +165,7 @@ pub fn jobs(
     let all = hosts::fold(&targets.hosts);
     let substituted = |(place, host): (usize, &Host)| {
         let rank = targets.rank(place);
-        let user = host.user.clone().or_else(|| targets.ssh.login_name());
+        let user = targets.login(host).user.or_else(|| targets.ssh.login_name());
         let words = substitute(words, [&host.name, &all, &user.unwrap_or_default()], rank);
         targets.job(host, &tie(&words).into(), input.clone())
     };

@@ -17,6 +17,7 @@ use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::{self, Host, HostSet};
 use dsau_base::sys::Paths;
 use dsau_base::text;
+use dsau_fanout::fan::logins;
 use dsau_fanout::fan::trust::setup::{Setup, SetupOptions};
 use dsau_fanout::fan::trust::{Trust, password};
 use dsau_fanout::fan::{Options, StopSignals};
@@ -86,6 +87,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             }
         }
     }
+    // A login that was refused may work now.
+    logins::forget(&Paths::from_env());
     match stop.code() {
         Some(code) => Ok(Exit::Code(code)),
         None if setup.cancelled() => Ok(Exit::Code(130)),

@@ -67,7 +67,7 @@ impl RelayRequest {
                 commands.push(command.as_bytes().escape_bytes().to_string());
                 last = Some(command);
             }
-            hosts.push((job.host.to_string(), commands.len() - 1));
+            hosts.push((job.destination().to_string(), commands.len() - 1));
         }
         let (reads, size) = match jobs.first().map(|job| &job.input) {
             None | Some(Input::Nothing) => (Reads::Nothing, 0),

@@ -18,7 +18,7 @@ pub mod master;
 mod options;
 pub mod protocol;
 pub mod session;
-mod socket_dir;
+pub(crate) mod socket_dir;
 
 pub use control::exit_all;
 pub use control::is_alive;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use dsau_base::sys::Paths;
 
 /// The directory of this user's sockets: `/run/dsau/ssh` for root, else `dsau` in the user's run-time directory.
-pub(super) fn socket_dir(paths: &Paths) -> Option<PathBuf> {
+pub(crate) fn socket_dir(paths: &Paths) -> Option<PathBuf> {
     let uid = nix::unistd::geteuid();
     if uid.is_root() {
         return Some(paths.at("/run/dsau/ssh"));
@@ -21,7 +21,7 @@ pub(super) fn socket_dir(paths: &Paths) -> Option<PathBuf> {
 
 /// Makes the directory with mode 0700. Fails when one is there that somebody else owns or can enter: whoever can reach a
 /// socket can run commands on the host.
-pub(super) fn make_private(dir: &Path) -> io::Result<()> {
+pub(crate) fn make_private(dir: &Path) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         DirBuilder::new().recursive(true).mode(0o755).create(parent)?;
     }

@@ -1,0 +1,190 @@
+//! Chooses between the login that ssh would use for a host and the one that csync_wizard has recorded: LOGINS in cexec(1).
+//!
+//! A probe that does nothing decides, so the user's command is sent only once. Its failure could not decide anyway: cloud images
+//! accept root's key, and then run a command that only prints a refusal.
+
+mod cache;
+mod recorded;
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Input, Job, Options, Report, Sink, Start, State, StopSignals, Stream, relay, run};
+use crate::ssh::{Cause, Ssh, known_hosts};
+use cache::Cache;
+pub use cache::forget;
+use dsau_base::hosts::{Host, short_name};
+use dsau_base::sys::Paths;
+
+/// What a probe gets beyond the connect time-out. The refusal of a cloud image takes ten seconds.
+const PROBE_TIME: Duration = Duration::from_secs(15);
+
+/// One way to log in to a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Login {
+    pub user: Option<String>,
+    port: Option<u16>,
+    /// The host key is pinned only under the short name, which the wizard accepts too.
+    has_key_alias: bool,
+}
+
+impl Login {
+    /// The login as the host list has it.
+    pub fn of(host: &Host) -> Login {
+        Login {
+            user: host.user.clone(),
+            port: host.port,
+            has_key_alias: false,
+        }
+    }
+
+    /// The host with this user and port.
+    pub fn destination(&self, host: &Host) -> Host {
+        Host {
+            name: host.name.clone(),
+            user: self.user.clone(),
+            port: self.port,
+        }
+    }
+
+    /// As [`Job::over`]. Output and reports still have the host as it was named.
+    pub fn job(&self, ssh: &Arc<Ssh>, host: &Host, command: &Arc<[OsString]>, input: Input) -> Job {
+        let mut ssh = Arc::clone(ssh);
+        if self.has_key_alias {
+            Arc::make_mut(&mut ssh)
+                .options
+                .push(known_hosts::alias_option(short_name(&host.name), self.port));
+        }
+        let destination = (*self != Login::of(host)).then(|| Box::new(self.destination(host)));
+        Job {
+            host: host.clone(),
+            start: Start::Over(ssh, Arc::clone(command), destination),
+            input,
+        }
+    }
+}
+
+/// The search for the login of one host.
+struct Search<'a> {
+    host: &'a Host,
+    recorded: Host,
+    login: Login,
+}
+
+enum Progress {
+    Found,
+    ProbeAgain,
+    /// The command itself will report what is wrong.
+    Failed,
+}
+
+impl Search<'_> {
+    fn is_recorded(&self) -> bool {
+        self.login.destination(self.host) == self.recorded
+    }
+
+    /// Moves on to the login that the result of a probe suggests.
+    fn advance(&mut self, state: &State) -> Progress {
+        let cause = match state {
+            State::Exited(0) => return Progress::Found,
+            State::Exited(1..=254) => Cause::Auth,
+            State::Unreachable(failure) => failure.cause,
+            _ => return Progress::Failed,
+        };
+        let has_domain = short_name(&self.host.name) != self.host.name;
+        match cause {
+            Cause::Busy | Cause::Lost | Cause::Resolve | Cause::Setup => Progress::Failed,
+            _ if self.login.port != self.recorded.port => {
+                self.login = Login::of(&self.recorded);
+                Progress::ProbeAgain
+            }
+            Cause::HostKeyUnknown if has_domain && !self.login.has_key_alias => {
+                self.login.has_key_alias = true;
+                Progress::ProbeAgain
+            }
+            Cause::Auth => {
+                self.login.user.clone_from(&self.recorded.user);
+                Progress::Found
+            }
+            _ => {
+                self.login.has_key_alias = false;
+                Progress::Failed
+            }
+        }
+    }
+}
+
+/// How hosts are probed: in the way that the command will take.
+pub struct Prober<'a> {
+    pub ssh: &'a Arc<Ssh>,
+    pub gateways: &'a [Host],
+    pub options: &'a Options,
+    pub stop: &'a StopSignals,
+}
+
+impl Prober<'_> {
+    /// The logins of those hosts that have a user or port in `clients`. No other host is contacted.
+    pub fn choose(&self, hosts: &[Host], clients: &[Host], paths: &Paths) -> io::Result<HashMap<Host, Login>> {
+        let (mut chosen, mut pending) = (HashMap::new(), Vec::new());
+        let candidates = recorded::candidates(hosts, clients, self.ssh);
+        if candidates.is_empty() {
+            return Ok(chosen);
+        }
+        let mut cache = Cache::read(paths, self.ssh, self.gateways);
+        for (host, recorded) in candidates {
+            let login = cache.get(host, &recorded).unwrap_or_else(|| Login::of(host));
+            let search = Search { host, recorded, login };
+            if search.is_recorded() {
+                chosen.insert(host.clone(), search.login);
+            } else {
+                pending.push(search);
+            }
+        }
+        while !pending.is_empty() {
+            let reports = self.probe(&pending)?;
+            for (mut search, report) in std::mem::take(&mut pending).into_iter().zip(reports) {
+                match search.advance(&report.state) {
+                    Progress::ProbeAgain => {
+                        pending.push(search);
+                        continue;
+                    }
+                    Progress::Found => cache.insert(search.host, &search.recorded, &search.login),
+                    Progress::Failed => {}
+                }
+                chosen.insert(search.host.clone(), search.login);
+            }
+        }
+        cache.write();
+        Ok(chosen)
+    }
+
+    fn probe(&self, searches: &[Search<'_>]) -> io::Result<Vec<Report>> {
+        let command = ["true".into()].into();
+        let job = |search: &Search<'_>| search.login.job(self.ssh, search.host, &command, Input::Nothing);
+        let jobs: Vec<Job> = searches.iter().map(job).collect();
+        let options = Options {
+            command_timeout: Some(Duration::from_secs(self.ssh.connect_seconds.into()) + PROBE_TIME),
+            end_marker: None,
+            own_commands: true,
+            ..self.options.clone()
+        };
+        if self.gateways.is_empty() {
+            run(&jobs, &options, Some(self.stop), &mut Discard)
+        } else {
+            relay::run(&jobs, self.gateways, self.ssh, &options, Some(self.stop), &mut Discard)
+        }
+    }
+}
+
+struct Discard;
+
+impl Sink for Discard {
+    fn line(&mut self, _: usize, _: &Host, _: Stream, _: &[u8]) {}
+
+    fn done(&mut self, _: usize, _: &Report) {}
+}
