@@ -1,4 +1,4 @@
-//! `cfrun --check` on a git clone of the example site, without privileges.
+//! `cfrun --check` on a git clone of a small site, without privileges.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -9,7 +9,7 @@ use assert_cmd::assert::{Assert, OutputAssertExt};
 use predicates::str::contains;
 
 const SETUP: &str = r#"set -e
-mkdir site; cd site; cp -r "$PROJECT/share/site/." .
+mkdir site; cd site; cp -r "$PROJECT/tests/data/nginx-site/." .
 for name in cf.main update.conf cfagent.conf cfservd.conf; do
     "$CRENDER" -D POLICYHOST_NAME=m.example.com -D DEFAULT_CLIENT_DNS_DOMAIN=example.com -D CFSERVD_DOMAIN_LIST=*.example.com \
         -o inputs/$name "$PROJECT/share/templates/cfengine/$name.template"

@@ -1,6 +1,7 @@
-//! The example site, set up as ansible.md says, through the changes of a working day.
+//! One role of the example site, and the site of `tests/data/nginx-site` through the changes of a working day.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use serde_json::Value;
 use support::lab::Lab;
@@ -12,6 +13,11 @@ const TREE: &str = "/var/opt/dsau/cfengine_master";
 /// Each managed file, after its digest, mode and group.
 const FILES: &str =
     "find /etc/nginx /etc/app -type f ! -name '*.cfsaved' -printf '%m %g ' -exec md5sum {} ';' 2>/dev/null; :";
+const SET_UP: &str = "tar -xf /root/site.tar --no-same-owner --no-overwrite-dir
+    echo 'import: dsau_values:: cf.site' >>inputs/cf.main
+    cp /root/site.crt master_files/balancers/etc/nginx/
+    age -R recipients -o master_files/balancers/etc/nginx/site.key.age /root/site.key
+    mkdir values/web; openssl rand -hex 16 | age -R recipients -o values/web/db_password.age";
 const FAILURE: &str = r#"
 echo 'shellcommands: web:: "/bin/echo $(db_password); /bin/false" unless="/bin/false"' >>inputs/cf.site
 echo 'control: any:: FleetAlertCommand = ( "/usr/bin/tee /root/alert" )' >>inputs/cf.site
@@ -42,14 +48,15 @@ impl Site<'_> {
         self.lab.ok(self.master, &line)
     }
 
-    /// The commands of the document. `wizard` replaces the first one.
-    fn set_up(&self, wizard: Option<&str>) {
-        let page = std::fs::read_to_string(support::project().join("share/doc/ansible.md")).unwrap();
-        let block = page.split("```\n").nth(1).unwrap();
-        let (first, rest) = block.split_once('\n').unwrap();
+    fn set_up(&self, wizard: &str) {
         self.ok("openssl req -x509 -newkey ed25519 -nodes -subj /CN=lb -keyout /root/site.key -out /root/site.crt");
-        self.ok(wizard.unwrap_or(first));
-        self.ok(rest.split_once("cfrun").unwrap().0);
+        self.ok(wizard);
+        let mut tar = Command::new("tar");
+        tar.args(["-c", "."])
+            .current_dir(support::project().join("tests/data/nginx-site"));
+        self.lab
+            .write(self.master, "/root/site.tar", tar.output().unwrap().stdout);
+        self.ok(SET_UP);
         self.push("");
     }
 
@@ -190,7 +197,7 @@ fn example_works_on_a_single_master() {
     lab.ok("master", &format!("{LOGINS} lb web[1-3]"));
     let (lab, master) = (&lab, "master");
     let site = Site { lab, master };
-    site.set_up(None);
+    site.set_up("csync_wizard --enable files --enable staging --enable secrets lb web1 web2");
     site.work(&[]);
 }
 
@@ -213,7 +220,22 @@ fn example_works_after_a_failover_of_the_master() {
     lab.write("n1", "/root/answers", answers);
     let wizard = "csync_wizard -f /root/answers; csync_wizard --enable files --enable staging --enable secrets";
     let lab = &lab;
-    Site { lab, master: "n1" }.set_up(Some(wizard));
+    Site { lab, master: "n1" }.set_up(wizard);
     lab.ok("n1", "cmhaltpkg csync && cmrunpkg -n n2 csync && cmmodpkg -e csync");
     Site { lab, master: "n2" }.work(&["n1"]);
+}
+
+#[test]
+fn database_role_comes_up_in_one_rollout() {
+    testkit::needs!("age", "apt-ftparchive", "curl");
+    // The scenario makes a lab of its own. This one checks the needs, and installs the current build.
+    if Lab::of(&["probe:member"]).is_none() {
+        return;
+    }
+    let mut scenario = Command::new(support::project().join("tests/scenarios/example-site"));
+    scenario
+        .arg("-d")
+        .env("ROOT", concat!(env!("DSAU_TARGET_DIR"), "/lab-root"));
+    let ran = support::lab::Ran::from(scenario.output().unwrap());
+    assert_eq!(ran.code, 0, "{}", ran.all());
 }
