@@ -45,7 +45,8 @@ fn type_in(lab: &Lab, lines: &[(String, String)]) {
 }
 
 #[test]
-fn quickstart_works_as_written() {
+fn quickstart_and_cookbook_work_without_a_root_login() {
+    testkit::needs!("age");
     let lines = typed("quickstart.md");
     let run = |line: &(String, String)| line.1.contains("cfrun");
     let commands = lines.iter().position(run).unwrap() + 1;
@@ -54,6 +55,7 @@ fn quickstart_works_as_written() {
     // tests/packages has the installation, and the questions on a terminal.
     for client in ["client1", "client2", "client3"] {
         crate::install::cloud_image(&lab, client, "NOPASSWD:");
+        lab.write(client, "/etc/ssh/sshd_config.d/50-cloud-init.conf", "MaxAuthTries 9\n");
     }
     let lines: Vec<(String, String)> = lines.into_iter().filter(|(_, line)| !line.contains(".deb")).collect();
     let (sync, rest) = lines.split_at(lines.iter().position(run).unwrap() + 1);
@@ -63,25 +65,18 @@ fn quickstart_works_as_written() {
         lab.ok(client, "/sbin/init.d/cfservd status");
     }
     type_in(&lab, rest);
-    // The last command was `--undo`.
+    cookbook(&lab);
+    lab.ok("master", "csync_wizard --undo");
     for host in ["master", "client1", "client2", "client3"] {
         assert_eq!(lab.sh(host, "/sbin/init.d/cfservd status").code, 3, "{host}");
         assert_eq!(lab.sh(host, "/sbin/init.d/cfexecd status").code, 3, "{host}");
     }
 }
 
-#[test]
-fn cookbook_works_as_written() {
-    testkit::needs!("age");
-    let Some(lab) = Lab::trusted(4) else { return };
-    // On a terminal the wizard sets up the logins, under both names.
-    lab.ok(
-        "master",
-        "ssh-keyscan client{1,2,3}.lab.example.com >>/root/.ssh/known_hosts",
-    );
+fn cookbook(lab: &Lab) {
     let banner = |host: &str, role: &str| format!("ssh-keyscan -t ed25519 {host} 2>&1 | grep ' {role}$'");
     let has_good_sshd = format!(
-        "{} && {} && cexec -w client[1-3] 'sshd -T | grep -x maxauthtries.4'",
+        "{} && {} && cexec --sudo -w client[1-3] 'sshd -T | grep -x maxauthtries.4'",
         banner("client1", "web"),
         banner("client3", "general")
     );
@@ -89,13 +84,13 @@ fn cookbook_works_as_written() {
     let results = [
         "cfshow --fleet",
         "cexec -w client[1-3] grep Sunday /etc/motd",
-        "ssh client2 grep web /etc/motd && ssh client3 grep Sunday /etc/motd",
+        "ssh admin@client2 grep web /etc/motd && ssh admin@client3 grep Sunday /etc/motd",
         &has_good_sshd,
         &has_good_sshd,
-        "ssh client3 grep Sunday /etc/motd",
-        "ssh -i /root/deploy deploy@client1 true && ! ssh client3 id deploy",
-        "ssh client1 grep s3cret /etc/db.password && ssh client3 test ! -e /etc/db.password",
-        "ssh client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
+        "ssh admin@client3 grep Sunday /etc/motd",
+        "ssh -i /root/deploy deploy@client1 true && ! ssh admin@client3 id deploy",
+        "ssh admin@client1 sudo grep s3cret /etc/db.password && ssh admin@client3 test ! -e /etc/db.password",
+        "ssh admin@client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
     ];
     let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
     let sections: Vec<&str> = text.split("\n## ").skip(1).collect();
@@ -103,7 +98,7 @@ fn cookbook_works_as_written() {
     let start = commands_in(sections[0]);
     for (number, (section, result)) in sections.iter().zip(results).enumerate() {
         let place = start.last().filter(|_| number > 0).cloned();
-        type_in(&lab, &Vec::from_iter(place.into_iter().chain(commands_in(section))));
+        type_in(lab, &Vec::from_iter(place.into_iter().chain(commands_in(section))));
         lab.ok("master", result);
     }
 }

@@ -141,7 +141,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(Fail::usage(format!(
             "{option} cannot be passed to remote agents, so no host was called"
         ))
-        .hint("'cexec -w @cfrun cfagent ...' runs cfagent with any options over ssh"));
+        .hint("'cexec --sudo -w @cfrun cfagent ...' runs cfagent with any options over ssh"));
     }
     let level = match (given.debug, given.verbose) {
         (true, _) => log::LevelFilter::Debug,

@@ -197,7 +197,7 @@ impl Operator for Terminal<'_> {
                 stderr_line("cfrun: removed here, but clients keep their copies unless the rule has purge=true:");
                 print_some("  ", paths, MAX_LISTED);
                 stderr_line(
-                    "  hint: 'cexec -w @cfrun rm FILE' removes a file on the clients; the master has its own copy",
+                    "  hint: 'cexec --sudo -w @cfrun rm FILE' removes a file on the clients; the master has its own copy",
                 );
             }
             Notice::Unrecorded(error) => unrecorded(error),
