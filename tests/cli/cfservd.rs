@@ -476,6 +476,24 @@ fn root_option_is_for_root_only() {
 }
 
 #[test]
+fn idle_time_is_no_timeout() {
+    let (master, client) = pair(POLICY);
+    let root = master.host.root.path().join("srv");
+    let timeout = Duration::from_secs(3);
+    let mut remote = connect(
+        SERVER,
+        &Options {
+            timeout,
+            ..master.options(&client)
+        },
+    )
+    .unwrap();
+    let entries = remote.manifest(&root, &all()).unwrap();
+    thread::sleep(timeout);
+    assert_eq!(remote.manifest(&root, &all()).unwrap(), entries);
+}
+
+#[test]
 fn slow_server_keeps_client_alive() {
     let (master, client) = pair(POLICY);
     let root = master.host.root.path().join("srv");

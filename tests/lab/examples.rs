@@ -93,13 +93,16 @@ fn examples_work_alone_and_together() {
     for name in &names {
         // Secrets need staging, and stay enabled.
         let switched = if *name == "secrets" { "staging" } else { name };
-        let mut group = vec![switched, name];
+        let mut group = vec![if *name == "strict" { "staging" } else { switched }, name];
         group.dedup();
         enable(&lab, &group);
         converges(&lab, name);
         lab.ok(
             "master",
-            &format!("csync_wizard --disable '{switched}'; cd {FILES}; rm -rf all etc home opt"),
+            &format!(
+                "csync_wizard --disable '{switched}' --disable '{}'; cd {FILES}; rm -rf all etc home opt",
+                group[0]
+            ),
         );
     }
     enable(&lab, &names);

@@ -37,6 +37,7 @@ mod site;
 mod sixteen;
 mod ssh_config;
 mod stdin;
+mod strict;
 mod system;
 mod trust;
 mod wizard;

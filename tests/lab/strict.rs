@@ -1,0 +1,214 @@
+//! The first run of a host, and the owners and types of its golden files, on strict sites and others.
+
+use support::lab::{Lab, Ran};
+
+const STAGED: &str = "--enable files --enable staging";
+/// Without the schedule, whose runs would repair what a push has left.
+const STRICT: &str = "--enable files --enable staging --enable strict";
+/// `put PATH TEXT [MODE]` writes a golden file of client1, and `rules TEXT` adds to the policy.
+const PRELUDE: &str = r#"set -e; cd /var/opt/dsau/cfengine_master; mkdir -p master_files/client1; cd master_files/client1
+    put() { install -D -m "${3-644}" /dev/stdin "$1" <<<"$2"; }
+    rules() { echo "$1" >>../../inputs/cf.main; }"#;
+/// A repository with the package shopd, which brings a configuration file, a shell, a group and an account.
+const REPOSITORY: &str = r#"set -e; rm -rf /etc/apt/sources.list /etc/apt/sources.list.d/* /var/lib/apt/lists/*
+    mkdir -p /srv/repo /tmp/p/{DEBIAN,etc,opt} /var/log/apt; cd /tmp/p; echo port=1 >etc/shopd.conf; cp /bin/sh opt/shell
+    printf '#!/bin/sh\nid shopd || useradd -r -U shopd; groupadd -r shoppers; ls /srv >/root/before\n' >DEBIAN/postinst; chmod 755 DEBIAN/postinst
+    printf 'Package: shopd\nVersion: 1\nArchitecture: all\nMaintainer: <a@example.com>\nDescription: test\n' >DEBIAN/control
+    dpkg-deb -b . /srv/repo; cd /srv/repo; apt-ftparchive packages . >Packages"#;
+const SHOP: &str = r#"put etc/apt/sources.list.d/site.list 'deb [trusted=yes] file:/srv/repo ./'; put srv/shop/key secret
+    rules 'packages: client1:: shopd action=install
+        directories: client1:: /srv/data owner=shopd
+        links: client1:: /srv/conf -> /etc/shopd.conf
+        files: client1:: /srv/shop/key mode=600 owner=shopd action=fixplain
+        editfiles: client1:: { /etc/shopd.conf ReplaceAll "=1" With "=2" }'"#;
+const SHOP_WORKS: &str = "runuser -u shopd cp /srv/shop/key /srv/data; grep port=2 /srv/conf";
+
+struct Site(Lab);
+
+impl Site {
+    fn new(options: &str) -> Option<Site> {
+        let lab = Lab::trusted(2)?;
+        lab.ok("master", &format!("csync_wizard {options} client1"));
+        Some(Site(lab))
+    }
+
+    fn master(&self, line: &str) -> Ran {
+        self.0.sh("master", &format!("{PRELUDE}\n{line}"))
+    }
+
+    #[track_caller]
+    fn client(&self, line: &str) -> String {
+        self.0.ok("client1", &format!("set -e; {line}"))
+    }
+
+    #[track_caller]
+    fn push(&self, edit: &str) -> String {
+        let ran = self.master(&format!(
+            "{edit}\ncfrun --preview --exit-status; cfrun --exit-status --allow-deletions"
+        ));
+        assert_eq!(ran.code, 0, "{edit}\n{}", ran.all());
+        ran.all()
+    }
+
+    #[track_caller]
+    fn fails(&self, edit: &str, cause: &str) {
+        let ran = self.master(&format!("{edit}\ncfrun --exit-status"));
+        assert!(ran.code != 0 && ran.all().contains(cause), "{edit}\n{}", ran.all());
+    }
+
+    #[track_caller]
+    fn roll_back(&self) -> String {
+        self.0.ok("master", "cfrun --rollback --exit-status 2>&1")
+    }
+
+    #[track_caller]
+    fn assert_converged(&self) {
+        assert_eq!(self.client("cfagent -qKI --exit-status 2>&1"), "");
+    }
+}
+
+#[test]
+fn rules_wait_for_packages_on_any_site() {
+    let Some(site) = Site::new(STAGED) else { return };
+    site.client(REPOSITORY);
+    site.push(SHOP);
+    site.client(SHOP_WORKS);
+    site.assert_converged();
+}
+
+#[test]
+fn strict_site_needs_one_run() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.client(REPOSITORY);
+    site.push(&format!(
+        r#"{SHOP}; put etc/keys/ops "$(cat /root/.ssh/id_*.pub)"; put etc/skel/.site x; put home/ops/notes x
+        rules 'users: client1:: shopd uid=777 shell=/opt/shell groups=shoppers
+                ops groups=shoppers,team sshkeyfile=/etc/keys/ops
+            directories: client1:: /srv/ops owner=ops group=team
+            links: client1:: /srv/key -> /srv/shop/key
+            shellcommands: client1.before_packages:: "/bin/touch /srv/early" unless="/bin/test -e /srv/early"'"#
+    ));
+    site.client(SHOP_WORKS);
+    assert_eq!(site.client("cat /root/before /srv/key"), "early\nrepo\nsecret\n");
+    assert_eq!(
+        site.client("getent passwd shopd | cut -d: -f3,7; id -Gn shopd"),
+        "777:/opt/shell\nshopd shoppers\n"
+    );
+    site.0
+        .ok("master", "ssh ops@client1 'cp .site new && touch /srv/ops/new'");
+    site.assert_converged();
+    assert!(site.roll_back().contains("not undone: users ops"));
+}
+
+#[test]
+fn new_account_gets_only_its_own_directory() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.client("mkdir /home/ops /srv/shared");
+    let output = site.push("rules 'users: client1:: ops\n app home=/srv/shared\n local home=/usr/local'");
+    assert_eq!(
+        site.client("stat -c %U /home/ops /srv/shared /usr/local"),
+        "ops\nroot\nroot\n"
+    );
+    assert!(output.contains("/srv/shared already exists"), "{output}");
+}
+
+#[test]
+fn strict_is_switched_on_purpose() {
+    let Some(site) = Site::new("--enable files") else {
+        return;
+    };
+    site.fails("csync_wizard --enable strict", "needs staging");
+    let output = site.push("rules 'users: client1:: ops'; csync_wizard --enable staging --enable strict");
+    assert!(output.contains(": users: ops\n"), "{output}");
+    site.client("userdel -r ops");
+    site.fails("csync_wizard --disable staging", "needs staging");
+    site.fails("csync_wizard --disable strict", "switches StrictSite off");
+    site.0.ok("master", "cfrun --exit-status --allow-non-strict");
+    site.client("! id ops");
+    site.fails(
+        "rules 'control: client1:: StrictSite = ( on )'",
+        "the same for all hosts",
+    );
+}
+
+#[test]
+fn owners_travel_by_name() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.client("useradd -u 1500 guest; useradd -m -u 1600 ops; useradd -u 710 app");
+    site.push(
+        "useradd -u 1500 ann; useradd -u 700 app; useradd -u 701 other
+        put srv/job x 775; put srv/private x 600; put srv/web x 640; put srv/key x 600; put home/ops/.config/rc x
+        chown -R ann: .; chgrp www-data srv/web; chown app: srv/key",
+    );
+    assert_eq!(
+        site.client("cd /srv; stat -c %U:%G:%a job private web key /home/ops/.config{,/rc} | xargs"),
+        "root:root:755 root:root:600 root:www-data:640 app:app:600 ops:ops:755 ops:ops:644\n"
+    );
+    for (edit, cause, rule, result) in [
+        ("chown other srv/new", "other does not exist", "owner=ops", "ops:644\n"),
+        ("chown 702 srv/new", "702 has no name", "owner=710", "app:644\n"),
+        (
+            "chown ann srv/new; chmod 4755 srv/new",
+            "set-ID",
+            "mode=4755",
+            "root:4755\n",
+        ),
+        ("chmod 700 srv", "readable by every user", "mode=600", "root:600\n"),
+    ] {
+        site.fails(&format!("chmod 700 srv/job; put srv/new x; {edit}"), cause);
+        site.client("test ! -e /srv/new");
+        site.push(&format!("rules 'files: client1:: /srv/new {rule} action=fixplain'"));
+        assert_eq!(site.client("stat -c %U:%a /srv/new"), result);
+        site.push("rm srv/new; sed -i '$d' ../../inputs/cf.main");
+    }
+}
+
+#[test]
+fn every_change_of_type_takes_one_push() {
+    let Some(site) = Site::new(STAGED) else { return };
+    // The file behind the link equals that in the directory, so a step that followed the link would remove it.
+    site.client("mkdir -p /srv/target/sub; echo x >/srv/target/sub/file");
+    let list = || site.client("cd /srv; find . -mindepth 1 -printf '%P:%y\\n' | LC_ALL=C sort | xargs");
+    let file = ("put srv/path x", "path:f");
+    let link = ("ln -s /srv/target srv/path", "path:l");
+    let directory = ("put srv/path/sub/file x", "path/sub/file:f path/sub:d path:d");
+    site.push("rules 'shellcommands: client1:: \"/bin/true\"'");
+    for (edit, objects) in [file, link, directory, file, directory, link, file] {
+        let (before, edit) = (list(), format!("rm -rf srv/path; {edit}"));
+        site.push(&edit);
+        let output = site.roll_back();
+        assert!(
+            list() == before && !output.contains("not undone: /srv"),
+            "{edit}\n{}\n{output}",
+            list()
+        );
+        site.push(&edit);
+        assert_eq!(list(), format!("{objects} target/sub/file:f target/sub:d target:d\n"));
+    }
+    site.push("rm srv/path; put srv/path/own x");
+    site.client("touch /srv/path/foreign");
+    site.fails("rm -r srv/path; put srv/path x", "/srv/path/foreign was not created");
+    site.client("ls /srv/path/own /srv/path/foreign");
+}
+
+#[test]
+fn links_of_the_host_are_followed_and_kept() {
+    let Some(site) = Site::new(STAGED) else { return };
+    site.push("put lib/site/a own; put ../all/usr/lib/site/a general");
+    site.assert_converged();
+    for edit in ["rm -r ../all/usr; mkdir usr; mv lib usr", "mv usr/lib .; rmdir usr"] {
+        site.push(edit);
+        assert_eq!(site.client("cat /usr/lib/site/a"), "own\n");
+    }
+    site.push("rm -r lib; put srv/other x");
+    site.client("test ! -e /usr/lib/site");
+
+    site.client("cd /srv; mkdir data; install -d -o nobody open; ln -s /srv/data open/link; ln -s /mnt/missing disk");
+    site.fails("put srv/disk/file x", "leads to no directory");
+    site.fails("put srv/open/link/file x", "root alone");
+    site.fails(
+        "rm -r srv/disk; put lib x; sed -i 's/classdirs=true/& typecheck=off/' ../../inputs/cf.main",
+        "it is not replaced",
+    );
+    site.client("test -L /lib -a -L /srv/disk -a -L /srv/open/link; rmdir /srv/data");
+}
