@@ -127,8 +127,12 @@ fn exchange(child: &mut Child, mut input: &[u8], limit: Duration, max_output: us
         let pipes = writing.chain(readers.iter().flatten().map(|pipe| (pipe, PollFlags::POLLIN)));
         let mut pipes: Vec<PollFd<'_>> = pipes.map(|(pipe, event)| PollFd::new(pipe.as_fd(), event)).collect();
         let left = limit.saturating_sub(start.elapsed());
-        if pipes.is_empty() || left.is_zero() {
+        if pipes.is_empty() {
             return Ok(output);
+        }
+        if left.is_zero() {
+            // With the pipes still open, so that a SIGPIPE cannot pass for an exit in time.
+            return finish(child, limit, limit).map(|_| output);
         }
         match poll(&mut pipes, PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)) {
             Ok(_) | Err(Errno::EINTR) => {}
