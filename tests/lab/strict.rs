@@ -118,13 +118,13 @@ fn strict_is_switched_on_purpose() {
         return;
     };
     site.fails("csync_wizard --enable strict", "needs staging");
-    let output = site.push("rules 'users: client1:: ops'; csync_wizard --enable staging --enable strict");
+    let output = site.push("rules 'users: client1:: ops'; csync_wizard --quick client1");
     assert!(output.contains(": users: ops\n"), "{output}");
-    site.client("userdel -r ops");
+    site.client("id ops");
     site.fails("csync_wizard --disable staging", "needs staging");
     site.fails("csync_wizard --disable strict", "switches StrictSite off");
     site.0.ok("master", "cfrun --exit-status --allow-non-strict");
-    site.client("! id ops");
+    site.client("userdel -r ops; cfagent -qK; ! id ops");
     site.fails(
         "rules 'control: client1:: StrictSite = ( on )'",
         "the same for all hosts",
@@ -155,7 +155,7 @@ fn owners_travel_by_name() {
         ),
         ("chmod 700 srv", "readable by every user", "mode=600", "root:600\n"),
     ] {
-        site.fails(&format!("chmod 700 srv/job; put srv/new x; {edit}"), cause);
+        site.fails(&format!("chmod 700 srv/job; put srv/new new; {edit}"), cause);
         site.client("test ! -e /srv/new");
         site.push(&format!("rules 'files: client1:: /srv/new {rule} action=fixplain'"));
         assert_eq!(site.client("stat -c %U:%a /srv/new"), result);

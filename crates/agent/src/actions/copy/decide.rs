@@ -83,9 +83,9 @@ pub(super) fn decide(
         }
         // A dangling link at the destination itself may be replaced by a file.
         Some(meta)
-            if !meta.is_file()
-                && !(rel.is_empty() && is_dead_link(copy, &dir, name, &meta))
-                && !type_change::is_allowed(run, copy, item, &meta)? =>
+            if !(meta.is_file()
+                || rel.is_empty() && is_dead_link(copy, &dir, name, &meta)
+                || type_change::is_allowed(run, copy, item, &meta)?) =>
         {
             Ok(None)
         }
