@@ -176,7 +176,8 @@ impl Wizard<'_> {
                     let found = examples(&template).into_iter().find(|example| example.name == *name);
                     let example = found.ok_or_else(|| WizardError::NoExample(name.clone()))?;
                     let head = format!("\n## Example {name}: {}\n", example.about);
-                    let added = [&text, head.as_bytes(), &template[example.start..example.end]].concat();
+                    // The empty line keeps rules that are appended later out of the example.
+                    let added = [&text, head.as_bytes(), &template[example.start..example.end], b"\n"].concat();
                     switch(&added, name, true).unwrap_or(added)
                 }
                 None => return Err(WizardError::NoExample(name.clone())),
@@ -313,6 +314,13 @@ mod tests {
         assert_eq!(switch(&on, "a", true).unwrap(), on);
         assert_eq!(switch(&on, "a", false).unwrap().as_bstr(), TEXT.as_bstr());
         assert_eq!(switch(TEXT, "b", true), None);
+    }
+
+    #[test]
+    fn appended_rules_belong_to_no_example() {
+        let template = include_bytes!("../../../share/templates/cfengine/cf.main.template");
+        let text = [&template[..], b"import: any:: cf.site\n"].concat();
+        assert!(examples(&text).iter().all(|example| !example.is_on));
     }
 
     #[test]

@@ -44,7 +44,8 @@ impl FirstRun {
 
     fn add_replaced(&mut self, entry: &Value) {
         let path = clean(entry["path"].as_str().unwrap_or_default());
-        if entry["before"]["kind"].is_string() && !path.contains("/var/opt/dsau/cfengine/") {
+        let is_ours = path.contains("/var/opt/dsau/cfengine/") || path.ends_with("/etc/rc.config.d/cfexecd");
+        if entry["before"]["kind"].is_string() && !is_ours {
             self.replaced.push(path);
             self.number = entry["run"].as_u64().unwrap_or_default();
         }
