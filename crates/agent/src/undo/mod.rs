@@ -11,6 +11,7 @@
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `scope` | which paths a journal records: [`Scope`] |
 //! | `net_change` | the net effect of a journal on each object, and reverting it: [`NetChange`] |
+//! | `retyped` | objects whose directory has become a link, or was one |
 //! | `packaged` | new objects that a package has adopted, which a revert does not remove |
 //! | `content` | saving and restoring content |
 //! | `compare` | whether an object is as a run left it |
@@ -28,6 +29,7 @@ mod packaged;
 mod record;
 mod recording;
 mod restore;
+mod retyped;
 mod scope;
 mod store;
 

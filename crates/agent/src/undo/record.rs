@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
 
-use super::path_of;
+use super::retyped::Retyped;
 use dsau_transfer::fsx::{Dir, Meta};
 use dsau_transfer::state::key_of;
 
@@ -141,8 +141,7 @@ pub struct ObjectChange {
 /// What a run changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunRecord {
-    /// By the path of a change: a directory above it that was a link before the run, or is one afterwards.
-    retyped_parents: HashMap<BString, BString>,
+    retyped: Retyped,
     pub header: RunHeader,
     /// In order, each object once.
     pub changes: Vec<ObjectChange>,
@@ -254,6 +253,11 @@ impl RunRecord {
                 } => {
                     let (path, real) = (bytes(&path), real.as_deref().map(bytes));
                     let next = record.changes.len();
+                    match was {
+                        ObjectState::Dir(_) if !rights => record.retyped.note_removed_directory(&path, next),
+                        ObjectState::Link { .. } => record.retyped.note_link(&path),
+                        _ => {}
+                    }
                     let at = *places.entry(real.as_ref().unwrap_or(&path).clone()).or_insert(next);
                     numbers.insert(n, at);
                     let after = will.map_or(After::Unknown, After::Expected);
@@ -271,8 +275,14 @@ impl RunRecord {
                     }
                 }
                 LogLine::Is { n, is } => {
+                    let next = record.changes.len();
                     let change = numbers.get(&n).and_then(|at| record.changes.get_mut(*at));
                     let change = change.ok_or_else(|| damaged("result record without a change record"))?;
+                    match is {
+                        ObjectState::Dir(_) if !change.rights => record.retyped.note_new_directory(&change.path, next),
+                        ObjectState::Link { .. } => record.retyped.note_link(&change.path),
+                        _ => {}
+                    }
                     change.became(is);
                     record.interrupted.remove(&change.path);
                 }
@@ -281,30 +291,13 @@ impl RunRecord {
                 }
             }
         }
-        record.note_retyped_parents();
+        record.retyped.finish(record.changes.iter().map(|change| &change.path));
         Ok(record)
-    }
-
-    fn note_retyped_parents(&mut self) {
-        for (at, parent) in self.changes.iter().enumerate() {
-            let while_directory = match (&parent.was, &parent.after) {
-                (ObjectState::Dir(_), After::Is(ObjectState::Link { .. })) => &self.changes[..at],
-                (ObjectState::Link { .. }, After::Is(ObjectState::Dir(_))) => &self.changes[at + 1..],
-                _ => continue,
-            };
-            let inside = while_directory
-                .iter()
-                .filter(|change| path_of(&change.path).starts_with(path_of(&parent.path)));
-            self.retyped_parents
-                .extend(inside.map(|change| (change.path.clone(), parent.path.clone())));
-        }
     }
 
     /// Whether a link has the place of the directory in which an object was changed. Its path then leads to another object.
     pub(super) fn is_behind_link(&self, change: &ObjectChange) -> bool {
-        self.retyped_parents
-            .get(&change.path)
-            .is_some_and(|parent| path_of(parent).is_symlink())
+        self.retyped.is_behind_link(change.path.as_bstr())
     }
 }
 
