@@ -81,7 +81,7 @@ fn strict_site_needs_one_run() {
     let Some(site) = Site::new(STRICT) else { return };
     site.client(REPOSITORY);
     site.push(&format!(
-        r#"{SHOP}; put etc/keys/ops "$(cat /root/.ssh/id_*.pub)"; put etc/skel/.site x; put home/ops/notes x
+        r#"{SHOP}; put etc/keys/ops "$(cat /root/.ssh/id_*.pub)"; put etc/skel/.site x; put home/ops/.config/notes x
         rules 'users: client1:: shopd uid=777 shell=/opt/shell groups=shoppers
                 ops groups=shoppers,team sshkeyfile=/etc/keys/ops
             directories: client1:: /srv/ops owner=ops group=team
@@ -95,7 +95,7 @@ fn strict_site_needs_one_run() {
         "777:/opt/shell\nshopd shoppers\n"
     );
     site.0
-        .ok("master", "ssh ops@client1 'cp .site new && touch /srv/ops/new'");
+        .ok("master", "ssh ops@client1 'cp .site .config && touch /srv/ops/new'");
     site.assert_converged();
     assert!(site.roll_back().contains("not undone: users ops"));
 }
@@ -192,6 +192,29 @@ fn every_change_of_type_takes_one_push() {
 }
 
 #[test]
+fn rejected_change_of_type_is_reverted() {
+    let Some(site) = Site::new(STAGED) else { return };
+    site.client("mkdir /srv/good /srv/bad; echo >/srv/good/a.conf; echo Bad 1 >/srv/bad/a.conf");
+    site.push(
+        r#"put etc/ssh/sshd_config.d/site.conf 'Include /etc/ssh/site/*.conf'
+        rules 'services: client1:: sshd watch=/etc/ssh validate="/usr/sbin/sshd -t"
+            shellcommands: client1:: "/bin/true"'"#,
+    );
+    for (good, bad) in [
+        ("ln -s /srv/good etc/ssh/site", "put etc/ssh/site/a.conf 'Bad 1'"),
+        ("put etc/ssh/site/a.conf ''", "ln -s /srv/bad etc/ssh/site"),
+    ] {
+        site.push(&format!("rm -rf etc/ssh/site; {good}"));
+        site.fails(&format!("rm -r etc/ssh/site; {bad}"), "Bad configuration option");
+        let is_intact = "sshd -t; ls /etc/ssh/site/a.conf /srv/{good,bad}/a.conf";
+        site.client(&format!("cfagent -qK || :; {is_intact}"));
+        let output = site.roll_back();
+        assert!(!output.contains("not undone: /"), "{output}");
+        site.client(is_intact);
+    }
+}
+
+#[test]
 fn links_of_the_host_are_followed_and_kept() {
     let Some(site) = Site::new(STAGED) else { return };
     site.push("put lib/site/a own; put ../all/usr/lib/site/a general");
@@ -200,7 +223,7 @@ fn links_of_the_host_are_followed_and_kept() {
         site.push(edit);
         assert_eq!(site.client("cat /usr/lib/site/a"), "own\n");
     }
-    site.push("rm -r lib; put srv/other x");
+    site.push("rm -r lib; put srv/other x; rules 'editfiles: elsewhere:: { /lib/site/a EmptyEntireFilePlease }'");
     site.client("test ! -e /usr/lib/site");
 
     site.client("cd /srv; mkdir data; install -d -o nobody open; ln -s /srv/data open/link; ln -s /mnt/missing disk");

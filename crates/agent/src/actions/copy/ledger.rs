@@ -19,8 +19,8 @@ use super::taken_paths::TakenPaths;
 use super::{elements, special};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Level, Outcome, Run};
-use dsau_policy::Section;
 use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::{Dir, Kind, Meta, Revision, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
 
@@ -289,12 +289,20 @@ fn reason_to_keep(
     if !entry.created {
         return Ok(Some("it existed before it was first copied"));
     }
-    let copies = run.query.rules(Section::Copy);
-    let mut destinations = copies
-        .iter()
-        .filter(|rule| run.query.could_hold(&rule.class))
-        .filter_map(|rule| rule.attrs.get("destination"));
-    if run.query.is_edited(path) || destinations.any(|to| run.query.expand(to.value.as_bstr()).as_path() == path) {
+    let query = &run.query;
+    let manages = |rule: &Rc<Rule>| {
+        let is_read = rule.attrs.get("server").is_none()
+            && query
+                .iterate(rule.promiser.as_bstr())
+                .iter()
+                .any(|top| path.starts_with(top.as_path()));
+        let destination = rule.attrs.get("destination");
+        is_read || destination.is_some_and(|to| query.expand(to.value.as_bstr()).as_path() == path)
+    };
+    let rules = [Section::Copy, Section::EditFiles]
+        .map(|section| query.rules(section))
+        .concat();
+    if rules.iter().filter(|rule| query.could_hold(&rule.class)).any(manages) {
         return Ok(Some("another rule manages it"));
     }
     Ok((!entry.is_unchanged(dir, name, meta)?).then_some("it was changed on this host"))

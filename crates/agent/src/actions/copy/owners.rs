@@ -12,7 +12,7 @@ use super::context::{CopyContext, Item};
 use super::options::CopyOptions;
 use crate::file_rules::{FileRule, FileRules};
 use crate::sources::is_local;
-use crate::{Run, owner};
+use crate::{Level, Run, owner};
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_transfer::fsx::{Entry, Kind, OwnerNames, PERSON, Source, SourceError};
 
@@ -95,9 +95,13 @@ impl Accounts {
         })
     }
 
+    fn is_set(&self, rules: &[&FileRule]) -> bool {
+        self.is_given || rules.iter().any(|rule| !(self.of_rule)(rule).is_empty())
+    }
+
     /// For an ID that has no account here. `None` if a rule replaces it.
     fn refusal(&self, rules: &[&FileRule], id: u32) -> Option<String> {
-        if self.is_given || rules.iter().any(|rule| !(self.of_rule)(rule).is_empty()) {
+        if self.is_set(rules) {
             return None;
         }
         let attribute = self.attribute;
@@ -123,16 +127,30 @@ pub(super) fn assign(
     let needs_names = is_strict && !is_local(copy.host.as_str().into());
     let (mut refusals, mut homes) = (Refusals::new(), None);
     for Item { rel, entry, .. } in items {
-        if (entry.uid, entry.gid) == (0, 0) && file_rules.is_empty() {
+        let (is_dir, is_private) = (entry.kind == Kind::Dir, entry.mode & 0o004 == 0);
+        let is_roots = (entry.uid, entry.gid) == (0, 0);
+        // In a home directory, these would keep its user out.
+        let may_obstruct = is_strict && copy.options.class_dirs && is_roots && (is_dir || is_private);
+        if is_roots && !may_obstruct && file_rules.is_empty() {
             continue;
         }
-        let (path, is_dir) = (copy.target_path(rel.as_bstr()), entry.kind == Kind::Dir);
+        let path = copy.target_path(rel.as_bstr());
         let has_rules = is_dir || entry.kind == Kind::File;
         let rules = Vec::from_iter(file_rules.naming(&path, is_dir).filter(|_| has_rules));
         let mut resident = [0; 2];
-        if entry.uid == PERSON {
+        if entry.uid == PERSON || may_obstruct && copy.files.meta(&path).is_err() {
             let dir = path.parent().filter(|_| !is_dir).unwrap_or(&path);
             resident = homes.get_or_insert_with(|| Homes::new(run)).owner_of(dir);
+        }
+        if is_roots && resident[0] != 0 && !is_private {
+            (entry.uid, entry.gid) = (PERSON, PERSON);
+        } else if is_roots && resident[0] != 0 && !accounts[0].is_set(&rules) {
+            let (path, user) = (path.display(), owner::user_name(resident[0]));
+            let text = format_args!(
+                "Warning: {path} is private and belongs to root, so {user} cannot read it; set owner= in 'files:'"
+            );
+            run.effects.report.say(Level::Silent, text);
+        } else if entry.uid == PERSON {
             if entry.mode & 0o6000 != 0 && copy.options.desired.mode.is_none() && !file_rules.sets_mode(&path) {
                 let why = "it has a set-ID bit and belongs to a person on the master; set mode= in 'files:'";
                 refusals.insert(rel.clone(), why.into());
