@@ -71,7 +71,12 @@ impl PackageError {
     pub fn public_cause(&self) -> String {
         match (self, self.output()) {
             (Self::Locked(_), _) => "another process holds the package manager's lock".into(),
-            (_, Some(output)) => format!("{} exited with status {}", output.program, output.status),
+            (_, Some(output)) => format!(
+                "{} exited with status {}{}",
+                output.program,
+                output.status,
+                output.meaning()
+            ),
             (_, None) => self.to_string(),
         }
     }
@@ -93,6 +98,23 @@ pub(super) struct Output {
 impl Output {
     pub fn contains(&self, text: &str) -> bool {
         self.lines.iter().any(|line| line.contains_str(text))
+    }
+
+    /// What a well-known failure means, as a clause that contains nothing of the output.
+    fn meaning(&self) -> &'static str {
+        const UNKNOWN: [&str; 4] = [
+            "Unable to locate package",
+            "no installation candidate",
+            "Unable to find a match",
+            "No provider of",
+        ];
+        if UNKNOWN.iter().any(|text| self.contains(text)) {
+            "; the package is not in the package lists"
+        } else if self.contains("Held packages were changed") {
+            "; a package is held, and hold=false in its rule releases it"
+        } else {
+            ""
+        }
     }
 
     /// The first error with the indented lines that continue it, or else the last line.
@@ -121,7 +143,7 @@ impl std::fmt::Display for Output {
         write!(f, "{} exited with status {}", self.program, self.status)?;
         match self.reason() {
             reason if reason.is_empty() => Ok(()),
-            reason => write!(f, ": {reason}"),
+            reason => write!(f, ": {reason}{}", self.meaning()),
         }
     }
 }

@@ -325,6 +325,13 @@ fn keep(
         }
         run.effects.report.rule = run.rule_switches(job);
         let settled = match result {
+            Some(Some(Outcome::Failed)) => {
+                run.effects.report.error(format_args!(
+                    "Service {}: see the failure of its first rule",
+                    job.object
+                ));
+                Settled::Done(Some(Outcome::Failed))
+            }
             Some(outcome) => Settled::Done(outcome),
             None if *warns => Settled::Done(settle::warn(run, spec)),
             None => {
