@@ -135,6 +135,7 @@ cp -r $work/$1_1/etc %{buildroot}"
 # Enables this plugin of dnf, and no other.
 use_versionlock() {
     sed -i /plugins=False/d /etc/dnf/dnf.conf
+    cp -r /opt/dsau-dnf-plugins/etc /opt/dsau-dnf-plugins/usr /
     find /usr/lib/python3*/*/dnf-plugins -name '*.py' ! -name versionlock.py -delete
 }
 

@@ -135,7 +135,7 @@ fn dependency_can_be_exchanged() {
 
 #[test]
 fn hold_keeps_the_pinned_version() {
-    testkit::needs!("/etc/dnf/plugins/versionlock.conf");
+    testkit::needs!("/opt/dsau-dnf-plugins/etc/dnf/plugins/versionlock.conf");
     let script = "use_versionlock; package app 1; package app 2; package app 3; index
         pin() { agent \"app action=install version=$1-1 hold=true\" ${2-}; }
         pin 1; pin 2 -n; upgrade; installed
@@ -189,4 +189,10 @@ fn service_revert_leaves_the_package_its_files() {
         done"#;
     let files = "status 1\n/etc/app/main.conf:default\n/etc/app/same.conf:default\n";
     with_each_manager(script, |said| said.has(&[files, files]));
+}
+
+#[test]
+fn preview_names_an_unknown_package() {
+    let script = "package app 1; index; agent 'app action=install'; agent 'ap action=install' -n";
+    with_each_manager(script, |said| said.has(&["(currently: ", "not in the package lists)"]));
 }
