@@ -116,6 +116,8 @@ pub(crate) enum Part {
 /// A promise that has begun.
 pub(crate) struct OpenPromise {
     pub part: Option<Part>,
+    /// The files of [`Part::Prerequisites`]. The rules after the copy have run for them too, so they are not copied again.
+    pub copied_early: HashSet<PathBuf>,
     /// Its lock (`IfElapsed`) kept it from running.
     pub locked: bool,
     pub action: &'static str,
@@ -139,6 +141,7 @@ impl OpenPromise {
     pub fn new(action: &'static str) -> OpenPromise {
         OpenPromise {
             part: None,
+            copied_early: HashSet::new(),
             action,
             is_reversible: true,
             key: None,

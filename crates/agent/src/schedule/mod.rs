@@ -20,6 +20,7 @@ use super::{module, no_effect, owed_commands, owner};
 use dependents::Definer;
 use dsau_policy::{BEFORE_PACKAGES, ClassExpr, Phase, PolicyError, Section, SequenceEntry, Stage};
 use promise::ActionPromises;
+use turn::Waiting;
 
 /// How often a service is carried out at most in one phase. What is left fails, and stays owed.
 const SERVICE_ROUNDS: usize = 3;
@@ -40,8 +41,7 @@ pub struct Schedule {
     stage: Stage,
     /// See [`turn::providers_follow`]. Only in the first pass, so that every promise gets its turn.
     providers_follow: bool,
-    /// A promise of this pass waits for the next one.
-    has_postponed: bool,
+    waiting: Waiting,
     /// Promises of which only a part is done.
     unfinished: BTreeMap<(usize, usize), (Job, OpenPromise)>,
     /// Entries of the action sequence that `-j` or `-o` excludes.
@@ -72,7 +72,7 @@ impl Schedule {
             entry_class: ClassExpr::any(),
             stage: Stage::Main,
             providers_follow: false,
-            has_postponed: false,
+            waiting: Waiting::default(),
             unfinished: BTreeMap::new(),
             left_out: Vec::new(),
             released: Vec::new(),
@@ -115,11 +115,11 @@ impl Schedule {
                 if effects.stop.is_some() {
                     return false;
                 }
-                owner::forget();
                 let before = effects.report.tally;
-                self.providers_follow =
-                    self.pass == 1 && turn::providers_follow(&run.query, entry, &sequence[at + 1..]);
-                self.entry(run, entry);
+                self.entry_before(run, entry, &sequence[at + 1..]);
+                for earlier in self.waiting.take_after(entry) {
+                    self.entry_before(run, &earlier, &sequence[at + 1..]);
+                }
                 let effects = &mut run.effects;
                 let tally = effects.report.tally;
                 // After changes the locks are written at once, otherwise once a second.
@@ -129,7 +129,7 @@ impl Schedule {
                     effects.state.save(&mut effects.report);
                 }
             }
-            if run.effects.stop.is_some() || !(std::mem::take(&mut self.has_postponed) || self.more_to_do(run)) {
+            if run.effects.stop.is_some() || !self.more_to_do(run) {
                 break;
             }
         }
@@ -228,6 +228,17 @@ impl Schedule {
                 self.pass_over(run, action, &job, format_args!("{entry} is excluded by an option"));
             }
         }
+    }
+
+    /// Runs an entry of a pass in which the `later` ones follow.
+    fn entry_before(&mut self, run: &mut Run<'_>, entry: &SequenceEntry, later: &[SequenceEntry]) {
+        if run.effects.stop.is_some() {
+            return;
+        }
+        owner::forget();
+        self.providers_follow = self.pass == 1 && turn::providers_follow(&run.query, entry, later);
+        self.entry(run, entry);
+        self.waiting.end_entry(entry);
     }
 
     fn entry(&mut self, run: &mut Run<'_>, entry: &SequenceEntry) {
@@ -379,6 +390,16 @@ impl Schedule {
             .filter_map(|word| self.actions.find(word))
             .filter(|action| !action.once)
             .any(|action| !self.jobs(run, action).is_empty())
+            || run.query.is_strict() && self.has_early_rule(run)
+    }
+
+    /// Whether a rule under `before_packages` holds by now, although it has missed that stage.
+    fn has_early_rule(&self, run: &Run<'_>) -> bool {
+        run.query.all_rules().iter().enumerate().any(|(number, rule)| {
+            !self.done.contains(&(number, 0))
+                && !run.query.holds(&rule.class)
+                && rule.class.eval(&|name| name == BEFORE_PACKAGES || run.query.has(name))
+        })
     }
 }
 

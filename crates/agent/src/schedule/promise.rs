@@ -14,11 +14,11 @@ use crate::history;
 use crate::job::Job;
 use crate::method_call::is_return;
 use crate::outcome::{Outcome, PromiseOutcome, Tally};
-use crate::run::{OpenPromise, Run};
+use crate::run::{OpenPromise, Part, Run};
 use crate::run_state::RunState;
 use crate::{owed_commands, trial};
 use dsau_policy::data::unknown_references;
-use dsau_policy::{Phase, Section, Stage};
+use dsau_policy::{Phase, Section};
 
 /// The promises of one action, for [`crate::action::Work::All`].
 pub(super) struct ActionPromises<'s> {
@@ -100,10 +100,15 @@ impl Schedule {
             return false;
         }
         let error = value_error(run, job);
-        let turn = turn::of(run, job, self.stage, self.providers_follow);
-        self.has_postponed |= self.stage == Stage::Main && !matches!(turn, Turn::Whole);
+        let turn = match turn::of(run, job, self.stage, self.providers_follow) {
+            Turn::Whole if self.providers_follow && self.waiting.holds_up(job) => Turn::Wait,
+            turn => turn,
+        };
+        if matches!(turn, Turn::Wait | Turn::Only(Part::KnownOwners)) {
+            self.waiting.add(&run.query, job);
+        }
         let part = match turn {
-            Turn::Later => return false,
+            Turn::Later | Turn::Wait => return false,
             Turn::Only(part) => Some(part).filter(|_| error.is_none()),
             Turn::Whole => None,
         };
@@ -118,6 +123,9 @@ impl Schedule {
         if let Some((_, earlier)) = self.unfinished.remove(&job.id) {
             // What was kept or has failed is judged again.
             (begun.objects.repaired, begun.earlier) = (earlier.objects.repaired, earlier.earlier);
+            if earlier.objects.failed == 0 {
+                begun.copied_early = earlier.copied_early;
+            }
         }
         run.effects.begun.insert(job.id, begun);
         if let Some(error) = error {

@@ -1,7 +1,9 @@
 //! How much of a promise is carried out when the action sequence reaches it. The rule: no promise fails for the lack of something
 //! that the same run provides.
 
-use bstr::{BStr, ByteSlice};
+use std::collections::HashSet;
+
+use bstr::{BStr, BString, ByteSlice};
 
 use crate::job::{BytesPath, Job};
 use crate::path_text::is_pattern;
@@ -10,7 +12,10 @@ use crate::{owner, prerequisites};
 use dsau_policy::{BEFORE_PACKAGES, Body, Section, SequenceEntry, Stage};
 
 pub(super) enum Turn {
+    /// It belongs to a later stage.
     Later,
+    /// It is tried again after each entry that may bring what it lacks.
+    Wait,
     /// The promise stays open, and is carried out as a whole later.
     Only(Part),
     Whole,
@@ -29,10 +34,60 @@ pub(super) fn of(run: &Run<'_>, job: &Job, stage: Stage, providers_follow: bool)
         Stage::Main => Turn::Whole,
     };
     match turn {
-        Turn::Only(Part::Prerequisites) if !providers_follow || lacks_file(run, job) => Turn::Later,
-        Turn::Whole if providers_follow && lacks_file(run, job) => Turn::Later,
+        Turn::Only(Part::Prerequisites) if lacks_file(run, job) => Turn::Later,
+        Turn::Whole if providers_follow && lacks_file(run, job) => Turn::Wait,
         Turn::Whole if providers_follow && lacks_owner(query, job) => Turn::Only(Part::KnownOwners),
         turn => turn,
+    }
+}
+
+/// The promises that wait for a later entry.
+#[derive(Default)]
+pub(super) struct Waiting {
+    /// Their entries, in order.
+    entries: Vec<SequenceEntry>,
+    /// The classes that they may define.
+    classes: HashSet<BString>,
+    has_grown: bool,
+}
+
+impl Waiting {
+    pub fn add(&mut self, query: &Query<'_>, job: &Job) {
+        for attribute in ["define", "elsedefine"] {
+            self.classes.extend(query.class_list(job, attribute));
+        }
+        if let Body::Edit(commands) = &job.rule.body {
+            for command in commands
+                .iter()
+                .filter(|command| matches!(command.name, "DefineClasses" | "ElseDefineClasses" | "DefineInGroup"))
+            {
+                self.classes
+                    .extend(dsau_policy::class_list(&query.expand(command.arg.as_bstr())));
+            }
+        }
+        self.has_grown = true;
+    }
+
+    /// A command runs only once, so it must not overtake a change that triggers it.
+    pub fn holds_up(&self, job: &Job) -> bool {
+        matches!(job.rule.section, Section::ShellCommands | Section::Processes)
+            && job.rule.class.names().iter().any(|name| self.classes.contains(*name))
+    }
+
+    pub fn end_entry(&mut self, entry: &SequenceEntry) {
+        if std::mem::take(&mut self.has_grown) {
+            self.entries.push(entry.clone());
+        }
+    }
+
+    /// The entries to repeat after this one. Promises that must still wait are added again.
+    pub fn take_after(&mut self, entry: &SequenceEntry) -> Vec<SequenceEntry> {
+        let may_provide = ["packages", "users", "copy"].iter().any(|word| entry.is_of(word));
+        if may_provide {
+            std::mem::take(self).entries
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -68,7 +123,10 @@ fn lacks_file(run: &Run<'_>, job: &Job) -> bool {
     let (query, rule) = (&run.query, &job.rule);
     let is_missing = |name: &BStr| {
         let path = job.path().with_file_name(name.as_path());
-        path.is_absolute() && !is_pattern(name) && matches!(run.effects.files.node(&path), Ok(None))
+        path.is_absolute()
+            && !is_pattern(name)
+            && path.symlink_metadata().is_err()
+            && matches!(run.effects.files.node(&path), Ok(None))
     };
     match rule.section {
         Section::Copy => rule.attrs.get("server").is_none() && is_missing(job.object.as_bstr()),

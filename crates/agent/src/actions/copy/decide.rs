@@ -58,6 +58,11 @@ pub(super) fn decide(
         ));
         return Ok(None);
     }
+    if copy.options.only_prerequisites
+        && let Some(promise) = run.effects.begun.get_mut(&copy.job.id)
+    {
+        promise.copied_early.insert(shown());
+    }
     let single = &copy.options.single;
     let once =
         |path: &Path| any_matches(single, name) || any_matches(single, path.as_os_str().as_encoded_bytes().into());
@@ -145,7 +150,12 @@ fn fetch(
 ) -> io::Result<Option<Fetch>> {
     let (item, is_update) = (&items[number], old.is_some());
     let path = copy.target_path(item.rel.as_bstr());
-    if held::is_held(run, copy, item) {
+    let promise = run
+        .effects
+        .begun
+        .get(&copy.job.id)
+        .filter(|_| !copy.options.only_prerequisites);
+    if promise.is_some_and(|promise| promise.copied_early.contains(&path)) || held::is_held(run, copy, item) {
         return Ok(None);
     }
     if !is_update {
