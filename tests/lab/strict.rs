@@ -101,6 +101,38 @@ fn strict_site_needs_one_run() {
 }
 
 #[test]
+fn commands_follow_the_changes_that_trigger_them() {
+    for options in [STAGED, STRICT] {
+        let Some(site) = Site::new(options) else { return };
+        site.client(REPOSITORY);
+        site.push(&format!(
+            r#"{SHOP}; rules 'control: any:: actionsequence = ( users )
+                users: client1:: ops
+                files: client1:: /etc/shopd.conf owner=ops action=fixplain define=owned
+                shellcommands: srv_shop_key_changed:: "/bin/cp /srv/conf /srv/loaded"
+                    srv_shop_key_changed|owned:: "/bin/cp -p /srv/conf /srv/owned"'"#
+        ));
+        assert_eq!(
+            site.client("cat /srv/loaded; stat -c %U /srv/owned"),
+            "port=2\nops\n",
+            "{options}"
+        );
+    }
+}
+
+#[test]
+fn early_rules_keep_their_order_without_packages() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.push(
+        r#"put etc/skel/a golden; put srv/b x
+        rules 'editfiles: client1:: { /etc/skel/a AppendIfNoSuchLine "edited" }
+            shellcommands: before_packages.etc_skel_a_changed:: "/bin/touch /srv/early"
+                before_packages.srv_b_changed:: "/bin/touch /srv/late"'"#,
+    );
+    assert_eq!(site.client("cat /etc/skel/a /srv/early /srv/late"), "golden\nedited\n");
+}
+
+#[test]
 fn new_account_gets_only_its_own_directory() {
     let Some(site) = Site::new(STRICT) else { return };
     site.client("mkdir /home/ops /srv/shared");
@@ -153,13 +185,18 @@ fn owners_travel_by_name() {
             "mode=4755",
             "root:4755\n",
         ),
-        ("chmod 700 srv", "readable by every user", "mode=600", "root:600\n"),
+        (
+            "chmod 700 srv; rules 'files: client1:: /srv/new mode=go-w action=fixplain'",
+            "readable by every user",
+            "mode=600",
+            "root:600\n",
+        ),
     ] {
         site.fails(&format!("chmod 700 srv/job; put srv/new new; {edit}"), cause);
         site.client("test ! -e /srv/new");
         site.push(&format!("rules 'files: client1:: /srv/new {rule} action=fixplain'"));
         assert_eq!(site.client("stat -c %U:%a /srv/new"), result);
-        site.push("rm srv/new; sed -i '$d' ../../inputs/cf.main");
+        site.push("rm srv/new; sed -i '/^files: client1/d' ../../inputs/cf.main");
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) fn check(
         .filter(|item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0);
     let closed = closed.map(|item| item.rel.as_bstr());
     let is_open: HashMap<&BStr, bool> = closed.map(|rel| (rel, is_open_here(&copy.target_path(rel)))).collect();
-    if !is_open.values().any(|is_open| *is_open) || copy.options.desired.mode.is_some() {
+    if !is_open.values().any(|is_open| *is_open) {
         return;
     }
     for item in items
@@ -46,7 +46,9 @@ pub(super) fn check(
             .rel
             .rfind_iter("/")
             .find_map(|end| is_open.get_key_value(item.rel[..end].as_bstr()));
-        let Some((dir, true)) = innermost.filter(|_| !rules.sets_mode(&path)) else {
+        // A rule such as `mode=go-w` neither closes the file nor says that all may read it.
+        let is_readable = |mode| copy.options.desired.mode_for(rules.mode_for(&path, mode, false), false) & 0o004 != 0;
+        let Some((dir, true)) = innermost.filter(|_| is_readable(item.entry.mode) && !is_readable(0o600)) else {
             continue;
         };
         let why = format!(

@@ -54,7 +54,7 @@ impl HostLinks {
             .is_some_and(|entry| entry.has_target(&link.target));
         let top = self.files.follow(&self.destination)?.0;
         let target = self.files.follow(&path).ok();
-        let target = target.filter(|(_, node)| node.meta.is_dir() && is_protected && !is_own);
+        let target = target.filter(|_| is_protected && !is_own && self.files.open(&path).is_ok());
         let target = target.map(|(real, _)| real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into());
         self.found.push((rel.into(), target));
         Ok(())
