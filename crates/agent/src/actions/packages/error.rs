@@ -100,6 +100,10 @@ impl Output {
         self.lines.iter().any(|line| line.contains_str(text))
     }
 
+    fn is_of_hold(&self) -> bool {
+        self.contains("Held packages were changed")
+    }
+
     /// What a well-known failure means, as a clause that contains nothing of the output.
     fn meaning(&self) -> &'static str {
         const UNKNOWN: [&str; 4] = [
@@ -110,7 +114,7 @@ impl Output {
         ];
         if UNKNOWN.iter().any(|text| self.contains(text)) {
             "; the package is not in the package lists"
-        } else if self.contains("Held packages were changed") {
+        } else if self.is_of_hold() {
             "; a package is held, and hold=false in its rule releases it"
         } else {
             ""
@@ -143,7 +147,8 @@ impl std::fmt::Display for Output {
         write!(f, "{} exited with status {}", self.program, self.status)?;
         match self.reason() {
             reason if reason.is_empty() => Ok(()),
-            reason => write!(f, ": {reason}{}", self.meaning()),
+            reason if self.is_of_hold() => write!(f, ": {reason}{}", self.meaning()),
+            reason => write!(f, ": {reason}"),
         }
     }
 }
