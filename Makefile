@@ -171,6 +171,7 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 	keep=yes; put 644 init/rc.config.d $(DESTDIR)/etc/rc.config.d; \
 	put 644 init/logrotate.d $(DESTDIR)/etc/logrotate.d; \
 	put 644 init/bash_completion.d $(DESTDIR)/etc/bash_completion.d
+	chmod 755 $(OPT)/share/cfengine/site/master_files/*/usr/local/sbin/*
 	[ ! -d $(DESTDIR)/sbin ] || [ -e $(DESTDIR)/sbin/init.d ] || ln -sfn ..$(INITD) $(DESTDIR)/sbin/init.d
 	[ -e $(DESTDIR)/etc/cmcluster.conf ] || install -m 644 init/cmcluster.conf $(DESTDIR)/etc/cmcluster.conf
 	install -d $(DESTDIR)/etc/cmcluster/scripts/mscripts

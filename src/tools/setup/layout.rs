@@ -12,7 +12,7 @@ use dsau_base::sys::Paths;
 /// The files of the source tree, with their paths there.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/installed_files.rs"));
 
-/// Source directory, target directory, mode.
+/// Source directory, target directory, mode. Files in a directory `sbin` below it are executable.
 const DIRECTORIES: &[(&str, &str, u32)] = &[
     (
         "share/templates/cfengine/",
@@ -106,7 +106,11 @@ pub(super) fn entries(paths: &Paths) -> io::Result<Vec<Entry>> {
                 content,
             ));
         } else if let Some((from, to, mode)) = DIRECTORIES.iter().find(|(from, ..)| source.starts_with(from)) {
-            entries.push(Entry::file(format!("{to}{}", &source[from.len()..]), *mode, content));
+            entries.push(Entry::file(
+                format!("{to}{}", &source[from.len()..]),
+                if source.contains("/sbin/") { 0o755 } else { *mode },
+                content,
+            ));
         }
     }
     if paths.at("/sbin").is_dir() && !paths.at("/sbin").is_symlink() {
