@@ -30,6 +30,9 @@ pub(super) fn client_network(address: IpAddr) -> IpAddr {
     }
 }
 
+/// An address and the fingerprint of the key that was proved from it. Hosts behind NAT share the address, members of a cluster the key.
+pub(super) type ClientId = (IpAddr, String);
+
 #[derive(Default)]
 pub(super) struct ConnectionLimiter {
     slots: Mutex<Slots>,
@@ -44,8 +47,8 @@ struct Slots {
     unauthenticated: BTreeMap<u64, Unauthenticated>,
     next_number: u64,
     rejecting: usize,
-    /// Addresses that may have one connection only, and have it.
-    exclusive: HashSet<IpAddr>,
+    /// Clients that may have one connection only, and have it.
+    exclusive: HashSet<ClientId>,
 }
 
 struct Unauthenticated {
@@ -91,8 +94,8 @@ enum SlotKind {
 pub(super) struct ConnectionSlot {
     limiter: Arc<ConnectionLimiter>,
     kind: SlotKind,
-    /// The address of which this is the only connection.
-    exclusive: Option<IpAddr>,
+    /// The client of which this is the only connection.
+    exclusive: Option<ClientId>,
 }
 
 impl ConnectionLimiter {
@@ -175,20 +178,20 @@ impl ConnectionSlot {
         true
     }
 
-    /// Makes this the only connection of an address. `false` when another one does not end within `timeout`.
-    pub fn claim_address(&mut self, address: IpAddr, timeout: Duration) -> bool {
+    /// Makes this the only connection of a client. `false` when another one does not end within `timeout`.
+    pub fn claim(&mut self, client: ClientId, timeout: Duration) -> bool {
         let slots = self.limiter.slots();
         // When a client reconnects, its earlier connection may still be ending here.
         let (mut slots, waited) = self
             .limiter
             .released
-            .wait_timeout_while(slots, timeout, |slots| slots.exclusive.contains(&address))
+            .wait_timeout_while(slots, timeout, |slots| slots.exclusive.contains(&client))
             .unwrap_or_else(PoisonError::into_inner);
         if waited.timed_out() {
             return false;
         }
-        slots.exclusive.insert(address);
-        self.exclusive = Some(address);
+        slots.exclusive.insert(client.clone());
+        self.exclusive = Some(client);
         true
     }
 }
@@ -203,8 +206,8 @@ impl Drop for ConnectionSlot {
             }
             SlotKind::Authenticated => slots.authenticated -= 1,
         }
-        if let Some(address) = self.exclusive {
-            slots.exclusive.remove(&address);
+        if let Some(client) = &self.exclusive {
+            slots.exclusive.remove(client);
         }
         drop(slots);
         self.limiter.released.notify_all();
@@ -286,15 +289,18 @@ mod tests {
     }
 
     #[test]
-    fn claimed_address_has_one_connection() {
+    fn each_key_at_an_address_has_one_connection() {
         let limiter = Arc::new(ConnectionLimiter::default());
         let (_near, far) = pair();
         let address = [10, 0, 0, 1].into();
         let mut first = request(&limiter, address, &far, Instant::now()).unwrap();
         let mut second = request(&limiter, address, &far, Instant::now()).unwrap();
         let timeout = Duration::from_millis(20);
-        assert!(first.claim_address(address, timeout) && !second.claim_address(address, timeout));
+        let client = |key: &str| (address, key.to_string());
+        assert!(first.claim(client("a"), timeout) && !second.claim(client("a"), timeout));
+        let mut neighbour = request(&limiter, address, &far, Instant::now()).unwrap();
+        assert!(neighbour.claim(client("b"), timeout));
         drop(first);
-        assert!(second.claim_address(address, timeout));
+        assert!(second.claim(client("a"), timeout));
     }
 }

@@ -83,11 +83,9 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
     if names_first {
         peer.names = context.names.of(address, context.timeouts.dns);
     }
-    if let Err(why) = check_connection_access(&mut slot, &config, &peer, context.timeouts.slot) {
+    if let Some(why) = config.refuses_connection(&peer) {
         ::log::warn!("{address}: refused: {why}");
-        if why != ConnectionRefusal::Repeated {
-            record_refusal(context, address, "root", &why.to_string(), clock::seconds());
-        }
+        record_refusal(context, address, "root", &why.to_string(), clock::seconds());
         return incoming.reject();
     }
     let (channel, key) = match incoming.handshake(context) {
@@ -127,22 +125,6 @@ pub(super) fn serve(context: &ServerContext, mut slot: ConnectionSlot, incoming:
 /// Only an address of this machine can be bound.
 fn is_own_address(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
-}
-
-/// Applies AllowConnectionsFrom, DenyConnectionsFrom and AllowMultipleConnectionsFrom, in this order as in cfengine 2.
-fn check_connection_access(
-    slot: &mut ConnectionSlot,
-    config: &Config,
-    peer: &Peer,
-    timeout: Duration,
-) -> Result<(), ConnectionRefusal> {
-    if let Some(reason) = config.refuses_connection(peer) {
-        return Err(reason);
-    }
-    if !grants(&config.multiple, peer) && !slot.claim_address(peer.address, timeout) {
-        return Err(ConnectionRefusal::Repeated);
-    }
-    Ok(())
 }
 
 /// Records for `cfshow --fleet` why the agent of a known client was refused.
@@ -314,8 +296,14 @@ impl Connection<'_> {
         }
     }
 
-    /// Answers the HELLO of a client that was recognized. `false` when MaxConnections is reached.
+    /// Answers the HELLO of a client that was recognized. `false` when a limit of connections is reached.
     fn welcome(&mut self, config: &Config, now: i64, id: u32, version: u16, features: u32) -> io::Result<bool> {
+        let client = (self.peer.address, self.key.fingerprint());
+        if !grants(&config.multiple, &self.peer) && !self.slot.claim(client, self.context.timeouts.slot) {
+            let (text, why) = ("it already has a connection from this host", ConnectionRefusal::Repeated);
+            self.refuse(id, Refusal::request(Code::Refused, text, why.to_string()))?;
+            return Ok(false);
+        }
         if !self.slot.authenticate(config.max_connections) {
             let text = "Server is currently too busy -- increase MaxConnections or Splaytime?";
             let refusal = Refusal::request(Code::Busy, text, text);
