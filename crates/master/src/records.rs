@@ -20,6 +20,8 @@ const PACKAGE_SCRIPT: &str = "/etc/cmcluster/csync/csync";
 const PACKAGE_TREE: &str = "dsau/cfengine_master";
 /// The file in the records that switches staging on.
 pub(crate) const TARGETS: &str = "targets";
+/// The file among the keys that shows that the records have had [`TARGETS`].
+const STAGING_MARK: &str = ".staged";
 
 /// A single master, or the member of a cluster that runs the package `csync`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +107,15 @@ impl Master {
         &self.records
     }
 
+    /// The sign of staging outside the records. It is kept with the keys, without which no client is served either.
+    pub(crate) fn staging_mark(&self) -> PathBuf {
+        if self.is_package {
+            self.records.with_file_name("ppkeys").join(STAGING_MARK)
+        } else {
+            self.paths.ppkeys().join(STAGING_MARK)
+        }
+    }
+
     /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.
     pub fn push_log(&self) -> io::Result<PushLog> {
         Store::open(&self.records)?;
@@ -152,6 +163,7 @@ impl Master {
 
     /// Renames the records to `records.old`, in place of an earlier directory of that name.
     pub fn retire_records(&self) -> io::Result<()> {
+        crate::staging::unmark(self)?;
         if !self.records.exists() {
             return Ok(());
         }

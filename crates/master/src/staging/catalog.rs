@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::frozen::FrozenTree;
 use super::stack::Target;
 use super::targets::{Targets, is_active};
-use super::{PREVIEW, RevisionView, StagingError};
+use super::{PREVIEW, RevisionView, StagingError, mark};
 use crate::Master;
 use crate::records::TARGETS;
 use dsau_base::sys::Paths;
@@ -122,6 +122,11 @@ impl Assignment {
         }
     }
 
+    /// The name in `cfrun.hosts`; `None` for a client that the master does not recognize.
+    pub fn host(&self) -> Option<&str> {
+        Some(self.host.as_str()).filter(|host| !host.is_empty())
+    }
+
     pub fn revision(&self) -> &Revision {
         &self.revision
     }
@@ -192,6 +197,9 @@ impl Catalog {
         };
         let stamp = match path.metadata() {
             Ok(meta) => (meta.dev(), meta.ino(), meta.len(), meta.ctime(), meta.ctime_nsec()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && file == TARGETS => {
+                return mark::check_disabled(&master).map(|()| None);
+            }
             // A server that runs as another user is not that of the master.
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
                 return Ok(None);
@@ -208,6 +216,8 @@ impl Catalog {
         let Some(targets) = Store::peek::<Targets>(&path).map_err(unreadable)? else {
             return Ok(None);
         };
+        // For a master that was upgraded. If this fails, the next push sets the mark.
+        let _ = mark::mark(&master);
         let (mut by_address, mut by_key) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
         for (name, identity) in &targets.identities {
             for address in &identity.addresses {

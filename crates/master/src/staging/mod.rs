@@ -10,6 +10,7 @@
 //! | `plan`, `rollback` | the targets after a push or a rollback: [`Plan`], [`Rollback`] |
 //! | `stopped` | whether a tree has the change of a stopped rollout |
 //! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
+//! | `mark` | whether missing targets are lost or disabled |
 //! | `hosts` | the identities of the hosts, and the directories that belong to them |
 //! | `review` | what a push should warn about: [`Review`] |
 //! | `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
@@ -23,6 +24,7 @@ mod decrypted;
 mod frozen;
 mod hosts;
 mod local;
+mod mark;
 mod members;
 mod persons;
 mod plan;
@@ -42,6 +44,7 @@ use bstr::BString;
 pub use catalog::{Assignment, Catalog, Client};
 pub use hosts::group_members::{Undecidable, group_members};
 pub use local::LocalRevision;
+pub(crate) use mark::unmark;
 pub use plan::Plan;
 pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::StagingError;
 use super::hosts::{FormerHost, Identity};
 use super::stack::Target;
 use super::stopped::Stopped;
+use super::{StagingError, mark};
 use crate::Master;
 use crate::records::TARGETS;
 use dsau_base::sys::lock;
@@ -79,7 +79,7 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// The targets as they hold now; `None` without staging. Damaged ones are an error, never a reason to serve the working tree.
+    /// The targets as they hold now; `None` without staging. Damaged or lost ones are an error, never a reason to serve the working tree.
     pub fn read(master: &Master) -> Result<Option<Targets>, StagingError> {
         let mut targets = Targets::read_stored(master)?;
         if let Some(targets) = targets.as_mut().filter(|_| !is_active(master)) {
@@ -90,7 +90,10 @@ impl Targets {
 
     pub(super) fn read_stored(master: &Master) -> Result<Option<Targets>, StagingError> {
         let path = master.records().join(TARGETS);
-        Store::peek(&path).map_err(|source| StagingError::Read { path, source })
+        match Store::peek(&path).map_err(|source| StagingError::Read { path, source })? {
+            None => mark::check_disabled(master).map(|()| None),
+            targets => Ok(targets),
+        }
     }
 
     pub(super) fn expire(&mut self) {

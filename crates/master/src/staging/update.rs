@@ -8,7 +8,7 @@ use bstr::ByteSlice;
 
 use super::stack::{Entry, Target};
 use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
-use super::{CANDIDATE, GOLDEN, KNOWN_HOSTS, PREVIEW, PRIVATE, Plan, StagingError, VALUES};
+use super::{CANDIDATE, GOLDEN, KNOWN_HOSTS, PREVIEW, PRIVATE, Plan, StagingError, VALUES, mark};
 use crate::pushes::{AMENDED, Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
 use crate::records::TARGETS;
 use crate::{Master, PushLock};
@@ -79,7 +79,7 @@ impl<'a> Staging<'a> {
     pub fn save(&mut self) -> Result<(), StagingError> {
         self.targets.tidy();
         Store::open(self.master.records())?.update(TARGETS, |stored: &mut Targets| stored.clone_from(&self.targets))?;
-        Ok(())
+        Ok(mark::mark(self.master)?)
     }
 
     /// Stores the working tree, with the members of its groups as far as they are known.
@@ -270,11 +270,11 @@ fn lock(master: &Master) -> Result<PushLock, StagingError> {
 
 /// Whether hosts get revisions instead of the working tree.
 pub fn is_enabled(master: &Master) -> bool {
-    master.records().join(TARGETS).exists()
+    master.records().join(TARGETS).exists() || mark::check_disabled(master).is_err()
 }
 
 /// Switches staging on, with the working tree as the revision of all hosts; returns the default revision. If staging is on
-/// already nothing changes, unless its targets are damaged.
+/// already nothing changes, unless its targets are damaged or lost.
 pub fn enable(master: &Master) -> Result<u64, StagingError> {
     let lock = lock(master)?;
     if let Ok(Some(targets)) = Targets::read(master) {
@@ -316,6 +316,7 @@ pub fn disable(master: &Master) -> Result<(), StagingError> {
         records.update(KNOWN_HOSTS, |known| *known = (targets.identities, targets.former))?;
     }
     records.remove(TARGETS)?;
+    mark::unmark(master)?;
     Ok(Dir::open(master.records())?.sync()?)
 }
 
