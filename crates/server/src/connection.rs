@@ -244,6 +244,7 @@ impl Connection<'_> {
             }
             SessionAction::Report(report) => self.file_report(&report, now),
             SessionAction::Pin(id) => self.pin_revision(id.as_ref()),
+            SessionAction::Machine(machine) => self.check_machine(machine, now),
             SessionAction::Wait => self.fetched_tree = None,
             SessionAction::Manifest { root, known, select } => {
                 self.send_manifest(config, id, root.as_ref(), known, &select)?;
@@ -280,6 +281,9 @@ impl Connection<'_> {
         if !is_agent_user(user) {
             return ::log::debug!("{}: ignoring the report of user {user}", self.client);
         }
+        if matches!(self.served, revision::Served::Clone) {
+            return ::log::debug!("{}: ignoring the report of a clone", self.client);
+        }
         let Some(mut report) = RunReport::decode(report) else {
             return ::log::warn!("{}: sent an invalid report", self.client);
         };
@@ -300,7 +304,10 @@ impl Connection<'_> {
     fn welcome(&mut self, config: &Config, now: i64, id: u32, version: u16, features: u32) -> io::Result<bool> {
         let client = (self.peer.address, self.key.fingerprint());
         if !grants(&config.multiple, &self.peer) && !self.slot.claim(client, self.context.timeouts.slot) {
-            let (text, why) = ("it already has a connection from this host", ConnectionRefusal::Repeated);
+            let (text, why) = (
+                "it already has a connection from this host",
+                ConnectionRefusal::Repeated,
+            );
             self.refuse(id, Refusal::request(Code::Refused, text, why.to_string()))?;
             return Ok(false);
         }

@@ -9,9 +9,10 @@ use bstr::{BStr, BString, ByteSlice};
 use super::config::Config;
 use super::exec;
 use dsau_transfer::fsx::Select;
+use dsau_transfer::keys::Machine;
 use dsau_transfer::wire::{
-    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, OWNERS, PACKED, REPORTS, REVISIONS, Request,
-    RunningPolicy, VERSIONS,
+    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, Hello, MACHINES, OWNERS, PACKED, REPORTS, REVISIONS,
+    Request, RunningPolicy, VERSIONS,
 };
 
 /// The largest difference between the clocks with DenyBadClocks, in seconds; see cfservd.conf(5).
@@ -84,6 +85,8 @@ pub enum SessionAction {
     Report(BString),
     /// Serve the revision with this ID from now on. There is no reply.
     Pin(BString),
+    /// Check that the key is in use on this machine. There is no reply.
+    Machine(Machine),
     /// None of the classes that cfrun(8) asked for is defined here: say so and do nothing.
     Irrelevant,
     Refuse(Refusal),
@@ -241,6 +244,9 @@ impl Session {
             (SessionState::Ready, Request::Policy(policy)) if self.fleet() => SessionAction::Policy(policy),
             (SessionState::Ready, Request::Report(report)) if self.reports() => SessionAction::Report(report),
             (SessionState::Ready, Request::Pin(id)) if self.revisions() => SessionAction::Pin(id),
+            (SessionState::Ready, Request::Machine(digest)) if self.features & MACHINES != 0 => {
+                SessionAction::Machine(Machine(digest))
+            }
             (SessionState::Ready, Request::Exec { args, classes }) => self.exec(config, &args, &classes),
             (state, request) => SessionAction::Refuse(Refusal::fatal(
                 Code::Protocol,
@@ -331,6 +337,7 @@ fn describe(request: &Request) -> &'static str {
         Request::Policy(_) => "the name of its policy",
         Request::Report(_) => "a run report",
         Request::Pin(_) => "the ID of a revision",
+        Request::Machine(_) => "the ID of its machine",
     }
 }
 

@@ -18,7 +18,7 @@ use super::transaction::KEY_PREFIX;
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::{TextFormat, same_host};
-use dsau_transfer::keys::{KeyStore, Location, NamedKey, PublicKey, TrustedKey};
+use dsau_transfer::keys::{KeyStore, Location, Machine, NamedKey, PublicKey, TrustedKey};
 
 /// The name for `--enable` and `--disable`.
 pub(super) const ROAMING: &str = "roaming";
@@ -82,6 +82,8 @@ impl<'a> Trust<'a> {
         if logins::moved_to(self.paths, &host.name).is_none() {
             Location::forget(self.paths, &host.name);
         }
+        let failed = WizardError::io(format!("cannot reset the recorded machine of {}", host.name));
+        Machine::forget(self.paths, &host.name).map_err(failed)?;
         local::trust(&self.store, &host.addresses, key)?;
         // Members of the master's cluster share its key.
         if self.is_roaming && self.store.load_local()?.public() != *key {

@@ -5,16 +5,21 @@ use std::sync::Arc;
 
 use bstr::{BStr, ByteSlice};
 
-use super::{Connection, is_agent_user};
+use super::{Connection, is_agent_user, record_refusal};
 use crate::config::Config;
 use crate::files::{AccessView, ClientManifest};
 use crate::session::Refusal;
+use dsau_base::sys::Paths;
 use dsau_master::staging::{Assignment, Client, RevisionView, StagingError};
 use dsau_transfer::fsx::{Entry, Revision, Select};
+use dsau_transfer::keys::Machine;
 use dsau_transfer::wire::{self, Code, Delta, Reply};
 
 /// Earlier revisions of a host that are tried as the base of a delta.
 const MAX_BASES: usize = 2;
+
+const CLONE: &str = "this host's key was first used on another machine; add this host with csync_wizard on the master";
+const UNLISTED: &str = "this host is not in cfrun.hosts; add it with csync_wizard on the master";
 
 /// What a connection is served from.
 #[derive(Default)]
@@ -25,6 +30,8 @@ pub(super) enum Served {
     Revision(Box<Assignment>, Option<Arc<RevisionView>>),
     /// No file is served: the working tree is never a substitute.
     Nothing(Refusal),
+    /// The key is that of a host on another machine. No file is served.
+    Clone,
 }
 
 impl Served {
@@ -62,6 +69,28 @@ impl Connection<'_> {
         };
     }
 
+    /// Members of the master's cluster share its key.
+    fn has_own_key(&self) -> bool {
+        self.context.identity.public() == Some(self.key)
+    }
+
+    pub(super) fn check_machine(&mut self, machine: Machine, now: i64) {
+        let Served::Revision(assignment, _) = &self.served else {
+            return;
+        };
+        let Some(host) = assignment.host().filter(|_| !self.has_own_key()) else {
+            return;
+        };
+        match machine.claim(&Paths::from_env(), host, &self.key) {
+            Ok(true) => {}
+            Ok(false) => {
+                record_refusal(self.context, self.peer.address, self.session.user(), CLONE, now);
+                self.served = Served::Clone;
+            }
+            Err(error) => ::log::warn!("{}: cannot record its machine: {error}", self.client),
+        }
+    }
+
     pub(super) fn pin_revision(&mut self, id: &BStr) {
         let pinned = match &self.served {
             Served::Revision(assignment, _) => {
@@ -71,7 +100,7 @@ impl Connection<'_> {
                     .pin(assignment, self.client(&key), &id.to_str_lossy())
             }
             Served::WorkingTree => Err(StagingError::Withdrawn),
-            Served::Nothing(_) => return,
+            Served::Nothing(_) | Served::Clone => return,
         };
         self.served = match pinned {
             Ok(assignment) => Served::Revision(Box::new(assignment), None),
@@ -85,13 +114,18 @@ impl Connection<'_> {
         if matches!(self.served, Served::WorkingTree) {
             self.assign_revision();
         }
+        let has_own_key = self.has_own_key();
         match &mut self.served {
             Served::WorkingTree => Ok(None),
             Served::Nothing(refusal) => Err(refusal.clone()),
+            Served::Clone => Err(Refusal::request(Code::Refused, CLONE, CLONE)),
             Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
             Served::Revision(assignment, cached) => {
                 let view = self.context.catalog.view(assignment, !self.session.revisions());
                 let view = view.map_err(|error| unavailable(&error))?;
+                if view.is_strict() && assignment.host().is_none() && !has_own_key {
+                    return Err(Refusal::request(Code::Refused, UNLISTED, UNLISTED));
+                }
                 let view = if self.session.strict() {
                     view
                 } else {

@@ -8,13 +8,16 @@
 //! | `pair` | Ed25519 keys and their PEM form |
 //! | `store` | the key directory: creating, checking, trusting |
 //! | `named`, `location` | keys that are valid at any address, and where their hosts were last seen |
+//! | `machine` | the machine on which a key was first used |
 
 mod location;
+mod machine;
 mod named;
 mod pair;
 mod store;
 
 pub use location::Location;
+pub use machine::Machine;
 pub use named::NamedKey;
 pub use pair::PublicKey;
 pub use store::{KeyStore, TrustedKey};

@@ -11,7 +11,7 @@ use super::backoff::{backoff, jitter};
 use super::frames::FrameStream;
 use super::{NO_KEYS, Remote, tcp};
 use crate::fsx::{Revision, SourceError};
-use crate::keys::{KeyError, KeyStore, Location, NamedKey, PublicKey};
+use crate::keys::{KeyError, KeyStore, Location, Machine, NamedKey, PublicKey};
 use crate::tls::{Deadline, Identity, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request, RunningPolicy};
 use dsau_base::sys::{Paths, clock};
@@ -345,6 +345,10 @@ impl ConnectParams {
                 if let (Some(policy), true) = (&self.options.policy, features & wire::FLEET != 0) {
                     // Sent together with the first request.
                     let told = Request::Policy(policy.clone()).encode(0, stream.buffer());
+                    told.map_err(|e| SourceError::Protocol(e.to_string()))?;
+                }
+                if let Some(machine) = Machine::own(&self.options.paths).filter(|_| features & wire::MACHINES != 0) {
+                    let told = Request::Machine(machine.0).encode(0, stream.buffer());
                     told.map_err(|e| SourceError::Protocol(e.to_string()))?;
                 }
                 Ok(features)

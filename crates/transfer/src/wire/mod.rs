@@ -77,6 +77,8 @@ pub const TRANSCRIPTS: u32 = 128;
 pub const VALUES: u32 = 256;
 /// Feature: the agent knows `StrictSite`, and entries whose owner is [`crate::fsx::PERSON`].
 pub const STRICT: u32 = 512;
+/// Feature: MACHINE.
+pub const MACHINES: u32 = 1024;
 /// Names the run that EXEC starts.
 pub const RUN_ID: &str = "--run-id=";
 /// EXEC starts no agent, and sends the output and status of the run with this ID.
@@ -89,7 +91,7 @@ pub const MAX_DELTA: usize = 50_000;
 pub const MAX_REMOVED: usize = 16;
 /// All features of this program.
 pub const FEATURES: u32 =
-    CHUNKS | FLEET | GENERATIONS | OWNERS | PACKED | REPORTS | REVISIONS | STRICT | TRANSCRIPTS | VALUES;
+    CHUNKS | FLEET | GENERATIONS | MACHINES | OWNERS | PACKED | REPORTS | REVISIONS | STRICT | TRANSCRIPTS | VALUES;
 /// The largest report of a run, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// WANT frames that a client sends before the first of them is answered.

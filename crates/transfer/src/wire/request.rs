@@ -19,6 +19,7 @@ const RANGES: u8 = 0x07;
 const POLICY: u8 = 0x08;
 const REPORT: u8 = 0x09;
 const PIN: u8 = 0x0b;
+const MACHINE: u8 = 0x0c;
 /// The first bytes of HELLO. They tell another protocol over TLS apart.
 const MAGIC: &[u8; 4] = b"dsau";
 /// Files in one WANT.
@@ -105,6 +106,8 @@ pub enum Request {
     Report(BString),
     /// Asks to be served from the revision or candidate with this ID instead of the offered one. Has no reply.
     Pin(BString),
+    /// Names the machine of the client by a digest. Has no reply.
+    Machine([u8; 32]),
 }
 
 impl Request {
@@ -122,6 +125,7 @@ impl Request {
             Request::Policy(_) => POLICY,
             Request::Report(_) => REPORT,
             Request::Pin(_) => PIN,
+            Request::Machine(_) => MACHINE,
         };
         put_frame(out, kind, id, MAX_REQUEST, |out| self.payload(&mut PayloadWriter(out)))
     }
@@ -180,6 +184,10 @@ impl Request {
             }
             Request::Report(report) => put.text("a report", report, MAX_REPORT),
             Request::Pin(id) => put.text("a revision", id, MAX_NAME),
+            Request::Machine(digest) => {
+                put.raw(digest);
+                Ok(())
+            }
         }
     }
 
@@ -246,6 +254,7 @@ impl Request {
             }),
             REPORT => Request::Report(take.text("a report", MAX_REPORT)?),
             PIN => Request::Pin(take.text("a revision", MAX_NAME)?),
+            MACHINE => Request::Machine(take.digest()?),
             other => return Err(WireError::Type(other)),
         };
         take.end()?;

@@ -88,6 +88,7 @@ fn request() -> impl Strategy<Value = Request> {
         (any::<bool>(), vec(want(), 0..20)).prop_map(|(last, files)| Request::Want { last, files }),
         (vec(text(50), 0..9), vec(text(50), 0..9)).prop_map(|(args, classes)| Request::Exec { args, classes }),
         (text(200), want()).prop_map(|(root, file)| Request::Cut { root, file }),
+        any::<[u8; 32]>().prop_map(Request::Machine),
         (text(64), any::<i64>(), text(64)).prop_map(|(id, since, version)| Request::Policy(RunningPolicy {
             id,
             since,

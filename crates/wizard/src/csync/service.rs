@@ -24,7 +24,7 @@ use dsau_cluster::package::address;
 use dsau_master::Master;
 use dsau_master::fleet::Archive;
 use dsau_transfer::fsx::SourceError;
-use dsau_transfer::keys::{KeyError, KeyStore, Location};
+use dsau_transfer::keys::{KeyError, KeyStore};
 use dsau_transfer::sync::{self, Options};
 
 const SERVER_POLICY: &str = "cfservd.conf";
@@ -40,8 +40,6 @@ const POLL: Duration = Duration::from_millis(200);
 const START: Duration = Duration::from_secs(10);
 /// How long a transfer may go on when the package halts. SERVICE_HALT_TIMEOUT in csync.conf must be longer.
 const RELEASE: Duration = Duration::from_secs(3);
-/// On the package's file system.
-const LOCATIONS: &str = "dsau/addresses";
 
 /// Why this node cannot be the master.
 #[derive(Debug, thiserror::Error)]
@@ -126,7 +124,7 @@ impl<'a> MasterService<'a> {
             .take_over()
             .map_err(io("cannot import the keys of the previous master"))?;
         local::trust(&store, &[self.address], &key)?;
-        if let Err(error) = locations::mirror(&self.mount.join(LOCATIONS), &Location::directory(self.paths)) {
+        if let Err(error) = locations::take_over(self.paths, &self.mount) {
             ::log::warn!("cannot import the addresses of clients: {error}");
         }
         // Before the link, through which cfservd serves the master's files.
@@ -269,7 +267,7 @@ impl<'a> MasterService<'a> {
         if let Err(error) = Archive::below(&self.paths.state()).publish(master.records(), node) {
             ::log::warn!("cannot copy the reports for the next master: {error}");
         }
-        if let Err(error) = locations::mirror(&Location::directory(self.paths), &self.mount.join(LOCATIONS)) {
+        if let Err(error) = locations::publish(self.paths, &self.mount) {
             ::log::warn!("cannot copy the addresses of clients for the next master: {error}");
         }
     }
