@@ -174,6 +174,7 @@ pub fn session(input: &[u8]) {
                 }
                 assert!(done <= file.size);
             }
+            SessionAction::Machine(machine) => assert_eq!(asked, Request::Machine(machine.0)),
             SessionAction::Pin(id) => assert_eq!(asked, Request::Pin(id)),
             SessionAction::Report(report) => {
                 assert_eq!(asked, Request::Report(report));

@@ -164,6 +164,7 @@ impl WizardError {
             }
             WizardError::Cluster(error) => return error.hint().into_iter().collect(),
             WizardError::Staging(StagingError::Privacy(refusal)) => refusal.hint(),
+            WizardError::Staging(StagingError::Conflict(conflict)) => conflict.hint(),
             WizardError::SecretsNeedStaging => "run 'csync_wizard --enable staging --enable secrets'".to_string(),
             WizardError::StrictNeedsStaging => "enable or disable both in one command".to_string(),
             WizardError::StrictElsewhere => {

@@ -259,6 +259,7 @@ impl<'w> Wizard<'w> {
             }
         }
         let made = write_policy_files(self.paths, made)?;
+        staging::renew_hosts(self.paths, reached)?;
         staging::enable_requested(self.paths)?;
         Ok(made)
     }

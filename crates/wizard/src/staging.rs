@@ -74,7 +74,15 @@ pub(super) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
         &files.each_ref().map(String::as_str),
         &mut edit,
     )?;
-    Ok(staging::refresh_hosts(&master)?)
+    Ok(staging::refresh_hosts(&master, &[])?)
+}
+
+/// Records the names of hosts that have been added, perhaps not for the first time.
+pub(super) fn renew_hosts(paths: &Paths, names: &[String]) -> Result<(), WizardError> {
+    match staged_master(paths).filter(|_| !names.is_empty()) {
+        Some(master) => Ok(staging::refresh_hosts(&master, names)?),
+        None => Ok(()),
+    }
 }
 
 /// Enables staging that was requested before the master was set up, so that the first run of each client gets a revision.

@@ -40,6 +40,8 @@ pub struct CfrunHost {
     pub port: Option<u16>,
     /// Options for this host's agent, sent after those of the command line.
     pub options: BString,
+    /// The other names that `aliases=` in its comment declares, in lower case.
+    pub aliases: Vec<String>,
     /// The file of the line, which may be an included one.
     pub file: PathBuf,
     /// Counted from 1.
@@ -133,6 +135,7 @@ impl Reader<'_> {
                     written: name,
                     port,
                     options: options.into(),
+                    aliases: aliases(&text::blanks(text)).map_err(at)?,
                     file: path.to_path_buf(),
                     line: number,
                     own_address: None,
@@ -264,6 +267,22 @@ fn line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
 fn without_comment(text: &[u8]) -> &[u8] {
     let end = (0..text.len()).find(|&i| text[i] == b'#' && (i == 0 || text[i - 1].is_ascii_whitespace()));
     &text[..end.unwrap_or(text.len())]
+}
+
+/// The names of each word `aliases=NAME,...` in the comment of a line. Earlier versions skip a comment, and would refuse anything else.
+fn aliases(line: &[u8]) -> Result<Vec<String>, String> {
+    let words = line[without_comment(line).len()..].fields();
+    let lists = words.filter_map(|word| word.trim_start_with(|c| c == '#').strip_prefix(b"aliases="));
+    let alias = |name: &[u8]| match name.to_str() {
+        Ok(name) if is_name(name) && name.parse::<IpAddr>().is_err() => {
+            Ok(text::normalized_host_name(name).into_owned())
+        }
+        _ => Err(format!(
+            "invalid host name '{}' in aliases=; separate names by commas, without blanks",
+            text::visible(name)
+        )),
+    };
+    lists.flat_map(|list| list.split_str(",")).map(alias).collect()
 }
 
 /// `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address.

@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, CString};
 use std::mem::MaybeUninit;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::ptr;
 
 use nix::libc;
@@ -35,6 +35,27 @@ pub fn canonical_name(host: &str) -> Option<String> {
     // SAFETY: list came from getaddrinfo and is freed once.
     unsafe { libc::freeaddrinfo(list) };
     name
+}
+
+/// False for loopback and link-local addresses, which mean nothing on another machine or network.
+pub fn is_reachable_by_others(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local() && !v4.is_unspecified(),
+        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local() && !v6.is_unspecified(),
+    }
+}
+
+/// The address from which this machine connects to another one, by its routes. No packet is sent.
+pub fn source_address(to: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if to.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    // Any port selects the same route; this is that of `discard`.
+    socket.connect((to, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|address| is_reachable_by_others(*address))
 }
 
 /// The name of an address, or `None` where it has none. Blocks as long as the resolver does.

@@ -50,8 +50,7 @@ impl Prepared<'_> {
         staging.register(
             request.managed,
             if has_members { request.managed } else { request.hosts },
-        );
-        staging.adopt_new_hosts();
+        )?;
         if request.kind == Kind::Rerun || request.hosts.is_empty() {
             // With a full disk, hosts can still run the revisions that they have.
             if !request.is_dry

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::decrypted::Decrypted;
-use super::hosts::access::Site;
+use super::registry::access::Site;
 use super::{Staging, StagingError};
 use crate::pushes::{Contents, MAX_POLICY, MEMBERS, ObjectKind, TreeState};
 use dsau_policy::data::{Member, TEMPLATE_SUFFIX, member_groups, members_file};

@@ -11,7 +11,7 @@
 //! | `stopped` | whether a tree has the change of a stopped rollout |
 //! | `update` | changing the targets: [`Staging`], [`enable`], [`amend`] |
 //! | `mark` | whether missing targets are lost or disabled |
-//! | `hosts` | the identities of the hosts, and the directories that belong to them |
+//! | `registry` | who each host is, and the directories that belong to them |
 //! | `review` | what a push should warn about: [`Review`] |
 //! | `catalog` | the revision of a client, with caches for a server: [`Catalog`] |
 //! | `frozen` | the entries of a revision in memory |
@@ -22,12 +22,12 @@
 mod catalog;
 mod decrypted;
 mod frozen;
-mod hosts;
 mod local;
 mod mark;
 mod members;
 mod persons;
 mod plan;
+mod registry;
 pub mod review;
 mod rollback;
 mod stack;
@@ -42,10 +42,11 @@ use std::path::PathBuf;
 use bstr::BString;
 
 pub use catalog::{Assignment, Catalog, Client};
-pub use hosts::group_members::{Undecidable, group_members};
 pub use local::LocalRevision;
 pub(crate) use mark::unmark;
 pub use plan::Plan;
+pub use registry::Conflict;
+pub use registry::group_members::{Undecidable, group_members};
 pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};
 pub use stopped::StoppedChange;
@@ -83,6 +84,8 @@ pub enum StagingError {
     Withdrawn,
     #[error("{0}")]
     Privacy(review::Refusal),
+    #[error(transparent)]
+    Conflict(Conflict),
     #[error("{0}")]
     Members(String),
     /// With its path, and the hosts that would get it.

@@ -14,7 +14,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::decrypted::Decrypted;
 use super::frozen::{below, class_of};
-use super::hosts::access::{Site, network_key};
+use super::registry::access::{Site, network_key};
 use super::targets::Targets;
 use super::view::class_name;
 use super::{GOLDEN, Staging, StagingError};
@@ -58,6 +58,8 @@ pub enum Warning {
     Namesakes(BString),
     /// On a site that is not strict: the first golden file that has come to belong to a person.
     Personal(BString),
+    /// The name servers now give a host other names, by which it would get another directory or group.
+    OtherNames { host: String, class: String },
 }
 
 impl fmt::Display for Warning {
@@ -91,6 +93,10 @@ impl fmt::Display for Warning {
             Warning::Personal(file) => write!(
                 f,
                 "{file} belongs to a person's account, and keeps that owner on the hosts; use chown, or 'csync_wizard --enable strict'"
+            ),
+            Warning::OtherNames { host, class } => write!(
+                f,
+                "DNS or /etc/hosts now differs from the recorded names of {host}, which decide about {class}; 'csync_wizard {host}' adopts the new ones"
             ),
             Warning::Published { from, to } => {
                 write!(f, "{to} has the same content as {from}, and is served to every host")
@@ -279,6 +285,10 @@ impl Staging<'_> {
             review.warnings.extend(finding.warning);
             review.refusals.extend(finding.refusal);
         }
+        let changed = self.findings.changed_names.iter();
+        review
+            .warnings
+            .extend(changed.filter_map(|(host, aliases)| privacy.other_names(host, aliases)));
         Ok(review)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::hosts::{FormerHost, Identity};
+use super::registry::{FormerHost, Record};
 use super::stack::Target;
 use super::stopped::Stopped;
 use super::{StagingError, mark};
@@ -59,7 +59,8 @@ pub struct Targets {
     pub(super) hosts: BTreeMap<String, Target>,
     /// The IDs of all revisions that are named here.
     pub(super) ids: BTreeMap<u64, String>,
-    pub(super) identities: BTreeMap<String, Identity>,
+    /// The registry.
+    pub(super) identities: BTreeMap<String, Record>,
     /// The oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<FormerHost>,

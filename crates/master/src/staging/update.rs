@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bstr::ByteSlice;
 
-use super::stack::{Entry, Target};
+use super::registry::Findings;
+use super::stack::Entry;
 use super::targets::{ACTIVE_LOCK, RolloutState, Targets, UnfinishedRollout};
 use super::{CANDIDATE, GOLDEN, KNOWN_HOSTS, PREVIEW, PRIVATE, Plan, StagingError, VALUES, mark};
 use crate::pushes::{AMENDED, Contents, MAX_POLICY, ObjectKind, Retention, TreeState};
@@ -25,8 +26,8 @@ pub struct Staging<'a> {
     active: Option<File>,
     /// The files of a preview exist.
     is_offering: bool,
-    /// The names of the hosts that have a revision already.
-    known: BTreeSet<String>,
+    /// Of the last registration.
+    pub(super) findings: Findings,
 }
 
 impl Drop for Staging<'_> {
@@ -60,7 +61,7 @@ impl<'a> Staging<'a> {
         Staging {
             master,
             lock,
-            known: targets.identities.keys().cloned().collect(),
+            findings: Findings::default(),
             targets,
             active: None,
             is_offering: false,
@@ -223,33 +224,6 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Gives each host that was registered since the targets were read the newest revision that all others have had. One that was
-    /// listed before keeps its own.
-    pub fn adopt_new_hosts(&mut self) {
-        let Targets {
-            identities,
-            former,
-            hosts,
-            default,
-            ..
-        } = &mut self.targets;
-        let (old, mut new): (Vec<&String>, Vec<&String>) =
-            identities.keys().partition(|name| self.known.contains(*name));
-        if new.is_empty() {
-            return;
-        }
-        new.retain(|name| former.iter().all(|host| host.name != **name));
-        former.retain(|host| !identities.contains_key(&host.name));
-        let others: Vec<&Target> = old.iter().map(|name| hosts.get(*name).unwrap_or(default)).collect();
-        if let Some(common) = Target::common(&others).filter(|common| common.revision != default.revision) {
-            // It may have run the default revision already.
-            let mut target = default.clone();
-            target.return_to(&common);
-            hosts.extend(new.into_iter().map(|name| (name.clone(), target.clone())));
-        }
-        self.known = identities.keys().cloned().collect();
-    }
-
     /// Adds a tree to the history, without a push.
     pub(super) fn record(&self, tree: &TreeState, outcome: &str, partial: bool) -> Result<Revision, StagingError> {
         let log = self.master.push_log()?;
@@ -292,7 +266,7 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
         ..Targets::default()
     };
     let mut staging = Staging::with(master, &lock, targets);
-    staging.register_listed()?;
+    staging.register_listed(&[])?;
     let frozen = staging.freeze()?;
     if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
         return Err(StagingError::Privacy(refusal));
@@ -320,11 +294,11 @@ pub fn disable(master: &Master) -> Result<(), StagingError> {
     Ok(Dir::open(master.records())?.sync()?)
 }
 
-/// Takes note of hosts that were added, removed or given new keys. Does nothing without staging.
-pub fn refresh_hosts(master: &Master) -> Result<(), StagingError> {
+/// Takes note of hosts that were added, removed or given new keys, and records the names of those in `renewed` anew. Does nothing
+/// without staging.
+pub fn refresh_hosts(master: &Master, renewed: &[String]) -> Result<(), StagingError> {
     with_staging(master, |staging| {
-        staging.register_listed()?;
-        staging.adopt_new_hosts();
+        staging.register_listed(renewed)?;
         staging.save()
     })
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::frozen::{FrozenTree, below, class_of};
-use super::hosts::access::{Access, Site};
+use super::registry::access::{Access, Site};
 use super::{Assignment, GOLDEN, VALUES, persons};
 use crate::pushes::Contents;
 use crate::secrets::SUFFIX;

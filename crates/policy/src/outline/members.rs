@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use super::Outline;
 use super::memberships::GroupNames;
@@ -44,6 +44,11 @@ impl MemberIndex {
 }
 
 impl Outline {
+    /// Whether a group has a member with the first label of this name.
+    pub fn names_host(&self, name: &BStr) -> bool {
+        self.index.by_name.contains_key(&first_class(name))
+    }
+
     pub(super) fn index_members(&mut self) {
         let mut names = GroupNames::default();
         for group in &mut self.groups {

@@ -48,6 +48,9 @@ pub fn unrecorded(error: &io::Error) {
 
 pub fn failed(error: PushError) -> Fail {
     let hint = match &error {
+        PushError::Staging(StagingError::Conflict(conflict)) => {
+            return Fail::new(Exit::Failed, error.to_string()).hint(conflict.hint());
+        }
         PushError::Staging(StagingError::Privacy(refusal)) => {
             let fail = Fail::new(Exit::Failed, refusal).hint(refusal.hint());
             return fail.hint("nothing was pushed; 'cfshow --directories' lists all directories");

@@ -43,6 +43,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
         name: own.name,
         port: None,
         options: BString::default(),
+        aliases: Vec::new(),
         file: paths.cfrun_hosts(),
         line: 0,
     })

@@ -11,9 +11,9 @@ use crate::groups::{Inputs, addresses_of};
 use crate::pushes::{ObjectKind, TreeState};
 use crate::staging::VALUES;
 use crate::staging::frozen::{below, private_files, top_names, value_classes};
-use crate::staging::hosts::MACHINE_DIRECTORIES;
-use crate::staging::hosts::access::{Access, Site, is_address_class, network_key};
-use crate::staging::hosts::names::{is_in_domain_or_network, is_nameless, own_directories};
+use crate::staging::registry::MACHINE_DIRECTORIES;
+use crate::staging::registry::access::{Access, Site, is_address_class, is_named_host, network_key};
+use crate::staging::registry::names::{is_in_domain_or_network, is_nameless, own_directories};
 use crate::staging::view::{class_name, host_classes};
 use dsau_policy::{KnownHost, Membership, Outline, canonify};
 
@@ -150,6 +150,26 @@ impl<'a> Privacy<'a> {
         value_classes(self.tree).into_iter().filter_map(finding).collect()
     }
 
+    /// A warning if a host would get other directories or groups with these aliases.
+    pub fn other_names(&self, name: &str, aliases: &[String]) -> Option<Warning> {
+        let recorded = self.site.targets.known_host(name);
+        let [old, new] = [recorded, KnownHost { aliases, ..recorded }].map(|host| self.site.access(host));
+        let directories = top_names(self.tree)
+            .chain(value_classes(self.tree))
+            .map(|name| class_name(&name));
+        let mut directories = directories.filter(|class| old.own.contains(class) != new.own.contains(class));
+        let mut groups = self
+            .site
+            .groups
+            .iter()
+            .filter(|group| old.groups.get(group) != new.groups.get(group));
+        let class = directories.next().or_else(|| groups.next().cloned())?;
+        Some(Warning::OtherNames {
+            host: name.into(),
+            class,
+        })
+    }
+
     /// Whether a name has capitals that no host has. The master serves it, but classes are case-sensitive.
     fn is_miscased(&self, name: &BString) -> bool {
         let class = canonify(name);
@@ -203,7 +223,9 @@ impl<'a> Privacy<'a> {
             Owner::Public
         } else if groups.contains(&*class.to_str_lossy()) {
             Owner::Group
-        } else if is_restricted && self.host_directories.contains(&lower) {
+        } else if is_restricted && self.host_directories.contains(&lower)
+            || !is_restricted && is_named_host(directory, outline)
+        {
             Owner::Host
         } else if outline.is_declared_public(directory) {
             Owner::Public

@@ -10,8 +10,8 @@ use super::audience::{Finding, Privacy};
 use crate::Master;
 use crate::groups::Inputs;
 use crate::pushes::TreeState;
-use crate::staging::hosts::access::Site;
-use crate::staging::hosts::listed_hosts;
+use crate::staging::registry::access::Site;
+use crate::staging::registry::listed_hosts;
 use crate::staging::view::class_name;
 use crate::staging::{StagingError, Targets};
 use dsau_policy::{KnownHost, Outline};
@@ -50,9 +50,12 @@ impl Master {
     /// The directories of the working tree, as a push with staging would serve them. Changes no records.
     pub fn directories(&self) -> Result<Vec<Directory>, StagingError> {
         let mut targets = Targets::read(self)?.unwrap_or_default();
-        let names = listed_hosts(self, &targets)?;
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        targets.register_hosts(self.paths(), &names, &names);
+        let listed = listed_hosts(self, &targets)?;
+        targets.register(
+            self.paths(),
+            &listed,
+            &Vec::from_iter(listed.keys().map(String::as_str)),
+        );
         let unreadable = |source| StagingError::Read {
             path: self.tree().into(),
             source,

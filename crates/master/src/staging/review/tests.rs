@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::*;
 use crate::PushLock;
-use crate::staging::hosts::Identity;
+use crate::staging::registry::Record;
 use crate::staging::{self, Catalog, Client};
 use crate::testing;
 
@@ -45,10 +45,10 @@ impl Fleet {
             let (addresses, aliases) = (vec![address.parse().unwrap()], Some(vec![alias.into()]));
             (
                 name.to_string(),
-                Identity {
+                Record {
                     addresses,
                     aliases,
-                    ..Identity::default()
+                    ..Record::default()
                 },
             )
         };
@@ -133,7 +133,7 @@ fn short_name_of_two_hosts_is_reported() {
     let lock = PushLock::acquire(master, "test", &mut |_| true).unwrap();
     let mut staging = Staging::open(master, &lock).unwrap().unwrap();
     staging.targets.identities = ["web.a.example", "web.b.example"]
-        .map(|name| (name.into(), Identity::default()))
+        .map(|name| (name.into(), Record::default()))
         .into();
     let frozen = staging.freeze().unwrap();
     let warnings = staging.review(&frozen, &[]).unwrap().warnings;

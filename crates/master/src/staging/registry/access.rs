@@ -5,7 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::MACHINE_DIRECTORIES;
 use super::names::{is_in_domain_or_network, own_directories};
+use crate::pushes::TreeState;
+use crate::staging::frozen::{private_files, top_names, value_classes};
 use crate::staging::targets::Targets;
 use crate::staging::view::{class_name, host_classes};
 use dsau_policy::{KnownHost, Membership, Memberships, Outline, canonify};
@@ -42,6 +45,38 @@ impl Targets {
     pub(in crate::staging) fn known_hosts(&self) -> impl Iterator<Item = KnownHost<'_>> {
         self.identities.iter().map(|(name, identity)| identity.host(name))
     }
+
+    /// Notes which directories of a tree belong to a host or group. Those of a domain or network count if they have private files.
+    pub(in crate::staging) fn protect_directories(&mut self, tree: &TreeState, outline: &Outline) {
+        let groups = outline.groups();
+        let groups = groups.iter().map(|group| class_name(group.as_bytes()));
+        let listed: BTreeSet<String> = self
+            .identities
+            .keys()
+            .flat_map(|name| host_classes(name))
+            .chain(groups)
+            .collect();
+        let spellings: BTreeSet<String> = self.known_hosts().flat_map(own_directories).collect();
+        let private_files = private_files(tree);
+        for name in top_names(tree).chain(value_classes(tree)) {
+            let (name, class) = (name.as_bstr(), class_name(&name));
+            let has_private_files = private_files.contains_key(name);
+            // An alias is a weaker claim than a line in `cfrun.hosts`: `home` or `debian` in /etc/hosts does not take that directory.
+            let is_public = MACHINE_DIRECTORIES.contains(&class.as_str()) || outline.is_declared_public(name);
+            let is_system = Outline::is_hard_class(name) && !is_address_class(name) && !has_private_files;
+            if class == "all" {
+                continue;
+            }
+            if listed.contains(&class) || spellings.contains(&class) && !is_public && !is_system {
+                self.private.insert(class);
+            } else if has_private_files
+                && !is_public
+                && self.known_hosts().any(|host| is_in_domain_or_network(host, &class))
+            {
+                self.private.insert(network_key(&class));
+            }
+        }
+    }
 }
 
 impl<'a> Site<'a> {
@@ -68,10 +103,10 @@ impl<'a> Site<'a> {
             .then_some(Membership::No)
     }
 
-    /// The aliases of a host together with its withheld names; `None` if it has none of those.
+    /// The aliases of a host together with the names that it was refused; `None` if there are none of those.
     fn all_aliases(&self, host: KnownHost<'_>) -> Option<Vec<String>> {
-        let withheld = &self.targets.identities.get(host.name)?.withheld;
-        (!withheld.is_empty()).then(|| host.aliases.iter().chain(withheld).cloned().collect())
+        let conflicts = &self.targets.identities.get(host.name)?.conflicts;
+        (!conflicts.is_empty()).then(|| host.aliases.iter().chain(conflicts).cloned().collect())
     }
 
     pub fn has_class(&self, host: KnownHost<'_>, class: &BStr) -> Membership {
@@ -140,13 +175,19 @@ impl Access {
         if let Some(membership) = self.groups.get(canonify(directory)) {
             return membership != Membership::No || host_classes(host.name).contains(&class);
         }
-        let is_entitled = if targets.private.contains(&class) {
+        let is_entitled = if targets.private.contains(&class) || is_named_host(directory, outline) {
             self.own.contains(&class)
         } else {
             !targets.private.contains(&network_key(&class)) || is_in_domain_or_network(host, &class)
         };
         is_entitled || outline.is_declared_public(directory)
     }
+}
+
+/// Whether a strict policy has this name as a host in a group. Its files are private before the host is added.
+pub(in crate::staging) fn is_named_host(directory: &BStr, outline: &Outline) -> bool {
+    let is_shared = MACHINE_DIRECTORIES.iter().any(|name| directory == name) || outline.is_declared_public(directory);
+    outline.is_strict() && outline.names_host(directory) && !is_shared
 }
 
 /// How the set of private directories names that of a domain or network. The directory of the host `b.c` must not be served to `a.b.c`.

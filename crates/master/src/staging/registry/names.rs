@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::Identity;
+use super::Record;
 use crate::staging::view::{class_name, host_classes};
 use dsau_policy::KnownHost;
 use dsau_transfer::dns;
@@ -18,7 +18,7 @@ pub(in crate::staging) fn is_address(name: &str) -> bool {
     name.parse::<IpAddr>().is_ok()
 }
 
-impl Identity {
+impl Record {
     pub(in crate::staging) fn host<'a>(&'a self, name: &'a str) -> KnownHost<'a> {
         KnownHost {
             name,

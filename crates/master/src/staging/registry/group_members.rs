@@ -32,14 +32,16 @@ pub fn group_members(
         Some((listed_hosts(&master, &targets).ok()?, targets))
     });
     let is_staged = stored.is_some();
-    let (listed, mut targets) = stored.unwrap_or_default();
+    let (mut listed, mut targets) = stored.unwrap_or_default();
     // New hosts get their names as in a push. Without staging, only a host that is listed by an address needs any.
     let named = hosts.iter().copied().filter(|host| is_staged || is_address(host));
-    targets.register_hosts(
-        paths,
-        &Vec::from_iter(named.chain(listed.iter().map(String::as_str))),
-        &[],
-    );
+    named.for_each(|host| _ = listed.entry(normalized_host_name(host).into_owned()).or_default());
+    let called = if groups.0.uses_addresses() && is_staged {
+        &hosts[..]
+    } else {
+        &[]
+    };
+    targets.register(paths, &listed, called);
     let (names, none) = (groups.names(), Targets::default());
     let site = Site::new(&groups.0, &names, if is_staged { &targets } else { &none });
     let mut members = Vec::new();
@@ -47,14 +49,14 @@ pub fn group_members(
         let name = normalized_host_name(host);
         let mut known = targets.known_host(&name);
         let mut current = Vec::new();
-        if site.outline.uses_addresses() {
+        if site.outline.uses_addresses() && !is_staged {
             current = addresses_of(host);
-            if current.is_empty() && known.addresses.is_empty() {
-                ::log::warn!("{host} does not resolve, so it is in no group of addresses");
-            }
         }
         if !current.is_empty() {
             known.addresses = &current;
+        }
+        if site.outline.uses_addresses() && known.addresses.is_empty() {
+            ::log::warn!("{host} does not resolve, so it is in no group of addresses");
         }
         if !is_staged {
             known.name = host;
