@@ -61,9 +61,13 @@ impl Default for Settings {
 impl Settings {
     /// Loads the policy of this host.
     pub fn read(paths: &Paths, host: &HostFacts, now: &Zoned) -> Result<Settings, Vec<PolicyError>> {
-        let mut context = facts::initial_context(host, now);
+        let host = HostFacts {
+            identity: facts::Identity::read(&paths.inputs()),
+            ..host.clone()
+        };
+        let mut context = facts::initial_context(&host, now);
         context.define("from_cfexecd");
-        let mut machine = Machine::new(paths, host.clone());
+        let mut machine = Machine::new(paths, host);
         let program = policy::load(
             "cfagent.conf".into(),
             Phase::Main,

@@ -25,7 +25,7 @@ use super::sources::Sources;
 use super::trial::{self, RevisionOutcome, Trial};
 use super::{checksums, history, owner, policy_journal, preconf, splay, undo};
 use dsau_base::sys::Paths;
-use dsau_policy::facts::{self, HostFacts, Machine};
+use dsau_policy::facts::{self, HostFacts, Identity, Machine};
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program, Section};
 use dsau_transfer::state::{AgentLock, Classes, RunSummary, Store, key_of};
 
@@ -380,6 +380,9 @@ impl<'a> AgentRun<'a> {
                 }
             }
         }
+        if !looks_only {
+            follow_identity(parts, &mut context);
+        }
         settings::ignore_interfaces(&mut context, parts.machine);
         let entry = options.file.clone().unwrap_or_else(|| "cfagent.conf".into());
         let program = self.load(&entry.to_str_lossy(), Phase::Main, context)?.program;
@@ -557,6 +560,16 @@ impl<'a> AgentRun<'a> {
         std::thread::sleep(Duration::from_secs(seconds));
         Ok(())
     }
+}
+
+/// Takes the identity that the update phase has fetched or removed, or would have in a dry run.
+fn follow_identity(parts: &mut RunParts<'_>, context: &mut Context) {
+    let read = |file: std::path::PathBuf| {
+        let planned = parts.files.content(&file, policy::data::MAX_VALUE_FILE);
+        Identity::parse(&planned.unwrap_or_else(|| std::fs::read(&file)).ok()?)
+    };
+    let identity = Identity::file(parts.machine.inputs()).and_then(read);
+    parts.machine.change_host(context, |host| host.identity = identity);
 }
 
 /// Only root updates the policy of a machine. With `DSAU_ROOT` its owner does.

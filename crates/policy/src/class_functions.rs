@@ -75,7 +75,14 @@ pub(super) fn is_defined(call: &Call, env: &mut Env) -> Result<bool, String> {
 pub(super) fn host_range(call: &Call, env: &mut Env) -> Result<bool, String> {
     let args = env.args(call, 2)?;
     let host = env.context.get("host").unwrap_or_default();
-    ranges::host_in_range(&host, &args[0], &args[1])
+    let in_range = |name: &[u8]| ranges::host_in_range(name, &args[0], &args[1]);
+    let facts = env.world.host_facts();
+    let mut labels = facts
+        .identity
+        .iter()
+        .flat_map(|identity| &identity.aliases)
+        .filter_map(|alias| alias.split('.').next());
+    Ok(in_range(&host)? || labels.any(|label| in_range(label.as_bytes()) == Ok(true)))
 }
 
 pub(super) fn ip_range(call: &Call, env: &mut Env) -> Result<bool, String> {

@@ -1,13 +1,16 @@
 //! Evaluates `groups:` in text order, with the classes and variables known at that point.
 
 use std::cell::RefCell;
+use std::net::IpAddr;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::ast::{Call, Expression, Value};
 use super::evaluate::Evaluation;
+use super::facts::Identity;
 use super::functions::{self, FunctionKind};
 use super::{ClassExpr, ClassExprError, Pos, names};
+use dsau_base::text::same_host;
 
 /// What a member does with its class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,11 +144,17 @@ impl Evaluation<'_> {
             context
                 .get(name)
                 .is_some_and(|host| match (host.to_str(), word.to_str()) {
-                    (Ok(host), Ok(word)) => dsau_base::text::same_host(host, word),
+                    (Ok(host), Ok(word)) => same_host(host, word),
                     _ => false,
                 })
         };
-        if is_host("host") || is_host("fqhost") {
+        let is_told = |name: &str| {
+            let short = name.split('.').next().filter(|_| name.parse::<IpAddr>().is_err());
+            word.to_str()
+                .is_ok_and(|word| same_host(name, word) || short.is_some_and(|short| same_host(short, word)))
+        };
+        let facts = self.world.host_facts();
+        if is_host("host") || is_host("fqhost") || facts.identity.iter().flat_map(Identity::names).any(is_told) {
             return true;
         }
         // Each host has its name as a class, where '_' stands for '-'.

@@ -250,7 +250,7 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     if options.parse_only && options.file.is_none() {
         can_read_policy(&paths)?;
     }
-    let host = HostFacts::detect();
+    let host = HostFacts::identified(&paths);
     if !options.dry_run && !options.looks_only() {
         // The run does not depend on it, and the next one tries again.
         let _ = host.remember_name(&paths);

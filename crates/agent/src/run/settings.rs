@@ -74,21 +74,10 @@ pub fn ignore_interfaces(context: &mut Context, machine: &mut Machine) {
     let Some(regex) = pattern.and_then(|pattern| Ere::new(&pattern).ok()) else {
         return;
     };
-    let Some((before, after)) = machine.ignore_interfaces(&|name| regex.matches(name.as_bytes())) else {
-        return;
-    };
-    let kept = after.classes();
-    for class in before.classes().iter().filter(|class| !kept.contains(class)) {
-        context.undefine(class);
-    }
-    let now = after.variables();
-    for (name, old) in before.variables() {
-        match now.iter().find(|(other, _)| *other == name) {
-            Some((_, new)) if *new == old => {}
-            Some((_, new)) => context.set(format!("global.{name}"), new.as_str()),
-            None => context.unset(format!("global.{name}")),
-        }
-    }
+    machine.change_host(context, |host| {
+        host.interfaces
+            .retain(|interface| !regex.matches(interface.name.as_bytes()))
+    });
 }
 
 pub fn setting(context: &Context, name: &str) -> Option<BString> {

@@ -75,14 +75,16 @@ impl Decrypted {
 
     /// The content as a file that is on no disk. `None` if the path is not that of a secret.
     pub fn open(&self, path: &BStr) -> Option<io::Result<File>> {
-        let open = |content: &[u8]| {
-            let mut file = File::from(memfd_create(c"secret", MFdFlags::MFD_CLOEXEC)?);
-            file.write_all(content)?;
-            file.rewind().map(|()| file)
-        };
         Some(match self.0.get(path)? {
-            Ok(content) => open(content),
+            Ok(content) => in_memory(content),
             Err(_) => Err(io::Error::other(self.failure(path).unwrap_or_default())),
         })
     }
+}
+
+/// A file that is on no disk.
+pub(super) fn in_memory(content: &[u8]) -> io::Result<File> {
+    let mut file = File::from(memfd_create(c"content", MFdFlags::MFD_CLOEXEC)?);
+    file.write_all(content)?;
+    file.rewind().map(|()| file)
 }

@@ -13,6 +13,7 @@ use crate::pushes::{Contents, MEMBERS, ObjectKind, TreeState, file_of, path_of};
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_policy::Outline;
 use dsau_policy::data::MEMBERS_FILE;
+use dsau_policy::facts::IDENTITY_FILE;
 use dsau_transfer::fsx::{Entry, Kind, Revision};
 use dsau_transfer::state::Store;
 use dsau_transfer::wire::manifest_order;
@@ -48,6 +49,7 @@ impl FrozenTree {
         let (mut entries, secrets) = (entries(&state), Decrypted::of(master, &state));
         if outline.is_strict() {
             persons::anonymize(&mut entries, &PersonalIds::read(master.paths()));
+            add_identity(&mut entries);
         }
         secrets.apply(&mut entries);
         Ok(FrozenTree {
@@ -80,6 +82,26 @@ impl FrozenTree {
     pub fn subtree(&self, path: &BStr) -> &[Entry] {
         let rest = self.position(path).map_or(&[][..], |at| &self.entries[at..]);
         &rest[..rest.partition_point(|entry| below(path, entry.path.as_bstr()).is_some())]
+    }
+}
+
+/// The path at which each host of a strict revision finds its own identity.
+pub(super) fn identity_path() -> BString {
+    format!("{VALUES}/{IDENTITY_FILE}").into()
+}
+
+/// Adds a place for the identity. Its content depends on the client.
+fn add_identity(entries: &mut Vec<Entry>) {
+    for (path, kind, mode) in [(VALUES.into(), Kind::Dir, 0o755), (identity_path(), Kind::File, 0o644)] {
+        let entry = Entry {
+            mode,
+            ..Entry::bare(path, kind)
+        };
+        match entries.binary_search_by(|other| manifest_order(&other.path, &entry.path)) {
+            Ok(at) if kind == Kind::File => entries[at] = entry,
+            Ok(_) => {}
+            Err(at) => entries.insert(at, entry),
+        }
     }
 }
 

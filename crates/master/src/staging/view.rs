@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::frozen::{FrozenTree, below, class_of};
+use super::decrypted::in_memory;
+use super::frozen::{FrozenTree, below, class_of, identity_path};
 use super::registry::access::{Access, Site};
 use super::{Assignment, GOLDEN, VALUES, persons};
 use crate::pushes::Contents;
@@ -52,6 +53,8 @@ pub struct RevisionView {
     hides_secrets: bool,
     /// The revision is strict, and the client knows what that means.
     is_strict: bool,
+    /// The file that tells a listed host of a strict revision who it is, and its content.
+    identity: Option<(Entry, String)>,
 }
 
 /// A directory or host as a class name in lower case.
@@ -69,8 +72,28 @@ pub(super) fn host_classes(host: &str) -> [String; 2] {
 impl RevisionView {
     pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>, earlier: Vec<(Arc<FrozenTree>, i64)>) -> Self {
         let targets = &assignment.snapshot.targets;
+        let (site, host) = (
+            Site::new(&tree.outline, &tree.groups, targets),
+            targets.known_host(&assignment.host),
+        );
+        let place = tree
+            .get(identity_path().as_bstr())
+            .filter(|_| tree.outline.is_strict() && !host.name.is_empty());
+        let identity = place.map(|place| {
+            let text = site.identity(host).to_string();
+            let (size, digest) = (text.len() as u64, Some(dsau_base::digest::blake3(text.as_bytes())));
+            (
+                Entry {
+                    size,
+                    digest,
+                    ..place.clone()
+                },
+                text,
+            )
+        });
         RevisionView {
-            access: Site::new(&tree.outline, &tree.groups, targets).access(targets.known_host(&assignment.host)),
+            access: site.access(host),
+            identity,
             is_strict: tree.outline.is_strict(),
             assignment,
             tree,
@@ -87,8 +110,12 @@ impl RevisionView {
 
     /// For a client that does not know `StrictSite`.
     pub fn without_strict(self) -> Self {
-        let is_strict = false;
-        RevisionView { is_strict, ..self }
+        let (is_strict, identity) = (false, None);
+        RevisionView {
+            is_strict,
+            identity,
+            ..self
+        }
     }
 
     /// Whether the client gives no file to a user ID by its number, so that it may get the private files of any owner.
@@ -112,7 +139,9 @@ impl RevisionView {
 
     /// Whether a path is, or lies in, the directory of a host or group to which the client does not belong.
     fn is_hidden(&self, path: &BStr) -> bool {
-        let Some(class) = class_of(path) else { return false };
+        let Some(class) = class_of(path).filter(|_| self.identity_at(path).is_none()) else {
+            return false;
+        };
         // Such as the backup of an editor, whose name says nothing about its class.
         let is_stray = |name: &BStr| {
             ValueFile::of(name).is_none() && self.tree.get(path).is_some_and(|entry| entry.kind != Kind::Dir)
@@ -120,6 +149,10 @@ impl RevisionView {
         below(VALUES.into(), path).is_some_and(is_stray)
             || !self.is_served(class)
             || self.tree.secrets.0.contains_key(path) && !self.is_entrusted(class)
+    }
+
+    fn identity_at(&self, path: &BStr) -> Option<&(Entry, String)> {
+        self.identity.as_ref().filter(|(entry, _)| entry.path == path)
     }
 
     fn is_entrusted(&self, class: &BStr) -> bool {
@@ -194,6 +227,13 @@ impl RevisionView {
                 .filter(|class| self.is_served(class.as_bstr()));
             key += &format!(" {:?}", Vec::from_iter(classes));
         }
+        if let Some((_, text)) = self
+            .identity
+            .as_ref()
+            .filter(|(entry, _)| below(root, entry.path.as_bstr()).is_some())
+        {
+            key += text;
+        }
         for (path, content) in self
             .tree
             .secrets
@@ -221,6 +261,7 @@ impl RevisionView {
         let (mut entries, mut unread) = Listing::default();
         let mut rest = self.tree.subtree(root);
         while let Some(found) = rest.first() {
+            let found = self.identity_at(found.path.as_bstr()).map_or(found, |(entry, _)| entry);
             let path = below(root, found.path.as_bstr()).unwrap_or_default();
             let depth = if path.is_empty() {
                 0
@@ -274,6 +315,9 @@ impl RevisionView {
         let path = join(root, path);
         if self.is_hidden(path.as_bstr()) {
             return Err(LookupError::Private);
+        }
+        if let Some((entry, text)) = self.identity_at(path.as_bstr()) {
+            return Ok((in_memory(text.as_bytes())?, entry));
         }
         let entry = self.tree.get(path.as_bstr()).ok_or(LookupError::Missing)?;
         if let Some(file) = self.tree.secrets.open(path.as_bstr()) {

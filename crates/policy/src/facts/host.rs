@@ -8,8 +8,8 @@ use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::utsname::uname;
 
-use super::LANGUAGE_VERSION;
 use super::distribution::{self, canonify};
+use super::{Identity, LANGUAGE_VERSION};
 use dsau_base::sys::time_limit::DetachedCall;
 use dsau_base::sys::{Paths, names, replace};
 
@@ -46,6 +46,8 @@ pub struct HostFacts {
     pub distribution: Vec<String>,
     /// Without loopback addresses.
     pub interfaces: Vec<Interface>,
+    /// On a strict site it takes the place of `short` and `full` in classes and variables.
+    pub identity: Option<Identity>,
 }
 
 impl HostFacts {
@@ -64,6 +66,29 @@ impl HostFacts {
         host.short = host.full.split('.').next().unwrap_or_default().to_string();
         host.interfaces = interfaces();
         host
+    }
+
+    /// As [`HostFacts::detect`], with the identity that came with the policy of this host.
+    pub fn identified(paths: &Paths) -> Self {
+        HostFacts {
+            identity: Identity::read(&paths.inputs()),
+            ..HostFacts::detect()
+        }
+    }
+
+    /// The short and the full name that the policy sees.
+    pub fn policy_names(&self) -> [&str; 2] {
+        match self.identity.as_ref().map(|identity| identity.full_name(&self.full)) {
+            Some(full) => [full.split('.').next().unwrap_or_default(), full],
+            None => [&self.short, &self.full],
+        }
+    }
+
+    /// Those of its interfaces, and those by which its master knows it.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let told = self.identity.iter().flat_map(|identity| &identity.addresses);
+        let own = self.interfaces.iter().map(|interface| interface.address);
+        own.chain(told.copied().filter(|address| !address.is_loopback()))
     }
 
     /// Records the full name, for the runs in which the resolver does not answer.
@@ -92,7 +117,7 @@ impl HostFacts {
 
     /// The domain, or `undefined.domain`, as in cfengine 2.
     pub fn domain(&self) -> &str {
-        self.full
+        self.policy_names()[1]
             .split_once('.')
             .map_or("undefined.domain", |(_, domain)| domain)
     }
@@ -124,9 +149,14 @@ impl HostFacts {
         out.push(format!("{hard}_{machine}_{release}"));
         out.push(canonify(&self.arch()));
         out.extend(self.distribution.iter().cloned());
-        out.push(canonify(&self.short));
-        out.push(canonify(&self.short.to_ascii_lowercase()));
-        let mut tail = self.full.as_str();
+        let [short, full] = self.policy_names();
+        out.push(canonify(short));
+        out.push(canonify(&short.to_ascii_lowercase()));
+        if let Some(identity) = &self.identity {
+            out.push(canonify(&identity.name));
+            out.extend(identity.classes.iter().cloned());
+        }
+        let mut tail = full;
         loop {
             out.push(canonify(tail));
             // DNS does not tell `Web-01.Example.ORG` from the name in small letters, which policies have.
@@ -136,12 +166,14 @@ impl HostFacts {
                 None => break,
             }
         }
-        if !self.full.contains('.') {
+        if !full.contains('.') {
             out.push("undefined_domain".into());
         }
         for interface in &self.interfaces {
             out.push(format!("net_iface_{}", canonify(&interface.name)));
-            if let IpAddr::V4(v4) = interface.address {
+        }
+        for address in self.addresses() {
+            if let IpAddr::V4(v4) = address {
                 let [a, b, c, d] = v4.octets();
                 out.push(format!("ipv4_{a}_{b}_{c}_{d}"));
                 out.push(format!("ipv4_{a}_{b}_{c}"));
@@ -161,8 +193,8 @@ impl HostFacts {
             ("arch".into(), self.arch()),
             ("ostype".into(), format!("{}_{}", self.hard_class(), self.machine)),
             ("class".into(), self.hard_class()),
-            ("host".into(), self.short.clone()),
-            ("fqhost".into(), self.full.clone()),
+            ("host".into(), self.policy_names()[0].into()),
+            ("fqhost".into(), self.policy_names()[1].into()),
             ("domain".into(), self.domain().to_ascii_lowercase()),
             ("version".into(), LANGUAGE_VERSION.into()),
         ];
@@ -278,7 +310,22 @@ mod tests {
                 address: "10.20.30.7".parse().unwrap(),
                 netmask: Some("255.255.255.0".parse().unwrap()),
             }],
+            identity: None,
         }
+    }
+
+    #[test]
+    fn identity_replaces_the_own_name() {
+        let identity = Identity::parse(b"name db1.a.b\nclass mail\naddress 192.0.2.1");
+        let host = HostFacts { identity, ..node7() };
+        let has = |class: &str| host.classes().contains(&class.to_string());
+        assert!(
+            ["db1", "db1_a_b", "a_b", "mail", "ipv4_192_0_2", "ipv4_10"]
+                .into_iter()
+                .all(has)
+        );
+        assert!(!has("node7") && !has("example_org"));
+        assert!(host.variables().contains(&("host".into(), "db1".into())));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use nix::unistd::{Gid, Group, Uid, User};
 use ring::rand::SecureRandom;
 
 use super::host::HostFacts;
-use crate::{CommandOutput, FileFacts, FileKind, World};
+use crate::{CommandOutput, Context, FileFacts, FileKind, World};
 use dsau_base::sys::at::Dir;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_base::sys::{Paths, names};
@@ -107,11 +107,29 @@ impl Machine {
         given.map(|(path, content)| (path.as_path(), content.as_slice()))
     }
 
-    /// Removes the interfaces for which `chosen` is true. Returns the host before and after, if it changed.
-    pub fn ignore_interfaces(&mut self, chosen: &dyn Fn(&str) -> bool) -> Option<(HostFacts, HostFacts)> {
+    /// Changes the facts, and with them the classes and variables of a context. A variable that the policy has set stays.
+    pub fn change_host(&mut self, context: &mut Context, change: impl FnOnce(&mut HostFacts)) {
         let before = self.host.clone();
-        self.host.interfaces.retain(|interface| !chosen(&interface.name));
-        (before != self.host).then(|| (before, self.host.clone()))
+        change(&mut self.host);
+        if before == self.host {
+            return;
+        }
+        let (old, new) = (before.classes(), self.host.classes());
+        old.iter()
+            .filter(|class| !new.contains(class))
+            .for_each(|class| context.undefine(class));
+        new.iter()
+            .filter(|class| !old.contains(class))
+            .for_each(|class| context.define(class));
+        let now = self.host.variables();
+        for (name, old) in before.variables() {
+            let global = format!("global.{name}");
+            match now.iter().find(|(other, _)| *other == name) {
+                _ if context.get(&name).is_some_and(|set| set != old) => {}
+                Some((_, new)) => context.set(global, new.as_str()),
+                None => context.unset(global),
+            }
+        }
     }
 
     /// The facts without ignored interfaces.
@@ -234,7 +252,7 @@ impl World for Machine {
     }
 
     fn addresses(&self) -> Vec<IpAddr> {
-        self.host.interfaces.iter().map(|interface| interface.address).collect()
+        self.host.addresses().collect()
     }
 
     fn use_modules_in(&mut self, dir: &BStr) {

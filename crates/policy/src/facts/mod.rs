@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `clock` | the local time |
 //! | `host` | [`HostFacts`]: names, kernel, addresses |
+//! | `identity` | [`Identity`]: the names that a master has given this host |
 //! | `distribution` | classes of the distribution from os-release(5) |
 //! | `measure` | users, processes, disk space, load |
 //! | `machine` | [`Machine`]: files, commands, users and network for policies |
@@ -12,11 +13,13 @@
 mod clock;
 mod distribution;
 mod host;
+mod identity;
 mod machine;
 mod measure;
 
 pub use clock::now;
 pub use host::{HostFacts, Interface};
+pub use identity::{IDENTITY_FILE, Identity};
 pub use machine::Machine;
 pub use measure::{MEASURES, Measure, measure};
 

@@ -245,6 +245,12 @@ impl<'a> HostClasses<'a> {
         groups
     }
 
+    /// The classes of its aliases. They yield to groups and to the classes of systems.
+    pub fn by_alias(&self) -> impl Iterator<Item = &BStr> {
+        let classes = self.by_alias.iter().map(|class| class.as_bstr());
+        classes.filter(|class| self.group(class).is_none() && !Outline::is_hard_class(class) && *class != "all")
+    }
+
     /// The classes of its name.
     pub fn own(&self) -> impl Iterator<Item = &BStr> {
         self.own.iter().map(|class| class.as_bstr())

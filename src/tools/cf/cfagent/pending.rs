@@ -109,7 +109,7 @@ fn try_fetch(paths: &Paths) -> Fetch {
         no_preconf: true,
         ..RunOptions::default()
     };
-    let (host, mut messages) = (HostFacts::detect(), Messages::default());
+    let (host, mut messages) = (HostFacts::identified(paths), Messages::default());
     let mut fetch = dsau_agent::try_fetch(Setup {
         options: &options,
         paths,

@@ -11,6 +11,7 @@ use crate::pushes::TreeState;
 use crate::staging::frozen::{private_files, top_names, value_classes};
 use crate::staging::targets::Targets;
 use crate::staging::view::{class_name, host_classes};
+use dsau_policy::facts::Identity;
 use dsau_policy::{KnownHost, Membership, Memberships, Outline, canonify};
 
 /// The policy of one revision, and the hosts of the master.
@@ -122,6 +123,18 @@ impl<'a> Site<'a> {
         }
     }
 
+    /// What a strict site tells a host about itself.
+    pub fn identity(&self, host: KnownHost<'_>) -> Identity {
+        let classes = self.outline.classes_with(host, &|_| None);
+        let own = classes.by_alias().filter(|class| !is_shared(class, self.outline));
+        Identity {
+            name: host.name.into(),
+            aliases: host.aliases.to_vec(),
+            classes: Vec::from_iter(BTreeSet::from_iter(own.map(ToString::to_string))),
+            addresses: host.addresses.to_vec(),
+        }
+    }
+
     pub fn access(&self, host: KnownHost<'_>) -> Access {
         let other = |class: &BStr| self.address_class(class);
         let classes = self.outline.classes_with(host, &other);
@@ -186,8 +199,12 @@ impl Access {
 
 /// Whether a strict policy has this name as a host in a group. Its files are private before the host is added.
 pub(in crate::staging) fn is_named_host(directory: &BStr, outline: &Outline) -> bool {
-    let is_shared = MACHINE_DIRECTORIES.iter().any(|name| directory == name) || outline.is_declared_public(directory);
-    outline.is_strict() && outline.names_host(directory) && !is_shared
+    outline.is_strict() && outline.names_host(directory) && !is_shared(directory, outline)
+}
+
+/// Whether a directory is for all hosts, even if one has such an alias.
+fn is_shared(directory: &BStr, outline: &Outline) -> bool {
+    MACHINE_DIRECTORIES.iter().any(|name| directory == name) || outline.is_declared_public(directory)
 }
 
 /// How the set of private directories names that of a domain or network. The directory of the host `b.c` must not be served to `a.b.c`.

@@ -1,0 +1,108 @@
+//! Who the master of a strict site says that a host is. It comes with the values, so it follows the revision and needs no master later.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use crate::data::values_beside;
+
+/// Its name in the directory `values`.
+pub const IDENTITY_FILE: &str = ".host";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// As `cfrun.hosts` has it; may be an address.
+    pub name: String,
+    pub aliases: Vec<String>,
+    /// The classes of its aliases, without those that mean something else on this site.
+    pub classes: Vec<String>,
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Identity {
+    /// The file that belongs to the policy in `inputs`.
+    pub fn file(inputs: &Path) -> Option<PathBuf> {
+        Some(values_beside(&inputs.join("cfagent.conf"))?.join(IDENTITY_FILE))
+    }
+
+    /// The stored identity of this host.
+    pub fn read(inputs: &Path) -> Option<Identity> {
+        Identity::parse(&std::fs::read(Identity::file(inputs)?).ok()?)
+    }
+
+    /// Lines of a keyword and a value. Unknown keywords are for later versions.
+    pub fn parse(text: &[u8]) -> Option<Identity> {
+        let mut identity = Identity::default();
+        for (keyword, value) in str::from_utf8(text)
+            .ok()?
+            .lines()
+            .filter_map(|line| line.split_once(' '))
+        {
+            match keyword {
+                "name" => identity.name = value.into(),
+                "alias" => identity.aliases.push(value.into()),
+                "class" => identity.classes.push(value.into()),
+                "address" => identity.addresses.extend(value.parse::<IpAddr>()),
+                _ => {}
+            }
+        }
+        Some(identity).filter(|identity| !identity.name.is_empty())
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        [&self.name].into_iter().chain(&self.aliases).map(String::as_str)
+    }
+
+    /// The name for `$(fqhost)`. `own` is that of the machine, which counts only if the master knows no name.
+    pub(super) fn full_name<'a>(&'a self, own: &'a str) -> &'a str {
+        let label = |name: &'a str| name.split('.').next().unwrap_or_default();
+        let names = || {
+            self.names()
+                .filter(|name| name.parse::<IpAddr>().is_err() && label(name) != "localhost")
+        };
+        let listed = names().next().filter(|name| *name == self.name);
+        let like_own = || names().find(|name| label(name).eq_ignore_ascii_case(label(own)));
+        let Some(chosen) = listed.or_else(like_own).or_else(|| names().next()) else {
+            return own;
+        };
+        let in_domain = || names().find(|name| name.contains('.') && label(name) == label(chosen));
+        let full = if chosen.contains('.') {
+            chosen
+        } else {
+            in_domain().unwrap_or(chosen)
+        };
+        // The master has names in lower case.
+        if full.eq_ignore_ascii_case(own) { own } else { full }
+    }
+}
+
+impl std::fmt::Display for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        writeln!(f, "name {}", self.name)?;
+        self.aliases.iter().try_for_each(|alias| writeln!(f, "alias {alias}"))?;
+        self.classes.iter().try_for_each(|class| writeln!(f, "class {class}"))?;
+        self.addresses
+            .iter()
+            .try_for_each(|address| writeln!(f, "address {address}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listed_name_comes_before_the_own_one() {
+        for (text, expected) in [
+            ("name web1.a.b\nalias box.x", "web1.a.b"),
+            ("name web1\nalias mail.a.b\nalias web1.a.b", "web1.a.b"),
+            ("name box.x", "Box.x"),
+            ("name 192.0.2.1\nalias a\nalias box\nalias box.y", "box.y"),
+            ("name 192.0.2.1\nalias web1.a.b", "web1.a.b"),
+            ("name localhost\naddress 127.0.0.1", "Box.x"),
+        ] {
+            let identity = Identity::parse(text.as_bytes()).unwrap();
+            assert_eq!(identity.full_name("Box.x"), expected, "{text}");
+            assert_eq!(identity.to_string().trim_end(), text);
+        }
+    }
+}
