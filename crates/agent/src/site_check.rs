@@ -22,7 +22,8 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
-use dsau_policy::{Outline, PolicyError, Pos, Rule, STRICT_SITE};
+use dsau_base::hosts::CfrunHosts;
+use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
 use host::Host;
 use policy::Policies;
 use tree::Tree;
@@ -38,6 +39,8 @@ pub struct Site {
     outline: Outline,
     groups: BTreeSet<String>,
     hosts: Vec<String>,
+    /// On a strict site: the names that `cfrun.hosts` declares.
+    aliases: HashMap<String, Vec<String>>,
     /// The classes of the names of all hosts.
     host_classes: HashSet<BString>,
     /// Hosts that differ only in their names may differ in their errors.
@@ -61,12 +64,23 @@ impl Site {
     pub fn read(dir: &Path, hosts: Vec<String>) -> io::Result<Site> {
         let mut tree = Tree::read(dir)?;
         let outline = Outline::read("cfagent.conf", &mut tree);
-        let (groups, host_classes) = (outline.groups(), hosts.iter().flat_map(|name| host::own_classes(name)));
+        let lines = CfrunHosts::read(&dir.join("inputs/cfrun.hosts"))
+            .ok()
+            .filter(|_| outline.is_strict());
+        let aliases = HashMap::from_iter(
+            lines
+                .into_iter()
+                .flat_map(|list| list.hosts)
+                .map(|host| (host.name, host.aliases)),
+        );
+        let names = hosts.iter().chain(aliases.values().flatten());
+        let (groups, host_classes) = (outline.groups(), names.flat_map(|name| host::own_classes(name)));
         let mut site = Site {
             host_classes: host_classes
                 .filter(|class| class != "all" && !groups.contains(&*class.to_str_lossy()))
                 .collect(),
             groups,
+            aliases,
             names_matter: false,
             policies: Policies::default(),
             renderings: RefCell::default(),
@@ -90,6 +104,26 @@ impl Site {
             .needs_staging
             .as_ref()
             .map(|(place, what)| (place.as_str(), *what))
+    }
+
+    fn classes_of<'s>(&'s self, name: &'s str) -> HostClasses<'s> {
+        self.outline
+            .classes_by_name(name, self.aliases.get(name).map_or(&[], Vec::as_slice))
+    }
+
+    /// On a site that is not strict: the golden files for which the alphabet decides between two groups.
+    pub fn ties(&self) -> Vec<Problem> {
+        let (mut by_key, mut problems) = (HashMap::new(), BTreeMap::<_, Problem>::new());
+        for name in self.hosts.iter().filter(|_| !self.outline.is_strict()) {
+            let host = Host::new(self, name, false);
+            let ties = || host.prepare().map(|prepared| host.ties(&prepared)).unwrap_or_default();
+            for error in by_key.entry(host.key()).or_insert_with(ties).iter() {
+                let (error, hosts) = (error.clone(), Vec::new());
+                let problem = problems.entry((error.pos.clone(), error.message.clone()));
+                problem.or_insert(Problem { error, hosts }).hosts.push(name.clone());
+            }
+        }
+        problems.into_values().collect()
     }
 
     /// All errors, in the order of their places.
@@ -134,8 +168,12 @@ impl Site {
         problems
     }
 
-    /// Each value of a host at or below a name: its name, its text, and where it comes from.
+    /// Each value of a host at or below a name: its name, its text, and where it comes from. A name that begins with a slash is
+    /// a path on the host, and the text is its golden file.
     pub fn explain(&self, name: &str, host: &str) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
+        if name.starts_with('/') {
+            return Host::new(self, host, true).explain_path(Path::new(name));
+        }
         Ok(Host::new(self, host, true).values(host::Assumed::None)?.explain(name))
     }
 

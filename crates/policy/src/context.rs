@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::arguments::inert;
 use super::class::canonify;
-use super::data::Values;
+use super::data::{Subgroups, Values};
 use super::{ClassExpr, Pos, World, names};
 
 /// The context of a user variable, as in `$(update.x)`.
@@ -50,6 +50,7 @@ pub struct Context {
     /// Names that the environment does not have.
     not_in_env: HashSet<BString>,
     values: Arc<Values>,
+    pub(super) subgroups: Subgroups,
     /// Arguments of a method, and how many are bound to parameters.
     pub(super) arguments: Vec<BString>,
     pub(super) parameters: usize,

@@ -66,7 +66,9 @@ impl Evaluation<'_> {
                         word.split(|byte| *byte == b',').collect()
                     };
                     let members = members.into_iter().filter(|member| !member.is_empty());
-                    members.map(|member| self.member(member.as_bstr(), pos)).collect()
+                    members
+                        .map(|member| self.member_of(name, member.as_bstr(), pos))
+                        .collect()
                 }
             };
             for effect in effects {
@@ -125,6 +127,17 @@ impl Evaluation<'_> {
             Some(call) => evaluation.borrow_mut().class_call(call),
             None => evaluation.borrow().program.context.has(name),
         })
+    }
+
+    fn member_of(&mut self, group: &BString, word: &BStr, pos: &Pos) -> Effect {
+        let effect = self.member(word, pos);
+        if effect == Effect::Defines {
+            let context = &mut self.program.context;
+            let mut subgroups = std::mem::take(&mut context.subgroups);
+            subgroups.add(group.as_bstr(), word, |class| context.has(class));
+            context.subgroups = subgroups;
+        }
+        effect
     }
 
     fn member(&mut self, word: &BStr, pos: &Pos) -> Effect {

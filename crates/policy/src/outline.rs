@@ -300,7 +300,7 @@ mod tests {
         ] {
             assert_eq!(hosts.each_ref().map(|host| host.has(group.into())), expected, "{group}");
         }
-        assert_eq!(outline.classes_by_name("10.0.0.9").has("most".into()), Unknown);
+        assert_eq!(outline.classes_by_name("10.0.0.9", &[]).has("most".into()), Unknown);
         assert_eq!(outline.classes_of("web-3.a.b", &[]).has("web".into()), Yes);
     }
 

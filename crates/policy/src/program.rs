@@ -289,7 +289,10 @@ fn apply_values(program: &mut Program, world: &mut dyn World) -> Result<(), Vec<
     let Some(dir) = program.files.first().and_then(|file| data::values_beside(file)) else {
         return Ok(());
     };
-    let values = Values::merge(data::read_layers(&dir, &program.context, world)?)?;
+    let values = Values::merge(
+        data::read_layers(&dir, &program.context, world)?,
+        data::Precedence::of(&program.context),
+    )?;
     if values.is_empty() {
         return Ok(());
     }

@@ -65,6 +65,9 @@ pub fn check(paths: &Paths, hosts: &[&str]) -> Result<Option<Site>, Fail> {
         }
         Fail::new(Exit::Policy, format!("the policy in {} has errors", inputs.display()))
     })?;
+    if Master::find(paths).is_ok_and(|master| staging::is_enabled(&master)) {
+        site::warn_of_ties(&site);
+    }
     lock_out::check(paths, &reader, &programs, server.as_ref())?;
     let findings = findings(&programs, paths, Some(&site)).into_iter();
     let findings: Vec<Finding> = findings.filter(|finding| finding.severity != Severity::Note).collect();

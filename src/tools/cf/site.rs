@@ -55,6 +55,15 @@ pub fn print(errors: &[PolicyError]) {
     }
 }
 
+/// Warns where the alphabet decides between the golden files of two groups.
+pub fn warn_of_ties(site: &Site) {
+    let ties = Vec::from_iter(site.ties().into_iter().map(with_hosts));
+    for tie in ties.iter().take(MAX_PROBLEMS) {
+        stderr_line(&format!("cfrun: warning: {}", tie.message));
+        tie.hint.iter().for_each(|hint| stderr_line(&format!("  hint: {hint}")));
+    }
+}
+
 /// Prints the errors of a site, and fails with this status if there are any.
 pub fn check(site: &Site, dir: &Path, exit: Exit) -> Result<(), Fail> {
     let errors: Vec<PolicyError> = site.check().into_iter().map(with_hosts).collect();

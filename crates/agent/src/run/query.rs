@@ -14,6 +14,7 @@ use crate::path_text::is_pattern;
 use crate::resources::Resources;
 use crate::sources::Sources;
 use dsau_base::sys::Paths;
+use dsau_policy::data::Precedence;
 use dsau_policy::facts::Machine;
 use dsau_policy::{self as policy, Body, ClassExpr, Context, Phase, Pos, Rule, Section};
 
@@ -172,6 +173,11 @@ impl Query<'_> {
     /// Whether this is the main phase on a strict site.
     pub fn is_strict(&self) -> bool {
         self.phase == Phase::Main && self.context.is_strict()
+    }
+
+    /// The order of the class directories.
+    pub fn precedence(&self) -> Precedence<'_> {
+        Precedence::of(&self.context)
     }
 
     /// Whether a switch of `control:` is on.

@@ -2,6 +2,7 @@
 
 mod sources;
 mod templates;
+mod ties;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use super::Site;
 use super::policy::{Loaded, PolicyKey, UNKNOWN};
 use super::tree::ClassNames;
 use dsau_base::template::GoldenTemplate;
-use dsau_policy::data::{self, Layer, Member, Rank, Values};
+use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Values};
 use dsau_policy::facts::VALUES_CLASS;
 use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Program, Rule, canonify};
 
@@ -86,7 +87,7 @@ impl Site {
         let mut hosts: Vec<&String> = self.hosts.iter().collect();
         hosts.sort();
         for name in hosts {
-            let classes = self.outline.classes_by_name(name);
+            let classes = self.classes_of(name);
             for (_, members) in members
                 .iter_mut()
                 .filter(|(group, _)| classes.group(group.as_str().into()) != Some(Membership::No))
@@ -115,7 +116,7 @@ impl Site {
 impl<'s> Host<'s> {
     /// With `is_exact` the policy is its own, not that of a similar host.
     pub fn new(site: &'s Site, name: &'s str, is_exact: bool) -> Self {
-        let classes = site.outline.classes_by_name(name);
+        let classes = site.classes_of(name);
         let key = PolicyKey {
             groups: classes
                 .groups()
@@ -125,6 +126,7 @@ impl<'s> Host<'s> {
                 .collect(),
             asked: classes
                 .own()
+                .chain(classes.by_alias())
                 .filter(|class| site.outline.asks_for(class))
                 .map(BString::from)
                 .collect(),
@@ -152,6 +154,7 @@ impl<'s> Host<'s> {
         let named = self
             .classes
             .own()
+            .chain(self.classes.by_alias())
             .filter(|class| self.site.names_matter || self.site.tree.directory_classes.contains(*class));
         let mut named: Vec<BString> = named.map(BString::from).collect();
         named.sort();
@@ -183,14 +186,19 @@ impl<'s> Host<'s> {
             Membership::Unknown => Some(Rank::Possible),
             Membership::Yes if own_classes(self.name).contains(&class.to_ascii_lowercase().into()) => Some(Rank::Host),
             Membership::Yes if self.classes.group(class.as_bstr()).is_some() => Some(Rank::Group),
+            Membership::Yes if self.site.host_classes.contains(&class) => Some(Rank::Alias),
             Membership::Yes => Some(Rank::System),
         }
+    }
+
+    fn precedence(&self) -> Precedence<'_> {
+        Precedence::new(self.site.outline.is_strict(), self.classes.subgroups())
     }
 
     /// The names in a directory that may be classes of this host, in order.
     fn candidates<'n>(&self, names: &'n ClassNames) -> impl Iterator<Item = (Rank, &'n BString)> {
         let groups = self.classes.groups().possible().map(|(group, _)| group);
-        let own = self.classes.own().chain(groups);
+        let own = self.classes.own().chain(self.classes.by_alias()).chain(groups);
         let own = own.filter_map(|class| names.by_class.get(class)).flatten();
         let all = BTreeSet::from_iter(names.others.iter().chain(own));
         all.into_iter().filter_map(|name| Some((self.rank(name)?, name)))
@@ -245,7 +253,7 @@ impl<'s> Host<'s> {
             }
         }
         if errors.is_empty() {
-            Values::merge(layers)
+            Values::merge(layers, self.precedence())
         } else {
             Err(errors)
         }

@@ -61,6 +61,7 @@ impl Site {
             ..self.policies.system.get_or_init(HostFacts::of_system).clone()
         };
         let mut before = facts::initial_context(&host, &facts::now());
+        key.asked.iter().for_each(|class| before.define(class));
         if !key.knows_values {
             before.undefine(facts::VALUES_CLASS);
         }

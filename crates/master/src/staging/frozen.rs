@@ -92,10 +92,13 @@ pub(super) fn identity_path() -> BString {
 
 /// Adds a place for the identity. Its content depends on the client.
 fn add_identity(entries: &mut Vec<Entry>) {
-    for (path, kind, mode) in [(VALUES.into(), Kind::Dir, 0o755), (identity_path(), Kind::File, 0o644)] {
+    for (path, kind, mode) in [
+        (BString::from(VALUES), Kind::Dir, 0o755),
+        (identity_path(), Kind::File, 0o644),
+    ] {
         let entry = Entry {
             mode,
-            ..Entry::bare(path, kind)
+            ..Entry::bare(&path.to_str_lossy(), kind)
         };
         match entries.binary_search_by(|other| manifest_order(&other.path, &entry.path)) {
             Ok(at) if kind == Kind::File => entries[at] = entry,

@@ -4,50 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
-use super::{Layer, MAX_VALUE_FILE, error};
-use crate::facts::HostFacts;
-use crate::{Context, PolicyError, Pos, World, canonify};
+use super::{Layer, MAX_VALUE_FILE, Rank, error};
+use crate::{Context, PolicyError, Pos, World};
 use dsau_base::text::error_text;
 
 /// The members of groups, which the master adds to a revision.
 pub const MEMBERS_FILE: &str = ".members";
-
-/// How specific a class is that names golden files or values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rank {
-    /// For checks: a class that only the host can evaluate. Its values stand in where no other class has any.
-    Possible,
-    All,
-    /// A class of the system, such as `debian`.
-    System,
-    /// A class of the policy.
-    Group,
-    /// The name of the host.
-    Host,
-}
-
-impl Rank {
-    /// `None` where the class does not hold.
-    pub fn of(name: &BStr, has: impl Fn(&BStr) -> bool, host: &HostFacts) -> Option<Rank> {
-        if name == "all" {
-            return Some(Rank::All);
-        }
-        let class = canonify(name);
-        if !has(class.as_bstr()) {
-            return None;
-        }
-        let is_host = |name: &str| class.eq_ignore_ascii_case(&canonify(name));
-        Some(if is_host(&host.short) || is_host(&host.full) {
-            Rank::Host
-        } else if crate::facts::initial_context(host, &crate::facts::now()).has(&class) {
-            Rank::System
-        } else {
-            Rank::Group
-        })
-    }
-}
 
 /// What a path below `values` holds.
 #[derive(Clone, Debug, PartialEq, Eq)]

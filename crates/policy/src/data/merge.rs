@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::layer::{Kind, Node, Table};
-use super::{Layer, Rank, error};
+use super::{Layer, Precedence, Rank, error};
 use crate::PolicyError;
 
 #[derive(Clone, Debug, Default)]
@@ -24,14 +24,17 @@ struct Candidate<'a> {
 
 impl Values {
     /// Each layer comes with its class.
-    pub fn merge(mut layers: Vec<(Rank, String, Arc<Layer>)>) -> Result<Values, Vec<PolicyError>> {
-        layers.sort_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+    pub fn merge(
+        mut layers: Vec<(Rank, String, Arc<Layer>)>,
+        precedence: Precedence<'_>,
+    ) -> Result<Values, Vec<PolicyError>> {
+        precedence.sort(&mut layers, |(rank, class, _)| (*rank, class.as_bytes()));
         let tables: Vec<_> = layers
             .iter()
             .map(|(rank, class, layer)| (*rank, class.as_str(), &layer.0))
             .collect();
         let mut errors = Vec::new();
-        let root = merge_tables(&tables, "", &mut errors);
+        let root = merge_tables(&tables, "", precedence, &mut errors);
         if errors.is_empty() {
             Ok(Values { root, layers })
         } else {
@@ -119,7 +122,12 @@ fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
         })
 }
 
-fn merge_tables(tables: &[(Rank, &str, &Table)], prefix: &str, errors: &mut Vec<PolicyError>) -> Table {
+fn merge_tables(
+    tables: &[(Rank, &str, &Table)],
+    prefix: &str,
+    precedence: Precedence<'_>,
+    errors: &mut Vec<PolicyError>,
+) -> Table {
     let mut candidates = BTreeMap::<&String, Vec<Candidate<'_>>>::new();
     for &(rank, class, table) in tables {
         for (key, node) in table {
@@ -127,22 +135,21 @@ fn merge_tables(tables: &[(Rank, &str, &Table)], prefix: &str, errors: &mut Vec<
         }
     }
     let merged = candidates.into_iter().filter_map(|(key, candidates)| {
-        let node = merge_nodes(&candidates, &format!("{prefix}{key}"), errors)?;
+        let node = merge_nodes(&candidates, &format!("{prefix}{key}"), precedence, errors)?;
         Some((key.clone(), node))
     });
     merged.collect()
 }
 
-fn merge_nodes(candidates: &[Candidate<'_>], name: &str, errors: &mut Vec<PolicyError>) -> Option<Node> {
-    let (winner, others) = candidates.split_last()?;
-    let is_rival = |other: &&Candidate<'_>| {
-        other.rank == winner.rank && (other.rank == Rank::Group || other.class == winner.class)
-    };
-    if let Some(rival) = others
-        .iter()
-        .filter(is_rival)
-        .find(|other| disagree(other.node, winner.node))
-    {
+fn merge_nodes(
+    candidates: &[Candidate<'_>],
+    name: &str,
+    precedence: Precedence<'_>,
+    errors: &mut Vec<PolicyError>,
+) -> Option<Node> {
+    let winner = candidates.last()?;
+    let rivals = precedence.rivals(candidates, |one| (one.rank, one.class.as_bytes()));
+    if let Some(rival) = rivals.into_iter().find(|other| disagree(other.node, winner.node)) {
         let message = format!(
             "{name} is {} here, but {} in {}",
             winner.node.shown(),
@@ -153,7 +160,14 @@ fn merge_nodes(candidates: &[Candidate<'_>], name: &str, errors: &mut Vec<Policy
             "remove one of them".into()
         } else {
             let (one, other) = (rival.class, winner.class);
-            format!("neither {one} nor {other} takes precedence: remove one, or set it in the file of the host")
+            let nesting = if precedence.is_strict() && winner.rank == Rank::Group {
+                "make one a member of the other, "
+            } else {
+                ""
+            };
+            format!(
+                "neither {one} nor {other} takes precedence: {nesting}remove one, or set it in the file of the host"
+            )
         };
         errors.push(error(&winner.node.pos, message).with_hint(Some(hint)));
     }
@@ -167,7 +181,7 @@ fn merge_nodes(candidates: &[Candidate<'_>], name: &str, errors: &mut Vec<Policy
     }
     tables.reverse();
     Some(Node {
-        kind: Kind::Table(Arc::new(merge_tables(&tables, &format!("{name}."), errors))),
+        kind: Kind::Table(Arc::new(merge_tables(&tables, &format!("{name}."), precedence, errors))),
         pos: winner.node.pos.clone(),
     })
 }

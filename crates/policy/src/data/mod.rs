@@ -8,6 +8,7 @@
 //! | `members` | the members of groups as a value |
 //! | `reference` | what `$(a.b)` stands for |
 //! | `quote` | a value as text within a command, a path or a regular expression |
+//! | `precedence` | which class wins, for values and golden files |
 //! | `rules` | a rule once for each element of its lists |
 //! | `template` | what a template of a golden file sees |
 
@@ -15,16 +16,18 @@ mod directory;
 mod layer;
 mod members;
 mod merge;
+mod precedence;
 mod quote;
 mod reference;
 mod rules;
 mod template;
 
 pub(crate) use directory::read_layers;
-pub use directory::{MEMBERS_FILE, Rank, ValueFile, files_below, values_beside};
+pub use directory::{MEMBERS_FILE, ValueFile, files_below, values_beside};
 pub use layer::{Layer, MAX_VALUE_FILE, Secret};
 pub use members::{Member, member_groups, members_file};
 pub use merge::Values;
+pub use precedence::{Precedence, Rank, Subgroups};
 pub use rules::{ElementSet, Instances, Origin, UnknownReference, instantiate, unknown_references};
 pub use template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
 

@@ -9,6 +9,7 @@ use super::imports::{Guard, matches_import};
 use super::members::first_class;
 use super::{Group, Memberships, Outline};
 use crate::ast::{Call, Value};
+use crate::data::Subgroups;
 use crate::facts::VALUES_CLASS;
 use crate::{ClassExpr, Context, canonify, ranges};
 use dsau_base::text::same_host;
@@ -99,6 +100,7 @@ pub struct HostClasses<'a> {
     /// Those by its aliases. They yield to groups: a service name such as `db` does not make the host a member of `db`.
     by_alias: HashSet<BString>,
     groups: Memberships,
+    subgroups: Subgroups,
     other: OtherClasses<'a>,
     /// Its addresses and its full name are not known.
     is_offline: bool,
@@ -130,10 +132,11 @@ impl Group {
 
 impl Outline {
     /// The classes of a host of which only the name is known. A host that is listed by its address may have any name.
-    pub fn classes_by_name<'a>(&self, name: &'a str) -> HostClasses<'a> {
+    pub fn classes_by_name<'a>(&self, name: &'a str, aliases: &'a [String]) -> HostClasses<'a> {
         let host = KnownHost {
             name,
-            ..KnownHost::default()
+            aliases,
+            addresses: &[],
         };
         let mut classes = match name.parse::<IpAddr>() {
             Ok(_) => HostClasses::new(self, host, &|_| Some(Membership::Unknown)),
@@ -177,6 +180,7 @@ impl<'a> HostClasses<'a> {
             own: classes_of_name(host.name).collect(),
             by_alias: host.aliases.iter().flat_map(|name| classes_of_name(name)).collect(),
             groups: Memberships::new(&outline.index.groups),
+            subgroups: Subgroups::default(),
             other,
             is_offline: false,
         }
@@ -205,7 +209,12 @@ impl<'a> HostClasses<'a> {
             let before = self.groups.values[group.number].unwrap_or(Membership::No);
             let mut now = before;
             if applies != Some(Membership::No) {
-                for (holds, removes) in members.iter().map(|at| self.member(&values[*at])) {
+                for value in members.iter().map(|at| &values[*at]) {
+                    let (holds, removes) = self.member(value);
+                    if let (Value::Word(word, _), false, true) = (value, removes, holds != Membership::No) {
+                        let is_group = |class: &BStr| self.groups.get(class).is_some_and(|is| is != Membership::No);
+                        self.subgroups.add(group.assignment.name.as_bstr(), word, is_group);
+                    }
                     now = if removes { now.min(holds.not()) } else { now.max(holds) };
                 }
             }
@@ -229,6 +238,10 @@ impl<'a> HostClasses<'a> {
                 None => Membership::No,
             },
         }
+    }
+
+    pub fn subgroups(&self) -> &Subgroups {
+        &self.subgroups
     }
 
     /// By the lines of the groups alone.

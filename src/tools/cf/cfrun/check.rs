@@ -15,7 +15,7 @@ pub struct CheckOptions {
     /// Check the policy, values and templates in DIR for each of its hosts; with -o, write their files. Needs no master
     #[arg(long, value_name = "DIR", conflicts_with_all = ["preview", "retry", "batch", "history", "rollback", "no_check", "no_freeze", "json", "file"])]
     pub check: Option<PathBuf>,
-    /// With --check: print this value for each host, and where it comes from
+    /// With --check: print this value, or the golden file of this absolute path, for each host, and what it overrides
     #[arg(long, value_name = "NAME", requires = "check", conflicts_with = "output_dir")]
     explain: Option<String>,
 }
@@ -106,6 +106,9 @@ fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
     }
     if is_found {
         return Ok(Exit::Done);
+    }
+    if name.starts_with('/') {
+        return Err(Fail::new(Exit::Failed, format!("no golden file for {name}")));
     }
     let fail = Fail::new(Exit::Failed, format!("no value named {name}"));
     Err(fail

@@ -59,7 +59,7 @@ pub(super) fn copy(
         .into_iter()
         .filter_map(|name| Some((rank(&run.query, name.as_bstr())?, name)))
         .collect();
-    dirs.sort();
+    run.query.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
     for (_, name) in &dirs {
         let part = bstr::join("\0", [&job.object, &job.other, name]);
         run.effects.state.trial.note_part(&part);

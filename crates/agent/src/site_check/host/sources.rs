@@ -16,6 +16,8 @@ pub struct Source<'r> {
     pub path: BString,
     pub destination: BString,
     pub is_class_directory: bool,
+    /// That of a class directory.
+    pub rank: Option<Rank>,
     pub membership: Membership,
 }
 
@@ -41,7 +43,8 @@ impl Host<'_> {
                 to.map(|to| to.value.as_bstr()).unwrap_or_default(),
             ) {
                 let Some(path) = in_site(&from) else { continue };
-                let source = |path, membership| Source {
+                let source = |path, membership, rank| Source {
+                    rank,
                     rule,
                     path,
                     destination: destination.clone(),
@@ -49,12 +52,12 @@ impl Host<'_> {
                     membership,
                 };
                 if !is_class_directory {
-                    all.push(source(path, membership));
+                    all.push(source(path, membership, None));
                     continue;
                 }
                 let names = self.class_names(&path);
                 let mut dirs: Vec<_> = self.candidates(&names).collect();
-                dirs.sort();
+                self.precedence().sort(&mut dirs, |(rank, name)| (*rank, name));
                 for (rank, name) in dirs {
                     let class = canonify(name);
                     // Any other name may be that of a host that is not listed yet, or of no class at all.
@@ -65,7 +68,7 @@ impl Host<'_> {
                         } else {
                             Membership::Yes
                         });
-                        all.push(source(bstr::join("/", [&path, name]).into(), membership));
+                        all.push(source(bstr::join("/", [&path, name]).into(), membership, Some(rank)));
                     }
                 }
             }

@@ -40,7 +40,10 @@ impl Host<'_> {
             Err(errors) => return Verdict { errors, ..verdict },
         };
         let mut examined = self.examine(&prepared);
-        verdict.errors = prepared.errors;
+        if self.site.outline.is_strict() {
+            verdict.errors = self.ties(&prepared);
+        }
+        verdict.errors.extend(prepared.errors);
         // An error is none if the values of one class that the host may have remove it.
         for class in self.possible_classes() {
             if examined.iter().any(|(.., error)| error.is_some())
