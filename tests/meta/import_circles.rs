@@ -63,9 +63,10 @@ fn paths(text: &str) -> Vec<Vec<String>> {
     out
 }
 
-/// A file or folder directly below `agent`, or below `agent/actions`.
+/// A file or folder directly below `agent` or `agent/actions`, or a file of `copy`.
 fn unit(path: &[String]) -> Option<String> {
     match path {
+        [actions, copy, file, ..] if actions == "actions" && copy == "copy" => Some(format!("actions/copy/{file}")),
         [actions, action, ..] if actions == "actions" => Some(format!("actions/{action}")),
         [first, ..] => Some(first.clone()),
         [] => None,

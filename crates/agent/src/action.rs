@@ -68,6 +68,8 @@ pub struct ActionTable {
     pub alerts: &'static Action,
     /// `services:` run after the passes, whether the action sequence names them or not.
     pub services: &'static Action,
+    /// Removes or lists what no longer applies, between the passes and `services:`.
+    pub former: &'static Action,
     /// Begins to watch the files of services and of sshd, before any rule changes one.
     pub watch: fn(&mut Run<'_>),
     pub unwatch: fn(&mut Run<'_>),

@@ -21,6 +21,7 @@
 //! | `services` | service managers; owed reloads and rejected content |
 //! | `triggers`, `owed_commands` | commands that a change triggered, and that have not succeeded |
 //! | `trial` | the revisions of this host: their journals, trials and withdrawal |
+//! | `ledger`, `leftovers` | what copies have put on this host; what no longer applies and stays |
 //! | `policy_journal` | policy files come all or none |
 //! | `perms`, `mode`, `owner` | mode, owner and access list of one object |
 //! | `file_rules` | what `files:` asks of a path that is copied |
@@ -47,6 +48,8 @@ mod golden_files;
 mod history;
 pub mod job;
 pub mod lastgood;
+mod ledger;
+pub mod leftovers;
 mod level;
 mod messages;
 mod method_call;
@@ -89,6 +92,7 @@ pub use actions::{ACTIONS, editfiles};
 pub use event::Event;
 pub use golden_files::{check_golden_files, check_uncopied_golden_files};
 pub use job::{BadAttr, BytesPath, Job};
+pub use ledger::{dismiss_leftovers, read_leftovers};
 pub use level::Levels;
 pub use level::{Level, RuleSwitches};
 pub use no_effect::names as without_effect;

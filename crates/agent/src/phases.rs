@@ -12,6 +12,7 @@ use bstr::{BString, ByteSlice};
 
 use super::action::ActionTable;
 use super::event::Event;
+use super::leftovers::Leftover;
 use super::messages::{self, say_classes, say_outcome};
 use super::method_call::Called;
 use super::options::RunOptions;
@@ -23,7 +24,7 @@ use super::run_state::RunState;
 use super::schedule::Schedule;
 use super::sources::Sources;
 use super::trial::{self, RevisionOutcome, Trial};
-use super::{checksums, history, owner, policy_journal, preconf, splay, undo};
+use super::{checksums, history, ledger, owner, policy_journal, preconf, splay, undo};
 use dsau_base::sys::Paths;
 use dsau_policy::facts::{self, HostFacts, Identity, Machine};
 use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program, Section};
@@ -69,6 +70,10 @@ pub struct Ending {
     pub revision: Option<u64>,
     /// What the master should know about the revisions of this host.
     pub outcome: Option<RevisionOutcome>,
+    /// What is left behind or not undone on this host.
+    pub leftovers: Vec<Leftover>,
+    /// The policy has `StrictSite` on.
+    pub is_strict: bool,
 }
 
 /// Ends the run with this exit status.
@@ -105,6 +110,7 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         not_concerned: false,
         is_whole: false,
         is_aborted: false,
+        is_strict: false,
         must_withdraw: false,
     };
     let status = match whole.execute(setup.env) {
@@ -119,8 +125,8 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
     if !setup.options.keep_text {
         whole.conclude(status, began);
     }
-    let trial = whole.parts.map(|parts| parts.state.trial);
-    let (mut trial, options) = (trial.unwrap_or_default(), setup.options);
+    let kept = whole.parts.map(|parts| (parts.state.trial, parts.state.leftovers));
+    let ((mut trial, leftovers), options) = (kept.unwrap_or_default(), setup.options);
     let ending = Ending {
         status,
         counts: whole.counts,
@@ -130,6 +136,8 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         outcome: (!options.dry_run)
             .then(|| trial.outcome(&setup.paths.state(), &options.withdraw, options.pushed))
             .flatten(),
+        leftovers: leftovers.unwrap_or_else(|| ledger::read_leftovers(&setup.paths.state())),
+        is_strict: whole.is_strict,
     };
     (ending, whole.looked_at, trial)
 }
@@ -159,6 +167,7 @@ struct AgentRun<'a> {
     /// The run has gone through the whole policy.
     is_whole: bool,
     is_aborted: bool,
+    is_strict: bool,
     /// A phase has ended with [`StopReason::Withdrawal`].
     must_withdraw: bool,
 }
@@ -456,6 +465,9 @@ impl<'a> AgentRun<'a> {
             }
             return Ok(());
         }
+        let is_current = !self.outdated && self.counts.failed == 0;
+        self.parts()?.state.has_current_policy = is_current;
+        self.is_strict = program.context.is_strict();
         self.phase(program, Phase::Main)?;
         self.is_whole =
             options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();

@@ -40,6 +40,10 @@ pub struct RunState {
     pub(crate) services: Watches,
     pub(crate) triggers: Triggers,
     pub(crate) trial: Trial,
+    /// The policy of the main phase is the one that this run has fetched.
+    pub(crate) has_current_policy: bool,
+    /// `None` unless the run has examined them.
+    pub(crate) leftovers: Option<Vec<crate::leftovers::Leftover>>,
     written: Instant,
     /// Digests of copied files; read when first needed.
     digests: Option<Rc<Digests>>,
@@ -64,6 +68,8 @@ impl RunState {
             services: Watches::default(),
             triggers: Triggers::default(),
             trial: Trial::default(),
+            has_current_policy: false,
+            leftovers: None,
             written: Instant::now(),
             digests: None,
             undo: Undo::default(),

@@ -6,6 +6,7 @@ mod classes;
 mod imports;
 mod members;
 mod memberships;
+mod rules;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -18,6 +19,7 @@ pub use classes::{HostClasses, KnownHost, Membership};
 use imports::Guard;
 pub use imports::{PolicyFiles, UnreadImport, relative_import};
 pub use memberships::Memberships;
+pub use rules::RuleOutline;
 
 /// The variable that lists directories of `master_files` which every host may read.
 pub(crate) const PUBLIC_DIRECTORIES: &str = "PublicDirectories";
@@ -54,6 +56,9 @@ pub struct Outline {
     asked: HashSet<BString>,
     /// The conditions of each assignment of a variable.
     variables: HashMap<BString, Vec<Vec<Guard>>>,
+    /// The texts that are assigned to each; `None` for the result of a function.
+    texts: HashMap<BString, Vec<Option<BString>>>,
+    rules: Vec<RuleOutline>,
     undecided_strict: Option<Pos>,
     has_variable_imports: bool,
     may_set_any_variable: bool,
@@ -78,6 +83,14 @@ impl Outline {
             let name = assignment.name.split_str("[").next().unwrap_or_default();
             let name = name.rsplit_str(".").next().unwrap_or_default();
             self.variables.entry(name.into()).or_default().push(guards.clone());
+            let text = |value: &Value| match value {
+                Value::Word(text, _) | Value::Text(text, _) => Some(text.clone()),
+                _ => None,
+            };
+            self.texts
+                .entry(name.into())
+                .or_default()
+                .extend(assignment.values.iter().map(text));
             let is_constant = guards.is_empty() && matches!(assignment.values[..], [Value::Word(..) | Value::Text(..)]);
             if name.eq_ignore_ascii_case(STRICT_SITE.as_bytes()) && !is_constant {
                 self.undecided_strict = Some(assignment.pos.clone());
@@ -104,7 +117,9 @@ impl Outline {
         }
     }
 
-    fn add_rule(&mut self, rule: Rule, is_for_all: bool) {
+    fn add_rule(&mut self, rule: Rule, guards: Vec<Guard>) {
+        let is_for_all = guards.is_empty();
+        self.rules.extend(RuleOutline::of(&rule, guards));
         self.may_set_any_variable |= rule.attrs.get("returnvars").is_some();
         if rule.section != Section::Copy {
             return;

@@ -7,6 +7,7 @@ mod directories;
 mod disable;
 pub mod editfiles;
 mod files;
+mod former;
 mod links;
 mod methods;
 mod mounts;
@@ -55,6 +56,7 @@ pub static TABLE: ActionTable = ActionTable {
     actions: ACTIONS,
     alerts: &alerts::ACTION,
     services: &services::ACTION,
+    former: &former::ACTION,
     watch: |run| {
         services::watch(run);
         users::note_sshd(run);

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Instant;
 
 use bstr::{BStr, BString};
@@ -12,6 +13,7 @@ use super::conflicts::Conflicts;
 use crate::diff;
 use crate::event::PromiseLog;
 use crate::job::{BadAttr, Job};
+use crate::ledger::Ledger;
 use crate::method_call::Called;
 use crate::outcome::{Counts, Outcome, PromiseOutcome, Tally};
 use crate::planned::Planned;
@@ -45,8 +47,7 @@ pub struct Effects<'a> {
     pub written: HashSet<PathBuf>,
     pub(crate) conflicts: Conflicts,
     pub(crate) accounts: AccountPasses,
-    /// The escaped paths of elements of a list that the copy of a tree provides now.
-    pub(crate) former_elements: HashSet<String>,
+    pub(crate) ledger: Rc<Ledger>,
     /// The file system, in a dry run with what earlier rules would have done.
     pub files: Planned,
     /// The output goes to the master: diffs of private files stay out of it.

@@ -138,7 +138,7 @@ impl<'a> Run<'a> {
             written: HashSet::new(),
             conflicts: Conflicts::default(),
             accounts: effects::AccountPasses::default(),
-            former_elements: Default::default(),
+            ledger: Rc::new(crate::ledger::Ledger::of(&query.paths.state())),
             files: parts.files,
             hides_private: parts.options.hide_private,
             sync: Sync::default(),

@@ -222,6 +222,18 @@ impl Query<'_> {
         &self.rules
     }
 
+    /// Adds a rule that is in no section, for work that the policy only implies. Returns its promise.
+    pub(crate) fn add_rule(&mut self, rule: Rule) -> Job {
+        let (id, object, rule) = ((self.rules.len(), 0), rule.promiser.clone(), Rc::new(rule));
+        self.rules.push(Rc::clone(&rule));
+        Job {
+            rule,
+            id,
+            object,
+            other: BString::default(),
+        }
+    }
+
     pub fn has_modules(&self) -> bool {
         self.has_modules
     }

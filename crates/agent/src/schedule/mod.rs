@@ -92,6 +92,7 @@ impl Schedule {
         }
         (self.actions.watch)(run);
         if run.write_arguments() && self.passes(run, passes) {
+            self.sweep(run);
             self.services(run);
             self.repeat_users(run);
             self.visit(run, self.actions.alerts);
@@ -101,6 +102,13 @@ impl Schedule {
         self.end_unfinished(run);
         owed_commands::report(run);
         (self.actions.unwatch)(run);
+        if let (false, Some(_)) = (run.effects.dry, run.effects.state.store())
+            && let Err(error) = run.effects.ledger.save()
+        {
+            run.effects
+                .report
+                .error(format_args!("Cannot record the copied files: {error}"));
+        }
         run.effects.state.save_digests();
         run.effects.state.save(&mut run.effects.report);
     }
@@ -134,6 +142,24 @@ impl Schedule {
             }
         }
         true
+    }
+
+    /// Removes what no longer applies. The removals define classes, which may start further rules.
+    fn sweep(&mut self, run: &mut Run<'_>) {
+        let (options, before) = (run.query.options, run.effects.counts.repaired);
+        let is_whole =
+            options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();
+        if run.query.phase != Phase::Main || run.effects.stop.is_some() || !is_whole {
+            return;
+        }
+        let classes = run.query.classes();
+        self.visit(run, self.actions.former);
+        if run.effects.counts.repaired != before {
+            owed_commands::note_classes(run, &classes);
+            if self.more_to_do(run) {
+                self.passes(run, 2);
+            }
+        }
     }
 
     /// Carries out `services:`. Their classes may start further rules, and those, a revert or the step of another service may

@@ -87,6 +87,24 @@ pub fn key_of_name(name: &str) -> Option<&str> {
 }
 
 impl Spec {
+    /// For a service without a rule.
+    pub fn named(name: &str) -> Spec {
+        Spec {
+            name: name.into(),
+            timeout: TIMEOUT,
+            health_timeout: HEALTH_TIMEOUT,
+            ..Spec::default()
+        }
+    }
+
+    /// The unit that a file defines, if it is one for the whole system and no template.
+    pub fn of_unit_file(path: &Path) -> Option<Spec> {
+        let name = path.file_name()?.to_str().filter(|name| key_of_name(name).is_some())?;
+        let (stem, kind) = name.rsplit_once('.')?;
+        let is_unit = path.parent()?.ends_with("systemd/system") && (kind == "service" || UNIT_TYPES.contains(&kind));
+        (is_unit && !stem.ends_with('@')).then(|| Spec::named(name.strip_suffix(".service").unwrap_or(name)))
+    }
+
     pub fn key(&self) -> &str {
         key_of_name(&self.name).unwrap_or("invalid")
     }

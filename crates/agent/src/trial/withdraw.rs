@@ -12,15 +12,14 @@ use super::record::{Record, Reverted, SavedCommand};
 use super::restorer::Restorer;
 use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
-use crate::check;
 use crate::event::ChangeKind;
+use crate::ledger::DIR as LEDGERS;
 use crate::services::{self, Change, Neighbours, Step};
 use crate::undo::{NetChange, Undo, Verdict};
+use crate::{check, leftovers};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::{Dir, Revision, remove_tree};
 
-/// The directory in which `classdirs=true` records what it has created.
-const LEDGERS: &str = "classdirs";
 /// Reverted generations whose leftovers are remembered.
 const MAX_LEFTOVERS: usize = 4;
 /// Lines of leftovers for one generation.
@@ -288,6 +287,8 @@ pub(super) fn revert_marked(
     let reverted = marked.reverted().flat_map(|(_, reverted)| &reverted.watched);
     restorer.restore_all(marked.services(), &reverted.cloned().collect(), &mut withdrawal)?;
     withdrawal.conclude(generations, marked, stack)?;
+    // With a full disk the push still lists them.
+    let _ = leftovers::add_not_undone(&paths.state(), &withdrawal.remains);
     Ok(withdrawal)
 }
 

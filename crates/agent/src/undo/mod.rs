@@ -48,6 +48,7 @@ use record::LogLine;
 pub use command::{Progress, Refusal, UndoError, Undone, undo_run};
 pub use journal::{EarlyLoad, Journal, Reverted};
 pub use net_change::NetChange;
+pub use packaged::PackageOwners;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use recording::PendingChange;
 pub use restore::{Restore, Restored, Verdict};

@@ -54,7 +54,7 @@ impl PackagedFiles {
             .iter()
             .filter(|log| log.changes().any(|change| change.was == ObjectState::Nothing));
         if let Some(since) = creating.map(|log| log.record.header.at).min() {
-            if fs::metadata("/var/lib/dpkg/status").is_ok_and(|meta| meta.len() > 0) {
+            if has_dpkg() {
                 files.read_dpkg(since);
             } else {
                 files.read_rpm(since);
@@ -123,6 +123,34 @@ impl PackagedFiles {
         }
         Some(DefaultFile::beside(&path).map_or_else(|| Adoption::Kept(entry.package.clone()), Adoption::Replaced))
     }
+}
+
+/// Tells which installed package has a file. It reads the database of dpkg once.
+#[derive(Default)]
+pub struct PackageOwners(std::cell::OnceCell<Option<PackagedFiles>>);
+
+impl PackageOwners {
+    pub fn of(&self, path: &Path) -> Option<String> {
+        let read = || {
+            let mut files = has_dpkg().then(PackagedFiles::default)?;
+            files.read_dpkg(0);
+            Some(files)
+        };
+        let Some(files) = self.0.get_or_init(read) else {
+            let lines = rpm(&["-qf", "--queryformat", "owner %{NAME}\\n", "--", path.to_str()?]);
+            return lines
+                .iter()
+                .find_map(|line| Some(line.strip_prefix(b"owner ")?.to_str_lossy().into_owned()));
+        };
+        let mut namesakes = files.0.get(path.file_name()?)?.iter();
+        namesakes
+            .find(|entry| resolve_parent(&entry.path) == resolve_parent(path))
+            .map(|entry| entry.package.clone())
+    }
+}
+
+fn has_dpkg() -> bool {
+    fs::metadata("/var/lib/dpkg/status").is_ok_and(|meta| meta.len() > 0)
 }
 
 fn rpm(arguments: &[&str]) -> Vec<BString> {

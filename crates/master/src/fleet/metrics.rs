@@ -46,6 +46,11 @@ pub fn openmetrics(overview: &Overview) -> String {
         |host| i64::try_from(host.failed).ok(),
     );
     each(
+        "dsau_host_leftovers",
+        "Things that are left behind or not undone.",
+        |host| i64::try_from(host.leftover_count).ok(),
+    );
+    each(
         "dsau_host_revision",
         "The revision of the last run, if staging is enabled.",
         |host| i64::try_from(host.revision?).ok(),

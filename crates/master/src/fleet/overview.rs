@@ -55,6 +55,12 @@ pub struct HostView {
     pub revision: Option<u64>,
     pub target: Option<u64>,
     pub last_change: Option<LastChange>,
+    /// What it lists as left behind or not undone, one line each.
+    #[serde(default)]
+    pub leftovers: Vec<String>,
+    /// Their number, with those that are not described.
+    #[serde(default)]
+    pub leftover_count: u64,
     /// The oldest first.
     pub runs: Vec<PastRun>,
 }
@@ -86,6 +92,17 @@ impl Overview {
         }
         let differ = hosts.len() > 1;
         hosts.into_iter().rev().filter(|_| differ).collect()
+    }
+
+    /// Each thing that is left behind or not undone, with its hosts.
+    pub fn leftovers(&self) -> BTreeMap<&str, Vec<&str>> {
+        let mut hosts = BTreeMap::<&str, Vec<&str>>::new();
+        for host in &self.hosts {
+            host.leftovers
+                .iter()
+                .for_each(|line| hosts.entry(line).or_default().push(&host.name));
+        }
+        hosts
     }
 
     /// One sentence about an unfinished rollout.
@@ -305,6 +322,9 @@ impl Sources {
         view.policy.clone_from(&report.policy);
         view.version.clone_from(&report.version);
         view.revision = report.revision.as_ref().map(|revision| revision.number);
+        let leftovers = report.leftovers.iter().map(|leftover| leftover.text.clone());
+        view.leftovers = leftovers.chain(report.further_leftovers()).collect();
+        view.leftover_count = report.leftover_count;
         if report.has_failed() {
             view.failures = report.failures.iter().chain(&report.owed).cloned().collect();
             view.failed = report.failed.max(view.failures.len() as u64);

@@ -58,7 +58,7 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
         "script": SCRIPT,
         "master": overview.master,
         "written": time(overview.now),
-        "notes": overview.notes,
+        "notes": notes(overview),
         "rollout": overview.rollout_note(),
         "revisions": overview.revisions().iter().map(revision).collect::<Vec<_>>(),
         "total": hosts.len(),
@@ -72,6 +72,22 @@ pub fn page(overview: &Overview, fold: Fold) -> Result<String, PageError> {
     let mut engine = Handlebars::new();
     engine.register_escape_fn(|text| handlebars::html_escape(&dsau_base::log::clean(text)));
     Ok(engine.render_template(TEMPLATE, &values)?)
+}
+
+/// The page only counts leftovers: their lines may name private files.
+fn notes(overview: &Overview) -> Vec<String> {
+    let hosts = overview.hosts.iter().filter(|host| host.leftover_count > 0);
+    let hosts = Vec::from_iter(hosts.map(|host| format!("{} ({})", host.name, host.leftover_count)));
+    let note = format!(
+        "left behind or not undone on {}; 'cfshow --fleet' lists it",
+        hosts.join(", ")
+    );
+    overview
+        .notes
+        .iter()
+        .cloned()
+        .chain((!hosts.is_empty()).then_some(note))
+        .collect()
 }
 
 fn failure(note: &PromiseNote) -> String {

@@ -81,6 +81,10 @@ pub struct RunReport {
     /// None from versions that cannot revert a revision exactly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generations: Option<super::GenerationsReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<super::Leftover>,
+    /// Their number, with those that did not fit.
+    pub leftover_count: u64,
 }
 
 /// A revision as a report names it.
@@ -214,6 +218,8 @@ impl RunReport {
             .generations
             .iter_mut()
             .for_each(super::GenerationsReport::shorten);
+        let leftovers = std::mem::take(&mut report.leftovers);
+        report.set_leftovers(leftovers);
         Some(report)
     }
 }

@@ -118,6 +118,9 @@ impl Evidence<'_> {
         if let Some(state) = failed_push {
             return state;
         }
+        if report.leftovers.iter().any(|leftover| leftover.is_failure) {
+            return (HostState::Failing, "a rollback could not revert a file".into());
+        }
         let behind = match self.wanted {
             _ if report.unapplied => Some("DryRun in its policy keeps it from making changes".into()),
             Wanted::Revision(wanted) => match self.lacks_revision(wanted, report) {

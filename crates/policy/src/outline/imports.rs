@@ -151,8 +151,8 @@ impl Outline {
                     }
                     Stmt::Assign(assignment) => outline.add(under(&assignment.class), assignment),
                     Stmt::Rule(rule, _) => {
-                        let is_for_all = import.guards.is_empty() && rule.class.is_any();
-                        outline.add_rule(rule, is_for_all);
+                        let guards = under(&rule.class);
+                        outline.add_rule(rule, guards);
                     }
                     _ => {}
                 }

@@ -1,4 +1,4 @@
-//! `cfagent --confirm`, `--verify`, `--await-confirm` and `--dismiss`: what earlier runs have left open.
+//! `cfagent --confirm`, `--verify`, `--await-confirm`, `--leftovers` and `--dismiss`: what earlier runs have left open.
 
 use nix::syslog::{Facility, Priority, Severity, syslog};
 
@@ -23,9 +23,12 @@ pub struct PendingOptions {
     /// Wait for the confirmation, and revert the revision if it does not come in time
     #[arg(long)]
     await_confirm: bool,
-    /// Stop reporting triggered commands that failed, let services retry reverted changes, and exit
+    /// Stop reporting failed triggered commands and what was left behind or not undone, let services retry reverted changes, and exit
     #[arg(long)]
     dismiss: bool,
+    /// List what was left behind or not undone on this host, and exit
+    #[arg(long)]
+    leftovers: bool,
 }
 
 /// Handles these options; `None` if none of them is given.
@@ -38,6 +41,9 @@ pub fn answer(options: &PendingOptions) -> Option<Result<Exit, Fail>> {
         Some(trial::verify(&paths, revision).map(|()| Exit::Done).map_err(failure))
     } else if options.await_confirm {
         Some(await_confirmation(&paths))
+    } else if options.leftovers {
+        let all = dsau_agent::read_leftovers(&paths.state());
+        Some(print(all.into_iter().map(|leftover| leftover.text)))
     } else {
         options.dismiss.then(|| dismiss(&paths))
     }
@@ -154,8 +160,14 @@ fn dismiss(paths: &Paths) -> Result<Exit, Fail> {
     let services = services
         .iter()
         .map(|name| format!("The next run will retry the reverted change to service {name}"));
+    let leftovers = dsau_agent::dismiss_leftovers(&state).map_err(cannot)?;
+    let leftovers = leftovers.iter().map(|leftover| format!("Dismissed: {}", leftover.text));
+    print(commands.chain(services).chain(leftovers))
+}
+
+fn print(lines: impl Iterator<Item = String>) -> Result<Exit, Fail> {
     let mut out = Out::stdout();
-    for line in commands.chain(services) {
+    for line in lines {
         out.line(harmless(line.as_bytes()))
             .map_err(|error| failure("cannot write").because(error))?;
     }

@@ -15,7 +15,7 @@ use dsau_agent::{Ending, Event, RunOptions, Servers};
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::PUSHED;
 use dsau_master::Master;
-use dsau_master::fleet::{Archive, PromiseNote, RunReport};
+use dsau_master::fleet::{Archive, Leftover, PromiseNote, RunReport};
 use dsau_policy::Phase;
 use dsau_policy::facts::HostFacts;
 use dsau_transfer::keys::KeyStore;
@@ -113,6 +113,11 @@ impl Recorder {
         report.unapplied &= !report.dry;
         report.not_concerned = ending.not_concerned;
         report.generations = Some(super::pending::report_of(ending));
+        report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {
+            text: leftover.text.clone(),
+            is_failure: leftover.is_unreverted && ending.is_strict,
+            is_new: leftover.is_new,
+        }));
         report.partial = options.is_named()
             || options.update_only
             || ending.not_concerned

@@ -13,14 +13,15 @@ use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
 use dsau_transfer::fsx::Revision;
 
-const OLD_HOST: &str = "additions, commands and packages: this version of dsau only runs the previous policy";
+const OLD_HOST: &str =
+    "not undone: additions, commands and packages: this version of dsau only runs the previous policy";
 
 pub struct Revisions<'a> {
     hosts: &'a [&'a CfrunHost],
     /// For each host: its revision before this push, and after it.
     moves: Vec<(Revision, Revision)>,
     pub is_rollback: bool,
-    /// What was not undone, with the hosts.
+    /// What was not undone or is newly left behind, with the hosts.
     remains: BTreeMap<String, BTreeSet<usize>>,
     /// The hosts that have answered with a dsau that cannot revert exactly.
     old: BTreeSet<usize>,
@@ -75,12 +76,22 @@ impl<'a> Revisions<'a> {
         if result.lacks_generations && before.id != after.id {
             self.old.insert(number);
         }
+        if let Some(report) = &result.report {
+            let new = Vec::from_iter(report.leftovers.iter().filter(|leftover| leftover.is_new));
+            let further = report.further_leftovers().filter(|_| !new.is_empty());
+            for line in new.into_iter().map(|leftover| &leftover.text).chain(&further) {
+                self.remains
+                    .entry(dsau_base::log::clean(line))
+                    .or_default()
+                    .insert(number);
+            }
+        }
         let generations = result.report.iter().flat_map(|report| &report.generations);
         for withdrawn in generations.flat_map(|generations| &generations.withdrawn) {
             if withdrawn.is_new || [before.generation, after.generation].contains(&withdrawn.generation) {
                 for line in &withdrawn.remains {
                     self.remains
-                        .entry(dsau_base::log::clean(line))
+                        .entry(format!("not undone: {}", dsau_base::log::clean(line)))
                         .or_default()
                         .insert(number);
                 }
@@ -107,13 +118,8 @@ impl<'a> Revisions<'a> {
             .iter()
             .map(|(what, hosts)| (what.as_str(), hosts))
             .chain(old);
-        all.map(|(what, hosts)| {
-            format!(
-                "not undone: {what} (on {})",
-                names(self.hosts, &Vec::from_iter(hosts.clone()))
-            )
-        })
-        .collect()
+        all.map(|(what, hosts)| format!("{what} (on {})", names(self.hosts, &Vec::from_iter(hosts.clone()))))
+            .collect()
     }
 
     pub fn print_remains(&self) {

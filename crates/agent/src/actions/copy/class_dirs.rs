@@ -2,22 +2,22 @@
 //! defined here, is copied to the same path below the destination. If several directories have a file for one path, the most
 //! specific one wins.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
+use super::dropped;
 use super::host_links::HostLinks;
-use super::ledger::{self, Ledger};
 use super::options::CopyOptions;
+use super::provider::{self, Provider};
 use super::taken_paths::TakenPaths;
 use super::templates::Rendered;
-use super::tree::{self, Layers};
-use crate::{BytesPath, Job, Query, Run};
-use dsau_policy::canonify;
+use super::tree::{self, Layers, Listing};
+use crate::{BytesPath, Job, Outcome, Query, Run};
 use dsau_policy::data::Rank;
-use dsau_transfer::fsx::{Kind, Select, Source, SourceError};
+use dsau_transfer::fsx::{Entry, Kind, Select, Source, SourceError};
 use dsau_transfer::state::{Store, key_of};
 
 /// Copies the directories for this machine, the most specific one first. What cannot be read fails the rule, and is
@@ -64,19 +64,42 @@ pub(super) fn copy(
         let part = bstr::join("\0", [&job.object, &job.other, name]);
         run.effects.state.trial.note_part(&part);
     }
-    let ledger = Ledger::open(run, job, options, source);
+    let provider = Provider::of(run, job, true, source.revision());
+    run.effects
+        .ledger
+        .import(&provider.name, &to.components().collect::<std::path::PathBuf>())?;
     let mut layers = Layers {
-        links: HostLinks::new(to, run.effects.files.clone(), Rc::clone(&ledger.copied)),
+        links: HostLinks::new(to, run.effects.files.clone(), Rc::clone(&run.effects.ledger)),
         taken: TakenPaths::default(),
-        ledger,
+        provider,
         has_errors: false,
     };
     let has_turn = |rel: &[u8]| options.has_turn(to, rel);
     let mut rendered = Rendered::new(source, run.query.context());
     rendered.is_needed = &has_turn;
-    for (position, (_, name)) in dirs.iter().enumerate().rev() {
+    let mut listings = Vec::new();
+    for (_, name) in dirs.iter().rev() {
+        match tree::list(run, job, options, &mut rendered, (&from.join(name.as_path()), to)) {
+            Err(error @ SourceError::Unreachable(_)) => return Err(error),
+            listing => listings.push(listing),
+        }
+    }
+    if run.query.is_strict() {
+        block_ties(run, job, &dirs, &listings, &mut layers);
+    }
+    for ((position, (_, name)), listing) in dirs.iter().enumerate().rev().zip(listings) {
         let from = from.join(name.as_path());
-        match tree::copy(run, job, options, &mut rendered, (&from, to), Some(&mut layers)) {
+        let apply = |listing| {
+            tree::apply(
+                run,
+                (job, options),
+                &mut rendered,
+                (&from, to),
+                listing,
+                Some(&mut layers),
+            )
+        };
+        match listing.and_then(apply) {
             Ok(()) => {}
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
             Err(error) => {
@@ -98,9 +121,60 @@ pub(super) fn copy(
     if layers.has_errors {
         return Ok(());
     }
-    layers
-        .ledger
-        .remove_dropped(run, (job, options), source, (&layers.taken, &mut layers.links))
+    dropped::remove(
+        run,
+        (job, options, &layers.provider),
+        source,
+        (&layers.taken, &mut layers.links),
+    )
+}
+
+/// Fails the rule for each path that differs between two classes of which neither takes precedence, and leaves it alone. The master
+/// has refused the ties that it can see. `listings` are in the reverse order of `dirs`.
+fn block_ties(
+    run: &mut Run<'_>,
+    job: &Job,
+    dirs: &[(Rank, BString)],
+    listings: &[Result<Listing, SourceError>],
+    layers: &mut Layers,
+) {
+    if dirs.windows(2).all(|pair| pair[0].0 != pair[1].0) {
+        return;
+    }
+    let mut by_path = BTreeMap::<&BString, Vec<(&(Rank, BString), &Entry)>>::new();
+    for (dir, listing) in dirs
+        .iter()
+        .zip(listings.iter().rev())
+        .filter(|((rank, _), _)| *rank != Rank::All)
+    {
+        for entry in listing.iter().flat_map(|listing| &listing.entries) {
+            by_path.entry(&entry.path).or_default().push((dir, entry));
+        }
+    }
+    for (path, candidates) in by_path {
+        let Some(((_, winner), entry)) = candidates.last() else {
+            continue;
+        };
+        let differs = |other: &Entry| {
+            other.kind != entry.kind
+                || entry.kind != Kind::Dir
+                    && (other.mode, other.digest, &other.target) != (entry.mode, entry.digest, &entry.target)
+        };
+        let rivals = run
+            .query
+            .precedence()
+            .rivals(&candidates, |((rank, name), _)| (*rank, name));
+        if let Some(((_, rival), _)) = rivals.into_iter().find(|(_, other)| differs(other)) {
+            let shown = job.other.as_path().join(path.as_path());
+            run.effects.report.error(format_args!(
+                "Cannot copy {}: it differs between {rival} and {winner}, and neither takes precedence",
+                shown.display()
+            ));
+            run.record(job, Outcome::Failed);
+            layers.taken.block(path);
+            layers.has_errors = true;
+        }
+    }
 }
 
 /// Adds the directories of the previous run that still exist but are no longer listed: a `deny` rule hides a directory from the
@@ -112,10 +186,15 @@ fn add_withheld(
     from: &Path,
     names: &mut BTreeSet<BString>,
 ) -> Result<(), SourceError> {
-    let Some(dir) = run.effects.state.store().map(|store| store.dir().join(ledger::DIR)) else {
+    let Some(dir) = run
+        .effects
+        .state
+        .store()
+        .map(|store| store.dir().join(crate::ledger::DIR))
+    else {
         return Ok(());
     };
-    let file = format!("{}.directories", ledger::name_of(job));
+    let file = format!("{}.directories", provider::name_of(job, true));
     let known: BTreeSet<String> = Store::peek(&dir.join(&file)).ok().flatten().unwrap_or_default();
     for name in known.iter().map(|key| BString::from(Vec::unescape_bytes(key))) {
         if names.contains(&name) || rank(&run.query, name.as_bstr()).is_none() {
@@ -142,12 +221,4 @@ fn add_withheld(
 /// `None` where the class does not hold here.
 fn rank(query: &Query<'_>, name: &BStr) -> Option<Rank> {
     Rank::of(name, |class| query.has(class), query.machine.host())
-}
-
-/// The class that is defined when a file has changed: `etc_motd_changed`.
-pub(super) fn changed_class(path: &Path) -> BString {
-    let path = path.as_os_str().as_encoded_bytes();
-    let mut class = canonify(path.strip_prefix(b"/").unwrap_or(path));
-    class.extend_from_slice(b"_changed");
-    class
 }

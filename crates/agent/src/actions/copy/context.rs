@@ -10,9 +10,11 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::copied::CopiedPaths;
 use super::destination::{Destination, LastSwept, PrefetchedMetadata};
+use super::options::LinkType;
 use super::options::{Compare, CopyOptions};
+use crate::ledger::Ledger;
+use crate::path_text::{normalize, relative};
 use crate::perms::DesiredPerms;
 use crate::run::Planned;
 use crate::{BytesPath, Job, Level, Outcome, Run};
@@ -53,8 +55,8 @@ pub(super) struct CopyContext<'c> {
     pub created: RefCell<Vec<BString>>,
     /// The paths at which something of another type stays.
     pub refused: RefCell<Vec<BString>>,
-    /// `classdirs=true`: what the rule has copied before.
-    pub copied: Option<Rc<CopiedPaths>>,
+    /// Only for `classdirs=true`, which replaces what it has copied before.
+    pub ledger: Option<Rc<Ledger>>,
     /// `classdirs=true`: the links of the host that stand for directories.
     pub followed: Vec<BString>,
     pub last_swept: LastSwept,
@@ -101,7 +103,7 @@ impl<'c> CopyContext<'c> {
             },
             created: RefCell::default(),
             refused: RefCell::default(),
-            copied: None,
+            ledger: None,
             followed: Vec::new(),
             last_swept: LastSwept::default(),
             last_desired: RefCell::default(),
@@ -131,10 +133,24 @@ impl<'c> CopyContext<'c> {
         item.entry.is_secret() || self.options.is_values && item.rel.contains(&b'/')
     }
 
-    /// For [`super::ledger`].
+    /// For [`super::provider`].
     pub fn note_created(&self, item: &Item) {
-        if self.options.class_dirs {
-            self.created.borrow_mut().push(item.rel.clone());
+        self.created.borrow_mut().push(item.rel.clone());
+    }
+
+    /// The target that the copy of a link gets.
+    pub fn link_target(&self, item: &Item) -> BString {
+        let source = self.source_path(item);
+        let target = &item.entry.target;
+        match self.options.link_type {
+            LinkType::Absolute => {
+                let whole = normalize(&source.parent().unwrap_or(Path::new("/")).join(target.as_path()));
+                whole.as_os_str().as_bytes().into()
+            }
+            LinkType::Relative => relative(&source, target.as_path()),
+            // cfengine 2 writes a bare name with `./` before it.
+            _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_slice()].concat().into(),
+            _ => target.clone(),
         }
     }
 
@@ -331,4 +347,12 @@ pub(super) fn join(root: &Path, rel: &BStr) -> PathBuf {
     } else {
         root.join(rel.as_path())
     }
+}
+
+/// The class that is defined when a file has changed: `etc_motd_changed`.
+pub(super) fn changed_class(path: &Path) -> BString {
+    let path = path.as_os_str().as_encoded_bytes();
+    let mut class = dsau_policy::canonify(path.strip_prefix(b"/").unwrap_or(path));
+    class.extend_from_slice(b"_changed");
+    class
 }

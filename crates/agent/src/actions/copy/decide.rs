@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::class_dirs::changed_class;
+use super::context::changed_class;
 use super::context::{CopyContext, Item};
 use super::options::Compare;
 use super::{held, preview, special, type_change};

@@ -7,7 +7,6 @@ use nix::libc::{S_IFDIR, S_IFIFO};
 use nix::unistd::{getegid, geteuid};
 
 use super::context::{CopyContext, Item};
-use super::special;
 use crate::services::Intent;
 use crate::undo::Perms;
 use crate::{BytesPath, Run};
@@ -27,7 +26,7 @@ fn with_intent<T>(copy: &CopyContext<'_>, item: &Item, ask: impl FnOnce(Intent<'
             let gid = desired.groups.first().copied().unwrap_or_else(|| getegid().as_raw());
             ask(Intent::Copy(Perms { mode, uid, gid }, entry.digest))
         }
-        Kind::Link => ask(Intent::Link(special::target(copy, item).as_bstr())),
+        Kind::Link => ask(Intent::Link(copy.link_target(item).as_bstr())),
         Kind::Dir => ask(Intent::Create(S_IFDIR | mode)),
         Kind::Socket => return None,
         Kind::Fifo | Kind::Char(_) | Kind::Block(_) => ask(Intent::Create(S_IFIFO | mode)),

@@ -9,24 +9,24 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::copied::CopiedPaths;
 use crate::BytesPath;
+use crate::ledger::Ledger;
 use crate::run::Planned;
 
 pub(super) struct HostLinks {
     destination: PathBuf,
     files: Planned,
-    copied: Rc<CopiedPaths>,
+    ledger: Rc<Ledger>,
     /// The links that were found, outer ones first. One that is followed has its target: below the destination, or else absolute.
     found: Vec<(BString, Option<BString>)>,
 }
 
 impl HostLinks {
-    pub fn new(destination: &Path, files: Planned, copied: Rc<CopiedPaths>) -> HostLinks {
+    pub fn new(destination: &Path, files: Planned, ledger: Rc<Ledger>) -> HostLinks {
         HostLinks {
             destination: destination.into(),
             files,
-            copied,
+            ledger,
             found: Vec::new(),
         }
     }
@@ -49,8 +49,8 @@ impl HostLinks {
             && is_trusted(parent.uid())
             && (parent.mode() & 0o022 == 0 || parent.mode() & 0o1000 != 0);
         let is_own = self
-            .copied
-            .get(rel)?
+            .ledger
+            .get(&path)?
             .is_some_and(|entry| entry.has_target(&link.target));
         let top = self.files.follow(&self.destination)?.0;
         let target = self.files.follow(&path).ok();

@@ -6,7 +6,8 @@
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | one copy from its manifest to its purge |
 //! | `class_dirs`, `taken_paths` | `classdirs=true`: a directory for each class, and which of them gave a path |
-//! | `copied`, `ledger` | `classdirs=true`: what the rule has copied, and removing what a later revision lacks |
+//! | `provider` | recording in the ledger what a copy provides |
+//! | `dropped`, `removal` | `classdirs=true`: what the ledger has beyond that; removing one such object |
 //! | `host_links` | `classdirs=true`: the links of the host that stand for directories |
 //! | `type_change` | replacing an object by one of another type |
 //! | `templates` | golden files with values of the host |
@@ -27,22 +28,23 @@
 mod background_writer;
 mod class_dirs;
 mod context;
-mod copied;
 mod decide;
 mod destination;
+mod dropped;
 mod elements;
 mod exposure;
 mod held;
 mod host_links;
 mod install;
 mod install_batch;
-mod ledger;
 mod options;
 mod overlay;
 mod owners;
 mod plan;
 mod preview;
+mod provider;
 mod purge;
+pub(super) mod removal;
 mod special;
 mod taken_paths;
 mod templates;
@@ -102,6 +104,8 @@ fn expand(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
 }
 
 fn run(run: &mut Run<'_>, job: &Job) {
+    let provider = provider::name_of(job, run.query.flag(job, "classdirs", false));
+    run.effects.ledger.observed.borrow_mut().note_job(job.id, provider);
     if job.rule.attrs.get("destination").is_none() {
         if !run
             .query
@@ -276,9 +280,9 @@ fn copy_from(run: &mut Run<'_>, job: &Job, options: &CopyOptions, source: &mut d
             class_dirs::copy(run, job, options, source, (from, to))
         } else if options.is_template {
             let mut rendered = Rendered::of_rule(source, run.query.context(), job);
-            tree::copy(run, job, options, &mut rendered, (from, to), None)
+            tree::copy(run, job, options, &mut rendered, (from, to))
         } else {
-            tree::copy(run, job, options, source, (from, to), None)
+            tree::copy(run, job, options, source, (from, to))
         };
         let copied = copied.and_then(|()| values::fetch(run, job, source, from, to));
         let Err(error) = copied else { return };

@@ -1,40 +1,20 @@
 //! Objects without content: symbolic links, pipes and devices.
 
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BStr, ByteSlice};
 
 use super::context::{CopyContext, Item};
-use super::options::LinkType;
 use super::{held, type_change};
-use crate::path_text::{normalize, relative};
 use crate::perms::Enforcement;
 use crate::run::NewObject;
 use crate::services::Intent;
-use crate::{BytesPath, Outcome, Run};
+use crate::{Outcome, Run};
 use dsau_transfer::fsx::{self, Node};
 
 /// A symbolic link of the source.
 pub(super) fn link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item) -> io::Result<()> {
-    make_link(run, copy, item, target(copy, item).as_bstr())
-}
-
-/// The target that the copy of a link gets.
-pub(super) fn target(copy: &CopyContext<'_>, item: &Item) -> BString {
-    let source = copy.source_path(item);
-    let target = &item.entry.target;
-    match copy.options.link_type {
-        LinkType::Absolute => {
-            let whole = normalize(&source.parent().unwrap_or(Path::new("/")).join(target.as_path()));
-            whole.as_os_str().as_bytes().into()
-        }
-        LinkType::Relative => relative(&source, target.as_path()),
-        // cfengine 2 writes a bare name with `./` before it.
-        _ if !target.starts_with(b"/") && !target.starts_with(b".") => [b"./", target.as_slice()].concat().into(),
-        _ => target.clone(),
-    }
+    make_link(run, copy, item, copy.link_target(item).as_bstr())
 }
 
 /// Makes a symbolic link where the item goes.

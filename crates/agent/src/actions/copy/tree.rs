@@ -9,12 +9,12 @@ use bstr::{BString, ByteSlice};
 use super::context::{CopyContext, Item, join};
 use super::destination::{Destination, EarlyTop, PrefetchedMetadata};
 use super::host_links::HostLinks;
-use super::ledger::Ledger;
 use super::options::{CopyOptions, LinkType};
 use super::owners::Refusals;
 use super::plan::plan;
+use super::provider::Provider;
 use super::taken_paths::TakenPaths;
-use super::{elements, exposure, held, install, owners, preview, purge};
+use super::{exposure, held, install, owners, preview, purge};
 use crate::path_text::normalize;
 use crate::perms::Enforcement;
 use crate::sources::is_local;
@@ -64,7 +64,7 @@ pub(super) fn report_unread(run: &mut Run<'_>, job: &Job, unread: &[(BString, St
 pub(super) struct Layers {
     pub taken: TakenPaths,
     pub links: HostLinks,
-    pub ledger: Ledger,
+    pub provider: Provider,
     pub has_errors: bool,
 }
 
@@ -88,15 +88,36 @@ impl Layers {
     }
 }
 
-/// Copies an object or a tree, without what other `layers` have provided.
+/// What a source has for one copy.
+pub(super) struct Listing {
+    pub entries: Vec<Entry>,
+    /// The paths that could not be read, which has failed the rule.
+    unread: Vec<BString>,
+    select: Select,
+    early: Option<EarlyTop>,
+    /// The destination as it was when this many objects had been repaired.
+    prefetched: (u64, PrefetchedMetadata),
+}
+
+/// Copies an object or a tree.
 pub(super) fn copy(
     run: &mut Run<'_>,
     job: &Job,
     options: &CopyOptions,
     source: &mut dyn Source,
-    (from, to): (&Path, &Path),
-    mut layers: Option<&mut Layers>,
+    paths: (&Path, &Path),
 ) -> Result<(), SourceError> {
+    let listing = list(run, job, options, source, paths)?;
+    apply(run, (job, options), source, paths, listing, None)
+}
+
+pub(super) fn list(
+    run: &mut Run<'_>,
+    job: &Job,
+    options: &CopyOptions,
+    source: &mut dyn Source,
+    (from, to): (&Path, &Path),
+) -> Result<Listing, SourceError> {
     let to: PathBuf = to.components().collect();
     let (mut early, mut prefetched) = (None, PrefetchedMetadata::default());
     let mut select = options.select.clone();
@@ -120,7 +141,35 @@ pub(super) fn copy(
     entries.retain(|entry| options.has_turn(&to, &entry.path));
     unread.retain(|(path, _)| options.has_turn(&to, path));
     report_unread(run, job, &unread, from);
-    let mut unread: Vec<BString> = unread.into_iter().map(|(path, _)| path).collect();
+    Ok(Listing {
+        entries,
+        unread: unread.into_iter().map(|(path, _)| path).collect(),
+        select,
+        early,
+        prefetched: (run.effects.report.tally.repaired, prefetched),
+    })
+}
+
+/// Copies what was listed, without what other `layers` have provided.
+pub(super) fn apply(
+    run: &mut Run<'_>,
+    (job, options): (&Job, &CopyOptions),
+    source: &mut dyn Source,
+    (from, to): (&Path, &Path),
+    listing: Listing,
+    mut layers: Option<&mut Layers>,
+) -> Result<(), SourceError> {
+    let Listing {
+        entries,
+        mut unread,
+        select,
+        mut early,
+        prefetched: (repaired, mut prefetched),
+    } = listing;
+    if repaired != run.effects.report.tally.repaired {
+        (early, prefetched) = Default::default();
+    }
+    let to: PathBuf = to.components().collect();
     let mut copy = CopyContext::new(run, job, options, &*source, (from, to), prefetched);
     let mut items = items_of(entries);
     let unfollowed = follow_links(run, source, &select, &mut copy, &mut items)?;
@@ -139,7 +188,7 @@ pub(super) fn copy(
     }
     if let Some(layers) = &mut layers {
         layers.take(&mut items, unread.iter().chain(&unfollowed))?;
-        (copy.copied, copy.followed) = (Some(Rc::clone(&layers.ledger.copied)), layers.links.followed());
+        (copy.ledger, copy.followed) = (Some(Rc::clone(&run.effects.ledger)), layers.links.followed());
         exposure::check(run, &copy, &file_rules, &items, &mut refusals);
     }
     unread.extend(refuse(run, &copy, &mut items, &refusals));
@@ -170,12 +219,6 @@ pub(super) fn copy(
             run.effects.state.trial.note_fetched(path);
         }
     }
-    if top.entry.kind == Kind::File && !options.warn {
-        elements::note(run, job, to, top.entry.digest)?;
-    }
-    let paths = items.iter().map(|item| copy.target_path(item.rel.as_ref()));
-    let inherited = (is_tree && !options.warn).then(|| elements::hand_over(run, paths));
-    let inherited = inherited.transpose()?.unwrap_or_default();
     note_secrets(run, &copy, &items)?;
     if run.query.options.diff {
         let is_closed = |item: &&Item| item.entry.kind == Kind::Dir && item.entry.mode & 0o001 == 0;
@@ -185,7 +228,9 @@ pub(super) fn copy(
     let wanted = plan(run, &copy, &items);
     if let Some(layers) = layers {
         layers.has_errors |= !copy.refused.borrow().is_empty();
-        layers.ledger.record(&copy, &items, &wanted, &inherited)?;
+        layers.provider.record(run, &copy, &items, !wanted.is_empty())?;
+    } else {
+        Provider::of(run, job, false, source.revision()).record(run, &copy, &items, !wanted.is_empty())?;
     }
     install::install(run, &copy, source, &items, &wanted)?;
     if is_tree && options.purge && !options.only_prerequisites {

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::context::{CopyContext, Item};
-use super::copied::CopiedPaths;
 use super::purge;
 use crate::Run;
 use crate::event::ChangeKind;
+use crate::ledger::Ledger;
 use dsau_transfer::fsx::{Dir, Kind, Meta, Place};
 
 /// Whether the attributes of the rule have the old object moved aside, whatever it is.
@@ -21,8 +21,8 @@ fn is_forced(copy: &CopyContext<'_>, item: &Item) -> bool {
 /// Whether `old` may be replaced by the item. If not, the rule has failed.
 pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, old: &Meta) -> io::Result<bool> {
     let path = copy.target_path(item.rel.as_bstr());
-    let obstacle = match (&copy.copied, copy.place_of(item.rel.as_bstr())?) {
-        (Some(copied), Some(place)) => obstacle(copy, copied, item, &place, old)?,
+    let obstacle = match (&copy.ledger, copy.place_of(item.rel.as_bstr())?) {
+        (Some(ledger), Some(place)) => obstacle(copy, ledger, item, &place, old)?,
         _ => None,
     };
     if obstacle.is_none() && (is_forced(copy, item) || copy.options.changes_types) {
@@ -40,12 +40,15 @@ pub(super) fn is_allowed(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item,
 /// Why a class directory must leave the old object alone.
 fn obstacle(
     copy: &CopyContext<'_>,
-    copied: &CopiedPaths,
+    ledger: &Ledger,
     item: &Item,
     place: &Place,
     old: &Meta,
 ) -> io::Result<Option<String>> {
-    let (entry, needs_dir) = (copied.get(&item.rel)?, item.entry.kind == Kind::Dir);
+    let (entry, needs_dir) = (
+        ledger.get(&copy.target_path(item.rel.as_bstr()))?,
+        item.entry.kind == Kind::Dir,
+    );
     if old.is_link() {
         let target = copy.files.read_link(place)?;
         let is_own = entry.is_some_and(|entry| entry.created && entry.has_target(&target));
@@ -66,7 +69,7 @@ fn obstacle(
     let foreign = if old.is_dir() {
         first_foreign(
             copy,
-            copied,
+            ledger,
             &copy.files.enter(&place.dir, place.name(), &place.path)?,
             item.rel.as_bstr(),
         )?
@@ -83,13 +86,15 @@ fn obstacle(
 }
 
 /// The first object in a directory that is not as the rule has created it, nor the backup of such a file.
-fn first_foreign(copy: &CopyContext<'_>, copied: &CopiedPaths, dir: &Dir, rel: &BStr) -> io::Result<Option<PathBuf>> {
+fn first_foreign(copy: &CopyContext<'_>, ledger: &Ledger, dir: &Dir, rel: &BStr) -> io::Result<Option<PathBuf>> {
     for name in copy.files.names(dir, &copy.target_path(rel))? {
         let (name, rel) = (name.as_bstr(), BString::from(bstr::join("/", [rel, name.as_bstr()])));
         let original = rel.strip_suffix(purge::BACKUP_SUFFIX);
-        let entry = copied.get(original.unwrap_or(&rel))?.filter(|entry| entry.created);
+        let entry = ledger
+            .get(&copy.target_path(original.unwrap_or(&rel).as_bstr()))?
+            .filter(|entry| entry.created);
         let foreign = match (entry, dir.look(name)?) {
-            (Some(_), Some(meta)) if meta.is_dir() => first_foreign(copy, copied, &dir.dir(name)?, rel.as_bstr())?,
+            (Some(_), Some(meta)) if meta.is_dir() => first_foreign(copy, ledger, &dir.dir(name)?, rel.as_bstr())?,
             (Some(entry), Some(meta)) if entry.is_unchanged(dir, name, &meta)? => None,
             _ => Some(copy.target_path(rel.as_bstr())),
         };

@@ -93,7 +93,7 @@ fn copy(run: &mut Run<'_>, job: &Job, source: &mut dyn Source, (from, to): (&Pat
     let mut options = CopyOptions::of(run, &job).map_err(|bad| io::Error::other(bad.0))?;
     // The owner on the master may be an ordinary user here.
     (options.owners_given, options.groups_given, options.is_values) = (true, true, true);
-    tree::copy(run, &job, &options, source, (from, to), None)?;
+    tree::copy(run, &job, &options, source, (from, to))?;
     // Without a trace of a secret that the master could not decrypt, templates would take it for one that is not set.
     let unread = source.unread().iter().filter(|(path, _)| path.contains(&b'/'));
     for path in unread.map(|(path, _)| to.join(path.as_path())) {

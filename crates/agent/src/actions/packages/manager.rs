@@ -93,7 +93,7 @@ impl Manager {
         }
     }
 
-    fn of_system(root: &Path) -> Option<Manager> {
+    pub fn of_system(root: &Path) -> Option<Manager> {
         let is_used = |path: &str| {
             let path = root.join(path.trim_start_matches('/'));
             match std::fs::read_dir(&path) {

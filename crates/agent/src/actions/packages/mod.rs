@@ -45,6 +45,12 @@ pub static ACTION: Action = Action {
     ..Action::DEFAULT
 };
 
+/// `None` if the package database of this system cannot tell.
+pub(super) fn is_installed(query: &crate::Query<'_>, name: &str) -> Option<bool> {
+    let database = Database::new(query, Manager::of_system(std::path::Path::new("/"))?);
+    Some(!database.installed(name.into(), false).ok()?.versions.is_empty())
+}
+
 /// Rules with the same key share a command.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BatchKey {

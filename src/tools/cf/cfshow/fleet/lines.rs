@@ -10,6 +10,8 @@ use dsau_master::staging::UnfinishedRollout;
 
 /// Changes that the summary lists.
 const MAX_CHANGES: usize = 5;
+/// Likewise the things that are left behind or not undone.
+const MAX_LEFTOVERS: usize = 20;
 
 fn iso(at: i64) -> Option<String> {
     let at = (at > 0).then(|| jiff::Timestamp::from_second(at).ok()).flatten();
@@ -33,6 +35,7 @@ pub(super) fn json(host: &HostView, rollout: Option<UnfinishedRollout>, with_run
         "revision": host.revision,
         "target": host.target,
         "rollout": rollout,
+        "leftovers": host.leftovers,
         "changed": host.last_change.as_ref().and_then(|last| iso(last.at)),
         "changes": host.last_change.as_ref().map(|last| &last.changes),
     });
@@ -96,6 +99,22 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
         lines.push(format!("revision {number}: {}", folded(hosts)));
     }
     lines.extend(overview.rollout_note());
+    let leftovers = overview.leftovers();
+    lines.extend(
+        leftovers
+            .iter()
+            .take(MAX_LEFTOVERS)
+            .map(|(line, hosts)| format!("{line} (on {})", folded(hosts))),
+    );
+    if leftovers.len() > MAX_LEFTOVERS {
+        lines.push(format!(
+            "and {} more; 'cfshow --fleet HOST' lists them",
+            leftovers.len() - MAX_LEFTOVERS
+        ));
+    }
+    if !leftovers.is_empty() {
+        lines.push("  hint: remove these on the host, or accept them there with 'cfagent --dismiss'".into());
+    }
     lines.extend(last_changes(hosts, !revisions.is_empty(), now));
     lines
 }
@@ -155,6 +174,7 @@ pub(super) fn history(host: &HostView, now: i64) -> Vec<String> {
     ];
     let facts: Vec<String> = facts.into_iter().flatten().filter(|fact| !fact.is_empty()).collect();
     lines.push(format!("  {}", facts.join(", ")));
+    lines.extend(host.leftovers.iter().map(|line| format!("  {line}")));
     let is_same = |one: &PastRun, other: &PastRun| {
         (one.outcome, one.revision, &one.changes, &one.failures)
             == (other.outcome, other.revision, &other.changes, &other.failures)

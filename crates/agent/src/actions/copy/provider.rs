@@ -1,0 +1,111 @@
+//! Records in the ledger what one copy provides.
+
+use std::collections::HashSet;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+
+use bstr::{BString, ByteSlice};
+
+use super::context::{CopyContext, Item};
+use crate::ledger::{OF_ELEMENTS, provider_of};
+use crate::{BytesPath, Job, Run};
+use dsau_policy::{Phase, Rule};
+use dsau_transfer::fsx::{Kind, Revision};
+use dsau_transfer::state::key_of;
+
+/// A copy as the ledger knows it.
+pub(super) struct Provider {
+    pub name: String,
+    /// The ID of the revision that it copies from. Without one, only the files of elements are ever removed.
+    pub revision: Option<String>,
+    /// This revision has left nothing to record or remove.
+    pub is_current: bool,
+}
+
+/// The provider of all elements of a list.
+pub(super) fn name_of_set(rule: &Rule) -> Option<String> {
+    let set = rule.origin.as_ref()?.set.as_ref()?;
+    Some(provider_of(&[set]) + OF_ELEMENTS)
+}
+
+/// Other copies go by their destination alone, so that a new source does not make the old files former ones.
+pub(super) fn name_of(job: &Job, is_class_dirs: bool) -> String {
+    if is_class_dirs {
+        return provider_of(&[&job.object, &job.other]);
+    }
+    let set = name_of_set(&job.rule).filter(|_| job.other.is_empty() || job.rule.attrs.get("recurse").is_none());
+    set.unwrap_or_else(|| provider_of(&[&job.other]))
+}
+
+impl Provider {
+    pub fn of(run: &Run<'_>, job: &Job, is_class_dirs: bool, revision: Option<&Revision>) -> Provider {
+        // The sweep sees only the rules of the main phase of the host's own policy.
+        let is_swept =
+            run.query.phase == Phase::Main && !run.query.options.is_named() && run.query.options.method.is_none();
+        let revision = revision.filter(|_| (is_class_dirs || is_swept) && run.effects.state.store().is_some());
+        let name = name_of(job, is_class_dirs);
+        let is_current = |revision: &Revision| run.effects.ledger.progress().of(&revision.id).is_current(&name);
+        Provider {
+            is_current: revision.is_some_and(is_current) && !run.effects.state.trial.is_due(),
+            revision: revision.map(|revision| revision.id.clone()),
+            name,
+        }
+    }
+
+    /// Before the items are installed. `has_work`: some of them are.
+    pub fn record(&self, run: &Run<'_>, copy: &CopyContext<'_>, items: &[Item], has_work: bool) -> io::Result<()> {
+        let (ledger, created, refused) = (&run.effects.ledger, copy.created.borrow(), copy.refused.borrow());
+        let (is_class_dirs, is_set) = (copy.options.class_dirs, self.name.ends_with(OF_ELEMENTS));
+        let is_kept = self.revision.is_some() || is_class_dirs || is_set;
+        if copy.options.warn
+            || run.effects.state.store().is_none()
+            || self.is_current && !has_work && created.is_empty()
+            || !is_kept && (copy.options.is_values || run.query.phase != Phase::Main || !ledger.dir().exists())
+        {
+            return Ok(());
+        }
+        let created: HashSet<&BString> = created.iter().collect();
+        let class = copy.roots[0].file_name().filter(|_| is_class_dirs);
+        let from = key_of(class.unwrap_or_default().as_bytes());
+        let is_recorded = |item: &&Item| {
+            (item.root == 0 || !is_class_dirs)
+                && (!item.rel.is_empty() || item.entry.kind != Kind::Dir)
+                && !refused.iter().any(|top| item.rel.as_path().starts_with(top.as_path()))
+        };
+        let mut has_changed = false;
+        for item in items.iter().filter(is_recorded) {
+            let (path, is_new) = (copy.target_path(item.rel.as_bstr()), created.contains(&item.rel));
+            let old = ledger.get(&path)?;
+            let digest = match item.entry.kind {
+                Kind::File => item.entry.digest,
+                Kind::Link => Some(*blake3::hash(&copy.link_target(item)).as_bytes()),
+                Kind::Dir if is_new || old.is_some() => None,
+                _ => continue,
+            };
+            // Without staging, a link is recorded to tell it from those of the host, and any path to take it from its provider.
+            let is_wanted = self.revision.is_some()
+                || is_set && item.rel.is_empty()
+                || is_class_dirs && item.entry.kind == Kind::Link;
+            if is_wanted
+                || old
+                    .as_ref()
+                    .is_some_and(|old| is_class_dirs || old.provider.ends_with(OF_ELEMENTS))
+            {
+                let mut entry = old.unwrap_or_default();
+                (entry.provider, entry.from) = (self.name.clone(), from.clone());
+                entry.note(is_new, digest);
+                entry.is_dir = item.entry.kind == Kind::Dir;
+                has_changed |= ledger.set(&path, Some(entry))?;
+                ledger.observed.borrow_mut().provided.insert(path);
+            }
+        }
+        if let Some(revision) = self.revision.as_ref().filter(|_| !is_class_dirs) {
+            ledger.progress().of(revision).set_settled(&self.name, true);
+        }
+        // After a crash, a file of another copy would only be listed instead of removed.
+        if has_changed && (has_work || !created.is_empty()) && (is_class_dirs || is_set) && !run.effects.dry {
+            ledger.save_entries()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,234 @@
+//! Removes one object of the ledger, unless it is more than an unchanged copy.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::rc::Rc;
+
+use bstr::{BStr, ByteSlice};
+
+use super::context::changed_class;
+use super::purge::BACKUP_SUFFIX;
+use crate::ledger::Copied;
+use crate::leftovers::Subject;
+use crate::services::{self, Intent, Spec, Step};
+use crate::undo::PackageOwners;
+use crate::{BytesPath, Job, Level, Outcome, Run};
+use dsau_policy::{Rule, Section};
+use dsau_transfer::fsx::{Dir, Meta};
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// It does not exist, or is a directory that has other uses.
+    Gone,
+    /// It was removed, or is held. Its entry stays until a later run finds it gone: a service may still revert the removal.
+    Pending,
+    /// Another rule manages it.
+    Managed,
+    /// With the reason.
+    Kept(String),
+}
+
+/// Removes the objects of one promise.
+#[derive(Default)]
+pub struct Remover {
+    packages: PackageOwners,
+    /// The keys of the services whose units were removed, or would be.
+    pub stopped: BTreeSet<String>,
+}
+
+/// An object by its directory, its name and its path.
+type At<'a> = (&'a Dir, &'a BStr, &'a Path);
+
+impl Remover {
+    /// For a file that its rule no longer has. `state` says of it why it is removed. One that stays is reported once, and with
+    /// staging it is listed.
+    pub(super) fn drop_file(
+        &mut self,
+        run: &mut Run<'_>,
+        job: &Job,
+        at: At<'_>,
+        entry: &Copied,
+        state: &str,
+    ) -> io::Result<Removal> {
+        let (removal, (.., path)) = (self.remove(run, job, at, entry, (state, None))?, at);
+        let why = match &removal {
+            Removal::Gone | Removal::Pending => return Ok(removal),
+            Removal::Managed => "another rule manages it",
+            Removal::Kept(why) => why,
+        };
+        // It has become the file of an element.
+        if !is_destination(run, path, |rule| {
+            rule.origin.as_ref().is_some_and(|origin| origin.set.is_some())
+        }) {
+            let text = format_args!("{} {state}, but was not removed: {why}", path.display());
+            run.effects.report.say(Level::Silent, text);
+        }
+        if removal != Removal::Managed && run.effects.state.trial.revision().is_some() {
+            run.effects.ledger.progress().leave(Subject::file(path), why);
+        }
+        Ok(removal)
+    }
+
+    /// `obstacle` is a reason to keep a file that has no other.
+    pub fn remove(
+        &mut self,
+        run: &mut Run<'_>,
+        job: &Job,
+        (dir, name, path): At<'_>,
+        entry: &Copied,
+        (state, obstacle): (&str, Option<String>),
+    ) -> io::Result<Removal> {
+        let Some(meta) = run.effects.files.look(dir, name, path)? else {
+            return Ok(Removal::Gone);
+        };
+        if meta.is_dir() {
+            let files = &run.effects.files;
+            let names = || files.enter(dir, name, path).and_then(|dir| files.names(&dir, path));
+            if !entry.created || !(entry.is_dir || entry.is_blank()) || obstacle.is_some() {
+                return Ok(Removal::Gone);
+            }
+            if !names().is_ok_and(|names| names.is_empty()) {
+                let is_held = run.effects.state.services.has_held_below(path);
+                return Ok(if is_held { Removal::Pending } else { Removal::Gone });
+            }
+            if run.query.is_strict() && self.packages.of(path).is_some() {
+                return Ok(Removal::Gone);
+            }
+        } else if is_managed(run, path) {
+            return Ok(Removal::Managed);
+        } else if let Some(why) = self.reason_to_keep(run, (dir, name, path), &meta, entry)?.or(obstacle) {
+            return Ok(Removal::Kept(why));
+        }
+        if run.effects.is_held(path, Intent::Remove) {
+            return Ok(Removal::Pending);
+        }
+        if run.query.is_strict() && !meta.is_dir() {
+            self.stop_unit(run, path)?;
+            remove_backup(run, (dir, name, path), entry)?;
+        }
+        let shown = path.display();
+        run.effects.say_change(
+            format_args!("Removing {shown}: it {state}"),
+            format_args!("remove {shown}: it {state}"),
+        );
+        run.effects.show(path, ["deleted".to_string()]);
+        unlink(run, (dir, name, path), meta.is_dir())?;
+        run.define(changed_class(path).as_bstr());
+        run.record(job, Outcome::Repaired);
+        Ok(Removal::Pending)
+    }
+
+    fn reason_to_keep(
+        &self,
+        run: &Run<'_>,
+        (dir, name, path): At<'_>,
+        meta: &Meta,
+        entry: &Copied,
+    ) -> io::Result<Option<String>> {
+        if !entry.created {
+            return Ok(Some("it existed before it was first copied".into()));
+        }
+        // The preview of a rollback may have brought it back.
+        if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
+            return Ok(Some("it was changed on this host".into()));
+        }
+        let package = run.query.is_strict().then(|| self.packages.of(path)).flatten();
+        Ok(package.map(|package| format!("it belongs to the package {package}")))
+    }
+
+    /// Stops and disables the unit that a file defines. One that still has a rule is left to that.
+    fn stop_unit(&mut self, run: &mut Run<'_>, path: &Path) -> io::Result<()> {
+        let Some(spec) = Spec::of_unit_file(path) else {
+            return Ok(());
+        };
+        let (query, paths) = (&run.query, run.query.paths);
+        let rules = query.rules(Section::Services);
+        let mut names = rules
+            .iter()
+            .filter(|rule| query.holds(&rule.class))
+            .flat_map(|rule| query.iterate(rule.promiser.as_bstr()));
+        if names.any(|name| services::key_of_name(&name.to_str_lossy()) == Some(spec.key())) {
+            return Ok(());
+        }
+        let failed =
+            |verb: &str, error| io::Error::other(format!("cannot {verb} {}: systemctl failed {error}", spec.name));
+        let mut manager = services::manager_of(&spec, paths);
+        let status = manager.status().map_err(|error| failed("query", error))?;
+        if manager.unit_file().and_then(|file| file.canonicalize().ok()) != path.canonicalize().ok()
+            || status.is_clustered
+        {
+            return Ok(());
+        }
+        self.stopped.insert(spec.key().into());
+        let steps = [
+            (status.running, Step::Stop),
+            (status.enabled == Some(true), Step::Disable),
+        ];
+        for (_, step) in steps.into_iter().filter(|(is_due, _)| *is_due) {
+            let (verb, name) = (step.verb(), &spec.name);
+            if !run.effects.dry {
+                run.effects.state.trial.note_status(&spec, status, paths)?;
+                manager.perform(step).map_err(|error| failed(verb, error))?;
+                run.effects.state.trial.note_neighbours(&spec, paths)?;
+            }
+            run.effects.say_change(
+                format_args!("Service {name}: {}", step.change_kind().name()),
+                format_args!("{verb} {name}"),
+            );
+            run.effects.changed(name, step.change_kind(), "");
+        }
+        Ok(())
+    }
+}
+
+fn unlink(run: &mut Run<'_>, (dir, name, path): At<'_>, is_dir: bool) -> io::Result<()> {
+    if run.effects.dry {
+        run.effects.plan_removal(path);
+        return Ok(());
+    }
+    run.effects.with_undo((dir, name, path), || {
+        if is_dir { dir.rmdir(name) } else { dir.unlink(name) }
+    })
+}
+
+/// An earlier version of a file would keep what the host is to lose.
+fn remove_backup(run: &mut Run<'_>, (dir, name, path): At<'_>, entry: &Copied) -> io::Result<()> {
+    let name = [name.as_bytes(), BACKUP_SUFFIX].concat();
+    match dir.look(name.as_bstr())? {
+        Some(meta) if entry.is_unchanged(dir, name.as_bstr(), &meta)? => unlink(
+            run,
+            (dir, name.as_bstr(), &path.with_file_name(name.as_bstr().as_path())),
+            false,
+        ),
+        _ => Ok(()),
+    }
+}
+
+fn is_destination(run: &Run<'_>, path: &Path, counts: impl Fn(&Rule) -> bool) -> bool {
+    let query = &run.query;
+    let provides = |rule: &Rc<Rule>| {
+        let mut destinations = rule
+            .attrs
+            .all("destination")
+            .flat_map(|to| query.iterate(to.value.as_bstr()));
+        counts(rule) && query.could_hold(&rule.class) && destinations.any(|to| to.as_path() == path)
+    };
+    query.rules(Section::Copy).iter().any(provides)
+}
+
+/// Whether a rule copies to a file, reads it or edits it.
+fn is_managed(run: &Run<'_>, path: &Path) -> bool {
+    let query = &run.query;
+    let reads = |rule: &Rc<Rule>| {
+        let is_file = rule.section == Section::EditFiles || rule.attrs.get("destination").is_some();
+        let is_local = is_file && rule.attrs.get("server").is_none() && query.could_hold(&rule.class);
+        is_local
+            && query
+                .iterate(rule.promiser.as_bstr())
+                .iter()
+                .any(|top| path.starts_with(top.as_path()))
+    };
+    let rules = [Section::Copy, Section::EditFiles].map(|section| query.rules(section));
+    rules.iter().flatten().any(reads) || is_destination(run, path, |_| true)
+}

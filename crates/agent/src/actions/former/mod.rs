@@ -1,0 +1,245 @@
+//! What no longer applies to this host: a strict site removes the files that dsau has created for it, and all else is listed. See
+//! "What no longer applies" in cfagent.conf(5).
+//!
+//! Only a new revision makes something former. What another hour or the result of a command may bring back stays (`outlook`).
+
+mod outlook;
+mod promised;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+
+use super::copy::removal::{Removal, Remover};
+use crate::action::Promises;
+use crate::event::ChangeKind;
+use crate::ledger::{Copied, Promised};
+use crate::leftovers::{self, Leftover, Subject};
+use crate::services::{Spec, key_of_name};
+use crate::{Action, Job, Level, Outcome, Run, Work};
+use dsau_policy::{Attrs, Body, ClassExpr, Pos, Rule, Section};
+use outlook::Outlook;
+
+pub static ACTION: Action = Action {
+    name: "copy",
+    section: Section::Copy,
+    operator: "copy",
+    work: Work::All(work),
+    is_reversible: true,
+    ..Action::DEFAULT
+};
+
+const NO_RULE: &str = "no rule names it any more";
+
+fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
+    let (state, ledger) = (&run.effects.state, run.effects.ledger.clone());
+    let Some(revision) = state.trial.revision().filter(|_| state.store().is_some()).cloned() else {
+        return;
+    };
+    // In the preview of a rollback, the ledger is still that of the withdrawn revision.
+    if !state.has_current_policy || run.effects.dry && !run.query.options.withdraw.is_empty() {
+        return;
+    }
+    let current = promised::current(&run.query);
+    let is_swept = ledger.progress().of(&revision.id).is_swept;
+    if !is_swept || !ledger.observed.borrow().unwanted.is_empty() {
+        let swept = sweep(run, promises, &current);
+        if let Err(error) = &swept {
+            run.effects
+                .report
+                .error(format_args!("Cannot read the list of copied files: {error}"));
+        }
+        ledger.progress().is_swept = matches!(swept, Ok(true)) && run.effects.counts.failed == 0;
+    }
+    list(run, &current);
+}
+
+/// Returns whether nothing is left for the next run.
+fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Promised>) -> io::Result<bool> {
+    let ledger = run.effects.ledger.clone();
+    let mut outlook = Outlook::read(run, &mut ledger.progress().named);
+    add_skipped_copies(run, &mut outlook);
+    let mut files = {
+        let observed = ledger.observed.borrow();
+        ledger.select(|path, entry| {
+            let is_orphan =
+                || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, !entry.from.is_empty());
+            !observed.provided.contains(path) && (observed.unwanted.contains(path) || is_orphan())
+        })?
+    };
+    // A service that ends with its unit no longer needs its other files.
+    files.sort_by_key(|(path, _)| Spec::of_unit_file(path).is_none());
+    let mut earlier = std::mem::take(&mut ledger.progress().promised);
+    earlier.retain(|promised| !promised::has(current, &promised.subject));
+    let (possible, mut former): (Vec<_>, Vec<_>) = earlier
+        .into_iter()
+        .partition(|promised| promised::may_return(&outlook, &promised.subject));
+    former.retain(|promised| promised::exists(&run.query, &promised.subject));
+    let (mut remover, mut is_settled) = (Remover::default(), true);
+    if !files.is_empty() {
+        let job = run.query.add_rule(rule(run));
+        if promises.begin_unlocked(run, &job) {
+            is_settled = remove_all(run, &job, &mut remover, files, &former);
+            promises.end(run, &job);
+        }
+    }
+    former.retain(|promised| !is_stopped(&remover, promised));
+    let mut progress = ledger.progress();
+    let is_listed = |promised: &Promised| {
+        progress
+            .leftovers
+            .iter()
+            .any(|leftover| leftover.subject == promised.subject)
+    };
+    let unlisted = Vec::from_iter(
+        former
+            .iter()
+            .filter(|promised| !is_listed(promised))
+            .map(|promised| promised.subject.clone()),
+    );
+    unlisted
+        .into_iter()
+        .for_each(|subject| progress.leave(subject, NO_RULE));
+    progress.promised = current.iter().cloned().chain(possible).chain(former).collect();
+    Ok(is_settled)
+}
+
+/// The copies whose class holds, and that did not run: they lack a value, or are in no action sequence.
+fn add_skipped_copies(run: &Run<'_>, outlook: &mut Outlook) {
+    let (query, observed) = (&run.query, run.effects.ledger.observed.borrow());
+    for (number, rule) in query.all_rules().iter().enumerate() {
+        if let Some(to) = rule.attrs.get("destination").filter(|_| rule.section == Section::Copy)
+            && query.holds(&rule.class)
+            && !observed.jobs.contains(&(number, 0))
+        {
+            let is_class_dirs = rule.attrs.get("classdirs").is_some();
+            query
+                .iterate(to.value.as_bstr())
+                .into_iter()
+                .for_each(|to| outlook.add(Section::Copy, is_class_dirs, to));
+        }
+    }
+}
+
+/// The rule to which messages attribute the removals.
+fn rule(run: &Run<'_>) -> Rule {
+    let file = run.query.machine.inputs().join("cfagent.conf");
+    Rule {
+        section: Section::Copy,
+        class: ClassExpr::any(),
+        promiser: "former files".into(),
+        quoted: true,
+        attrs: Attrs::default(),
+        body: Body::None,
+        pos: Pos {
+            file: file.to_string_lossy().as_ref().into(),
+            line: 1,
+            col: 1,
+        },
+        origin: None,
+    }
+}
+
+fn is_stopped(remover: &Remover, promised: &Promised) -> bool {
+    matches!(&promised.subject, Subject::Service(name) if key_of_name(name).is_some_and(|key| remover.stopped.contains(key)))
+}
+
+/// `former` are the services, packages and accounts that are still there without a rule.
+fn remove_all(
+    run: &mut Run<'_>,
+    job: &Job,
+    remover: &mut Remover,
+    files: Vec<(PathBuf, Copied)>,
+    former: &[Promised],
+) -> bool {
+    let mut is_settled = true;
+    for (path, entry) in files {
+        let running = former.iter().filter(|promised| !is_stopped(remover, promised));
+        let reader = running
+            .into_iter()
+            .find_map(|promised| promised::reader_of(&run.query, promised, &path));
+        let obstacle = if !run.query.is_strict() || run.query.machine.host().identity.is_none() {
+            Some("it no longer applies to this host".into())
+        } else if !entry.from.is_empty() && !run.effects.ledger.observed.borrow().unwanted.contains(&path) {
+            // One lost line of the policy must not empty all hosts.
+            Some("no rule copies its class directory any more".into())
+        } else {
+            reader.map(|name| format!("it configures the service {name}, which still runs"))
+        };
+        match remove(run, job, remover, (&path, &entry), obstacle) {
+            Ok(is_pending) => is_settled &= !is_pending,
+            Err(error) => {
+                is_settled = false;
+                run.effects
+                    .report
+                    .error(format_args!("Cannot remove {}: {error}", path.display()));
+                run.record(job, Outcome::Failed);
+            }
+        }
+    }
+    is_settled
+}
+
+/// Returns whether a later run must look at it again.
+fn remove(
+    run: &mut Run<'_>,
+    job: &Job,
+    remover: &mut Remover,
+    (path, entry): (&Path, &Copied),
+    obstacle: Option<String>,
+) -> io::Result<bool> {
+    let is_kept = obstacle.is_some();
+    let removal = match run.effects.files.place(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Removal::Gone,
+        Err(error) => return Err(error),
+        Ok(place) => remover.remove(
+            run,
+            job,
+            (&place.dir, place.name(), path),
+            entry,
+            ("no longer applies to this host", obstacle),
+        )?,
+    };
+    match removal {
+        Removal::Pending => return Ok(true),
+        // A directory goes when its files have gone.
+        Removal::Gone if is_kept && entry.is_dir => {}
+        Removal::Gone => _ = run.effects.ledger.set(path, None)?,
+        Removal::Managed => {}
+        Removal::Kept(why) => run.effects.ledger.progress().leave(Subject::file(path), &why),
+    }
+    Ok(false)
+}
+
+/// Drops the leftovers that are gone or apply again, and reports the new ones.
+fn list(run: &mut Run<'_>, current: &BTreeSet<Promised>) {
+    let (ledger, state) = (run.effects.ledger.clone(), run.query.paths.state());
+    let stays = |leftover: &Leftover| match leftover.subject.path() {
+        Some(path) => {
+            !ledger.observed.borrow().provided.contains(&path) && matches!(run.effects.files.node(&path), Ok(Some(_)))
+        }
+        None => {
+            !promised::has(current, &leftover.subject)
+                && (leftover.is_new || promised::exists(&run.query, &leftover.subject))
+        }
+    };
+    ledger.progress().leftovers.retain(stays);
+    let (not_undone, gone): (Vec<_>, Vec<_>) = leftovers::not_undone(&state).into_iter().partition(stays);
+    if !run.effects.dry {
+        // The next run tries again.
+        let _ = leftovers::forget_not_undone(&state, &gone);
+    }
+    let all = [ledger.progress().leftovers.clone(), not_undone].concat();
+    for Leftover { text, .. } in all.iter().filter(|leftover| leftover.is_new) {
+        // cfrun lists them at the end of a push.
+        if run.effects.dry || !run.query.options.pushed {
+            run.effects.report.say(Level::Inform, text);
+        }
+        if let Some((what, line)) = text.split_once(": ").filter(|_| run.effects.dry) {
+            run.effects.changed(what, ChangeKind::Changed, line);
+        }
+    }
+    run.effects.state.leftovers = Some(all);
+}

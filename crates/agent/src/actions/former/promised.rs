@@ -1,0 +1,88 @@
+//! The services, packages and accounts that rules ask for. dsau never removes one for the lack of a rule; it lists it.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bstr::ByteSlice;
+
+use super::outlook::Outlook;
+use crate::actions::packages;
+use crate::ledger::Promised;
+use crate::leftovers::Subject;
+use crate::services::{self, Spec};
+use crate::undo::Scope;
+use crate::{BytesPath, Query, owner};
+use dsau_policy::Section;
+
+/// Those of the rules that hold now.
+pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
+    let mut all = BTreeSet::new();
+    for rule in query.all_rules().iter().filter(|rule| query.holds(&rule.class)) {
+        let values = |name| {
+            rule.attrs
+                .all(name)
+                .flat_map(|attr| query.iterate(attr.value.as_bstr()))
+        };
+        let subject = match rule.section {
+            Section::Services => Subject::Service,
+            Section::Users => Subject::Account,
+            // Other rules only look at a package.
+            Section::Packages if values("action").chain(values("install")).next().is_some() => Subject::Package,
+            _ => continue,
+        };
+        let watch = Vec::from_iter(
+            values("watch")
+                .filter(|path| path.is_utf8())
+                .map(|path| path.as_path().to_path_buf()),
+        );
+        for name in query.iterate(rule.promiser.as_bstr()) {
+            let (subject, watch) = (subject(name.to_string()), watch.clone());
+            all.insert(Promised { subject, watch });
+        }
+    }
+    all
+}
+
+/// A service may be named in several ways.
+pub(super) fn has(all: &BTreeSet<Promised>, subject: &Subject) -> bool {
+    all.iter().any(|promised| match (&promised.subject, subject) {
+        (Subject::Service(one), Subject::Service(other)) => services::key_of_name(one) == services::key_of_name(other),
+        (one, other) => one == other,
+    })
+}
+
+pub(super) fn may_return(outlook: &Outlook, subject: &Subject) -> bool {
+    match subject {
+        Subject::Service(name) => outlook.may_name(Section::Services, name),
+        Subject::Package(name) => outlook.may_name(Section::Packages, name),
+        Subject::Account(name) => outlook.may_name(Section::Users, name),
+        Subject::File(_) | Subject::Other => false,
+    }
+}
+
+/// A service exists while it runs or starts at boot. What cannot be found out is taken to exist.
+pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
+    match subject {
+        Subject::Service(name) if services::key_of_name(name).is_none() => false,
+        Subject::Service(name) => {
+            let status = services::manager_of(&Spec::named(name), query.paths).status();
+            status.map_or(true, |status| {
+                status.installed && (status.running || status.enabled == Some(true))
+            })
+        }
+        Subject::Package(name) => packages::is_installed(query, name) != Some(false),
+        Subject::Account(name) => owner::uid(name.as_bytes().as_bstr()).is_ok(),
+        Subject::File(_) | Subject::Other => true,
+    }
+}
+
+/// The name of a service that reads a file.
+pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Path) -> Option<&'p str> {
+    let Subject::Service(name) = &promised.subject else {
+        return None;
+    };
+    let own = Spec::named(name).environment_files(query.paths);
+    Scope::below(promised.watch.iter().cloned().chain(own))
+        .contains(path)
+        .then_some(name.as_str())
+}

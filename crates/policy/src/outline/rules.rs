@@ -1,0 +1,98 @@
+//! The rules that put something on a host, also those that its agent has not read today.
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::imports::Guard;
+use super::{HostClasses, Membership, Outline};
+use crate::{Rule, Section, variables_in};
+
+/// Variables that refer to each other are followed this far.
+const MAX_DEPTH: usize = 8;
+
+/// A rule of `copy:`, `services:`, `packages:` or `users:`. Its texts are not expanded.
+#[derive(Debug)]
+pub struct RuleOutline {
+    pub section: Section,
+    pub promiser: BString,
+    /// That of a copy.
+    pub destination: Option<BString>,
+    pub is_class_dirs: bool,
+    guards: Vec<Guard>,
+}
+
+impl RuleOutline {
+    pub(super) fn of(rule: &Rule, guards: Vec<Guard>) -> Option<RuleOutline> {
+        matches!(
+            rule.section,
+            Section::Copy | Section::Services | Section::Packages | Section::Users
+        )
+        .then(|| RuleOutline {
+            section: rule.section,
+            promiser: rule.promiser.clone(),
+            destination: rule.attrs.get("destination").map(|attr| attr.value.clone()),
+            is_class_dirs: rule.attrs.get("classdirs").is_some(),
+            guards,
+        })
+    }
+}
+
+impl Outline {
+    /// The rules that a host has or may have, each with which of the two.
+    pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a RuleOutline, Membership)> {
+        let all = self.rules.iter().map(|rule| (rule, host.passes_all(&rule.guards)));
+        all.filter(|(_, applies)| *applies != Membership::No)
+    }
+
+    /// A text with the variables that are the same on all hosts.
+    pub fn expand(&self, text: &BStr) -> BString {
+        self.constants.expand(text)
+    }
+
+    /// Whether a text has the same value in each run of a host. `is_fixed` knows the names that the policy does not assign.
+    pub fn is_stable(&self, text: &BStr, host: &HostClasses<'_>, is_fixed: &dyn Fn(&BStr) -> bool) -> bool {
+        self.is_stable_within(MAX_DEPTH, text, host, is_fixed)
+    }
+
+    fn is_stable_within(
+        &self,
+        depth: usize,
+        text: &BStr,
+        host: &HostClasses<'_>,
+        is_fixed: &dyn Fn(&BStr) -> bool,
+    ) -> bool {
+        let Some(depth) = depth.checked_sub(1) else {
+            return false;
+        };
+        let is_stable = |text: &BStr| self.is_stable_within(depth, text, host, is_fixed);
+        variables_in(text).into_iter().all(|reference| {
+            let inner = reference.get(2..reference.len() - 1).unwrap_or_default().as_bstr();
+            let name = inner
+                .split(|byte| b"[.".contains(byte))
+                .next()
+                .unwrap_or_default()
+                .as_bstr();
+            let is_known = match (self.variables.get(name), self.texts.get(name)) {
+                (Some(assignments), Some(texts)) => {
+                    assignments
+                        .iter()
+                        .all(|guards| host.passes_all(guards) != Membership::Unknown)
+                        && texts
+                            .iter()
+                            .all(|text| text.as_ref().is_some_and(|text| is_stable(text.as_bstr())))
+                }
+                _ => is_fixed(name),
+            };
+            is_known && is_stable(inner)
+        })
+    }
+}
+
+impl HostClasses<'_> {
+    fn passes_all(&self, guards: &[Guard]) -> Membership {
+        guards
+            .iter()
+            .map(|guard| self.passes(guard))
+            .min()
+            .unwrap_or(Membership::Yes)
+    }
+}
