@@ -126,7 +126,7 @@ impl Sources for Servers {
         }
         if !self.open.contains_key(name) {
             let is_own_name = || nix::unistd::gethostname().is_ok_and(|own| own.eq_ignore_ascii_case(name));
-            let addresses = match sync::resolve(name, self.port) {
+            let addresses = match sync::addresses_of_server(name, self.port, &self.paths) {
                 Err(_) if is_own_name() => Vec::new(),
                 resolved => resolved?,
             };
@@ -156,6 +156,10 @@ impl Sources for Servers {
             how.connect = options.timeout.unwrap_or(how.connect);
             match sync::connect(name, &how) {
                 Ok(remote) => {
+                    if options.is_master {
+                        // The next run tries again.
+                        let _ = sync::MasterAddress::record(&self.paths, name, remote.address().ip());
+                    }
                     self.seen.push(Sighting {
                         direction: Direction::Out,
                         address: remote.address().ip(),

@@ -11,6 +11,8 @@ use dsau_transfer::sync::Compress;
 /// How to connect to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenOptions {
+    /// The policy of this host comes from it.
+    pub is_master: bool,
     /// `trustkey=true`: accept the key of an unknown server.
     pub trust: bool,
     /// `encrypt=true`; the protocol always encrypts.

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use dsau_base::sys::Paths;
+use dsau_transfer::sync::MasterAddress;
+
 /// How long a name is cached. Short, because access rules depend on it.
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// Addresses in the cache; when it is full it is emptied.
@@ -14,7 +17,8 @@ const MAX_ADDRESSES: usize = 10_000;
 pub(super) struct ClientNames(Mutex<HashMap<IpAddr, (Instant, Vec<String>)>>);
 
 impl ClientNames {
-    /// The names of an address that lead back to it, see [`dsau_transfer::dns::names_of`].
+    /// The names of an address that lead back to it, see [`dsau_transfer::dns::names_of`]. The master also has the name under
+    /// which the agent of this host has reached it there.
     pub fn of(&self, address: IpAddr, timeout: Duration) -> Vec<String> {
         let cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((looked_up, names)) = cache.get(&address)
@@ -24,7 +28,10 @@ impl ClientNames {
         }
         // The look-up may take seconds: other clients must not wait for it.
         drop(cache);
-        let names = dsau_transfer::dns::names_of(address, timeout).confirmed;
+        let mut names = dsau_transfer::dns::names_of(address, timeout).confirmed;
+        let master = MasterAddress::read(&Paths::from_env());
+        let master = master.filter(|master| master.address == address && !names.contains(&master.name));
+        names.extend(master.map(|master| master.name));
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.len() >= MAX_ADDRESSES {
             cache.clear();

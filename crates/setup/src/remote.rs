@@ -115,6 +115,14 @@ pub trait ScriptRunner {
         None
     }
 
+    /// Gives ssh another name of a host from now on, if ssh_config(5) has a section for that name alone.
+    fn set_alias(&self, _host: &str, _alias: &str) {}
+
+    /// The name that ssh gets for a host, if one was set.
+    fn alias(&self, _host: &str) -> Option<String> {
+        None
+    }
+
     /// A host with its port, and its user unless that is root.
     fn login(&self, host: &str) -> Host {
         Host {
@@ -161,6 +169,8 @@ pub struct SshRemote {
     ports: RefCell<HashMap<String, u16>>,
     users: RefCell<HashMap<String, String>>,
     addresses: RefCell<HashMap<String, IpAddr>>,
+    aliases: RefCell<HashMap<String, String>>,
+    config: OnceCell<ssh::user_config::UserConfig>,
     sudo: Sudo,
     /// csshsetup(1), if there is a terminal to ask on.
     csshsetup: Option<PathBuf>,
@@ -198,7 +208,9 @@ impl SshRemote {
         let mut ssh = self.ssh.clone();
         let mut host = self.login(&call.host);
         let moved = self.addresses.borrow().get(&call.host).map(IpAddr::to_string);
-        if short || moved.is_some() {
+        if let Some(alias) = self.alias(&call.host) {
+            host.name = alias;
+        } else if short || moved.is_some() {
             let first = short_name(&call.host);
             ssh.options
                 .push(format!("HostName={}", moved.as_ref().unwrap_or(&call.host)));
@@ -263,6 +275,7 @@ impl SshRemote {
             if let Err(RemoteError::Unreachable(trouble)) = result
                 && trouble.cause == Cause::HostKeyUnknown
                 && short_name(&call.host) != call.host
+                && self.alias(&call.host).is_none()
             {
                 places.push(place);
                 again.push(self.call(call, !short[place]));
@@ -318,10 +331,24 @@ impl ScriptRunner for SshRemote {
         self.users.borrow().get(host).cloned()
     }
 
+    fn set_alias(&self, host: &str, alias: &str) {
+        if self
+            .config
+            .get_or_init(ssh::user_config::read)
+            .has_own_section(alias, host)
+        {
+            self.aliases.borrow_mut().insert(host.to_string(), alias.to_string());
+        }
+    }
+
+    fn alias(&self, host: &str) -> Option<String> {
+        self.aliases.borrow().get(host).cloned()
+    }
+
     fn ssh_login(&self, host: &str) -> Host {
         let name = if self.short_first(host) { short_name(host) } else { host };
         Host {
-            name: name.to_string(),
+            name: self.alias(host).unwrap_or_else(|| name.to_string()),
             ..self.login(host)
         }
     }

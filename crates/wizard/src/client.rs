@@ -373,14 +373,14 @@ pub(super) fn start(host: &str) -> ClientStep<()> {
 
 /// Whose client a system is.
 pub(super) enum Standing {
-    /// That of this other master.
-    Follows(String),
+    /// That of this other master. With the addresses at which it may trust this one.
+    Follows(String, Vec<IpAddr>),
     Own {
         was_scheduled: bool,
     },
 }
 
-/// Also returns its key. A client of another master stops trusting this one. `master_key` is in PEM.
+/// Also returns its key. `master_key` is in PEM.
 pub(super) fn standing(
     host: &str,
     master: &ResolvedHost,
@@ -396,7 +396,16 @@ pub(super) fn standing(
     simple_step("reading its configuration", call, |output| {
         let text = String::from_utf8_lossy(&output.stdout);
         let standing = match text.lines().find_map(|line| line.strip_prefix("other ")) {
-            Some(other) => Standing::Follows(dsau_base::log::clean(other)),
+            Some(other) => {
+                let words = text
+                    .lines()
+                    .filter_map(|line| line.strip_prefix("master "))
+                    .flat_map(str::split_whitespace);
+                Standing::Follows(
+                    dsau_base::log::clean(other),
+                    words.filter_map(|word| word.parse().ok()).collect(),
+                )
+            }
             None => Standing::Own {
                 was_scheduled: text.lines().any(|line| line == "scheduled"),
             },

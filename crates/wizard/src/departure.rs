@@ -66,7 +66,7 @@ impl Wizard<'_> {
         let master_key = master_key.map(|key| key.public().pem()).unwrap_or_default();
         let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
         let stays = |name: &&str| !leaving.iter().any(|one| one == name) && site.clients.iter().any(|one| one == name);
-        let (mut own, mut notes) = (BTreeMap::new(), Vec::new());
+        let (mut own, mut notes, mut gone) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         fleet.each(
             |member| Ok(client::standing(&member.host.name, master, &interfaces, &master_key)),
             |member, (standing, key)| {
@@ -75,7 +75,8 @@ impl Wizard<'_> {
                     standing,
                     key.and_then(|key| trust.other_owner(name, &key)).filter(stays),
                 ) {
-                    (Standing::Follows(other), _) => {
+                    (Standing::Follows(other, addresses), _) => {
+                        gone.insert(name.clone(), ResolvedHost { addresses, ..master.clone() });
                         notes.push(format!("The system {name} is set to fetch from {other}, which is not an address of this master. Its policy, cfservd and scheduled runs are left as they are."));
                     }
                     (_, Some(other)) => {
@@ -85,6 +86,9 @@ impl Wizard<'_> {
                 }
             },
         );
+        // A client of another master stops trusting this one.
+        let distrust = |member: &Member| Some(client::distrust(&member.host.name, gone.get(&member.host.name)?));
+        fleet.some(|member| Ok(distrust(member)), |_, ()| {});
         notes.iter().for_each(|note| self.note(note));
         Ok(own)
     }

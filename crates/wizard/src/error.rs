@@ -83,6 +83,7 @@ pub enum WizardError {
     },
     /// Not a managed client.
     NotClient(String),
+    NameInUse(String),
     /// The master cannot be its own client.
     MasterItself(String),
     /// Members of the master's cluster are configured with it: they are no clients to add or remove.
@@ -143,6 +144,7 @@ impl WizardError {
             | WizardError::OtherMaster { .. }
             | WizardError::Renamed { .. }
             | WizardError::NotClient(_)
+            | WizardError::NameInUse(_)
             | WizardError::MasterItself(_)
             | WizardError::Member(_)
             | WizardError::AddressTaken { .. }
@@ -257,6 +259,7 @@ impl fmt::Display for WizardError {
                 )
             }
             WizardError::NotClient(name) => write!(f, "{name} is not a managed client"),
+            WizardError::NameInUse(name) => write!(f, "{name} is the name of another client"),
             WizardError::MasterItself(name) => write!(f, "{name} is the master server itself"),
             WizardError::Member(name) => {
                 write!(

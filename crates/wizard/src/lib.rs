@@ -63,6 +63,7 @@ mod reach;
 mod recover;
 mod rekey;
 mod remove;
+mod rename;
 mod retry;
 mod revert;
 mod scripts;

@@ -1,7 +1,7 @@
 //! Clients that are reached as another user or at another port. They are named as `USER@HOST:PORT` once; user and port are then
-//! kept as comments on their line in cfrun.hosts, where `HOST:PORT` itself means the port of cfservd.
+//! kept as comments on their line in cfrun.hosts, where `HOST:PORT` itself means the port of cfservd. So is the name as it was
+//! typed, if ssh_config(5) knows the host by that.
 
-use std::fmt::Write;
 use std::fs;
 use std::net::IpAddr;
 
@@ -13,6 +13,7 @@ use dsau_base::hosts::Host;
 use dsau_base::sys::Paths;
 use dsau_transfer::keys::Location;
 
+const HOST_COMMENT: &str = " # ssh host ";
 const USER_COMMENT: &str = " # ssh user ";
 /// It comes last, where version 0.3 looks for it.
 const PORT_COMMENT: &str = " # ssh port ";
@@ -27,8 +28,15 @@ pub(super) fn parse(client: &str) -> Option<Host> {
     (has_valid_user && (is_name(&host.name) || host.name.parse::<IpAddr>().is_ok())).then_some(host)
 }
 
+/// What the comments of a line say.
+#[derive(Debug, PartialEq, Eq)]
+struct Login {
+    host: Host,
+    alias: Option<String>,
+}
+
 /// A line of cfrun.hosts without these comments and its line end, and its host with their values.
-fn parse_line(line: &[u8]) -> Option<(&str, Host)> {
+fn parse_line(line: &[u8]) -> Option<(&str, Login)> {
     fn split<'a>(line: &'a str, comment: &str) -> (&'a str, Option<&'a str>) {
         match line.rsplit_once(comment) {
             Some((rest, value)) if !value.contains(' ') => (rest, Some(value)),
@@ -37,25 +45,32 @@ fn parse_line(line: &[u8]) -> Option<(&str, Host)> {
     }
     let (rest, port) = split(line.to_str().ok()?.trim_end(), PORT_COMMENT);
     let (rest, user) = split(rest, USER_COMMENT);
+    let (rest, alias) = split(rest, HOST_COMMENT);
     let host = Host {
         user: user.map(String::from),
         port: port.map(str::parse).transpose().ok()?,
         ..parse(rest.split_whitespace().next()?)?
     };
-    Some((rest, parse(&host.to_string())?))
+    let (host, alias) = (
+        parse(&host.to_string())?,
+        alias.filter(|alias| is_name(alias)).map(String::from),
+    );
+    Some((rest, Login { host, alias }))
 }
 
 /// cfrun.hosts with the logins of the hosts for which `login_of` has one.
-fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Host>) -> Vec<u8> {
+fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Login>) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for line in text.lines_with_terminator() {
         let changed = parse_line(line).and_then(|(rest, old)| {
-            let (new, mut text) = (login_of(&old.name).filter(|new| *new != old)?, rest.to_string());
-            if let Some(user) = new.user {
-                let _ = write!(text, "{USER_COMMENT}{user}");
-            }
-            if let Some(port) = new.port {
-                let _ = write!(text, "{PORT_COMMENT}{port}");
+            let (new, mut text) = (login_of(&old.host.name).filter(|new| *new != old)?, rest.to_string());
+            let port = new.host.port.map(|port| port.to_string());
+            for (comment, value) in [
+                (HOST_COMMENT, new.alias),
+                (USER_COMMENT, new.host.user),
+                (PORT_COMMENT, port),
+            ] {
+                text.extend(value.map(|value| format!("{comment}{value}")));
             }
             Some(text)
         });
@@ -67,13 +82,17 @@ fn annotate(text: &[u8], login_of: impl Fn(&str) -> Option<Host>) -> Vec<u8> {
     out
 }
 
-/// The clients in cfrun.hosts, with their users and ports.
-pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
+fn recorded(paths: &Paths) -> Vec<Login> {
     let text = fs::read(paths.master().join("inputs/cfrun.hosts"));
     // A standby has a copy, which it needs to recover a run.
     let text = text.or_else(|_| fs::read(paths.inputs().join("cfrun.hosts")));
     let text = text.unwrap_or_default();
-    text.lines().filter_map(parse_line).map(|(_, host)| host).collect()
+    text.lines().filter_map(parse_line).map(|(_, login)| login).collect()
+}
+
+/// The clients in cfrun.hosts, with their users and ports.
+pub fn remembered_logins(paths: &Paths) -> Vec<Host> {
+    recorded(paths).into_iter().map(|login| login.host).collect()
 }
 
 /// For a client that is named by an address: the other one from which it has last connected, unless that may be a copy's.
@@ -86,8 +105,16 @@ pub(super) fn moved_to(paths: &Paths, name: &str) -> Option<IpAddr> {
 impl Wizard<'_> {
     /// Uses the logins in cfrun.hosts from now on, where no other user or port is in use yet.
     pub(super) fn load_logins(&self) {
-        let hosts = remembered_logins(self.paths).into_iter();
-        for mut host in hosts.filter(|host| host.user.is_some() || host.port.is_some()) {
+        for Login { host, alias } in recorded(self.paths) {
+            if let Some(alias) = alias.filter(|_| self.remote.alias(&host.name).is_none()) {
+                self.remote.set_alias(&host.name, &alias);
+            }
+            self.use_recorded_login(host);
+        }
+    }
+
+    pub(super) fn use_recorded_login(&self, mut host: Host) {
+        if host.user.is_some() || host.port.is_some() {
             host.user = self.remote.user(&host.name).or(host.user);
             host.port = self.remote.port(&host.name).or(host.port);
             self.use_login(&host);
@@ -137,13 +164,19 @@ impl Wizard<'_> {
         {
             (login.user, login.port) = (self.remote.user(&full.name), self.remote.port(&full.name));
         }
+        login.name = self.remote.alias(name).unwrap_or(login.name);
         login.to_string()
     }
 
     /// The text of cfrun.hosts with the logins of these clients, which have worked.
     pub(super) fn note_logins(&self, text: &[u8], reached: &[String]) -> Vec<u8> {
         let is_reached = |host: &str| reached.iter().any(|name| name == host);
-        annotate(text, |host| is_reached(host).then(|| self.remote.login(host)))
+        annotate(text, |host| {
+            is_reached(host).then(|| Login {
+                host: self.remote.login(host),
+                alias: self.remote.alias(host),
+            })
+        })
     }
 }
 
@@ -155,12 +188,22 @@ mod tests {
     fn login_is_added_replaced_and_removed() {
         let text = b"# c1\nc1 -v # mine\r\nc2:5309 # ssh port 2200\nc3\nc4. # ssh user old\n::2\n";
         let logins = ["c1:2222", "admin@c2:2222", "c4", "admin@::2"].map(|login| parse(login).unwrap());
-        let new = annotate(text, |host| logins.iter().find(|login| login.name == host).cloned());
-        let expected = "# c1\nc1 -v # mine # ssh port 2222\r\nc2:5309 # ssh user admin # ssh port 2222\nc3\nc4.\n\
+        let login_of = |name: &str| {
+            let host = logins.iter().find(|login| login.name == name)?.clone();
+            Some(Login {
+                host,
+                alias: (name == "c2").then(|| "two".into()),
+            })
+        };
+        let new = annotate(text, login_of);
+        let expected = "# c1\nc1 -v # mine # ssh port 2222\r\nc2:5309 # ssh host two # ssh user admin # ssh port 2222\nc3\nc4.\n\
                         ::2 # ssh user admin\n";
         assert_eq!(new.as_bstr(), expected);
         assert_eq!(annotate(&new, |_| None), new);
-        assert_eq!(parse_line(new.lines().nth(2).unwrap()).unwrap().1, logins[1]);
+        assert_eq!(
+            parse_line(new.lines().nth(2).unwrap()).unwrap().1,
+            login_of("c2").unwrap()
+        );
     }
 
     #[test]

@@ -287,6 +287,12 @@ impl<'w> Wizard<'w> {
         let inputs = self.paths.master().join("inputs");
         let hosts = files::without_clients(&inputs, names)?;
         write_policy_file(self.paths, "cfrun.hosts", &hosts)?;
+        self.update_domains(master)
+    }
+
+    /// Has cfservd.conf admit the domains of the listed clients.
+    pub(super) fn update_domains(&self, master: &ResolvedHost) -> Result<(), WizardError> {
+        let inputs = self.paths.master().join("inputs");
         let clients = CurrentConfig::read(self.paths)?.clients;
         let domains = domain_list(
             [master.name.as_str()]

@@ -242,6 +242,9 @@ impl Wizard<'_> {
     /// Resolves the name of a client.
     pub(super) fn client_host(&self, name: &str, master: &ResolvedHost) -> Result<ResolvedHost, WizardError> {
         let host = self.resolve_client(name)?;
+        if name != host.name {
+            self.remote.set_alias(&host.name, name);
+        }
         // The members of the master's cluster have its key, and are configured with it.
         if host.name == master.name {
             return Err(WizardError::MasterItself(host.name));

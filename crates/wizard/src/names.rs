@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 
+use dsau_base::sys::names::{is_reachable_by_others, source_address};
+
 /// A resolved host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ResolvedHost {
     /// In lower case: fully qualified if the host has such a name, otherwise a short name or an address.
     pub name: String,
-    /// Without loopback addresses. Never empty if it comes from [`find`].
+    /// Without loopback and link-local addresses. Never empty if it comes from [`find`].
     pub addresses: Vec<IpAddr>,
 }
 
@@ -16,6 +18,19 @@ impl ResolvedHost {
     /// The name without the domain.
     pub fn short(&self) -> &str {
         dsau_base::hosts::short_name(&self.name)
+    }
+
+    /// This system with that address first from which it reaches another host.
+    pub fn seen_from(&self, other: &ResolvedHost, names: &dyn NameService) -> ResolvedHost {
+        let sources = Vec::from_iter(
+            other
+                .addresses
+                .iter()
+                .filter_map(|address| names.source_address(*address)),
+        );
+        let mut own = self.clone();
+        own.addresses.sort_by_key(|address| !sources.contains(address));
+        own
     }
 
     /// The part after the first dot.
@@ -64,6 +79,11 @@ pub trait NameService {
         None
     }
 
+    /// The address from which this system connects to another one.
+    fn source_address(&self, _to: IpAddr) -> Option<IpAddr> {
+        None
+    }
+
     /// The addresses of the interfaces of this system, without loopback and link-local ones.
     fn interfaces(&self) -> Vec<IpAddr>;
 }
@@ -92,6 +112,10 @@ impl NameService for SystemNameService {
         dsau_base::sys::names::name_of(address)
     }
 
+    fn source_address(&self, to: IpAddr) -> Option<IpAddr> {
+        source_address(to)
+    }
+
     fn interfaces(&self) -> Vec<IpAddr> {
         let Ok(list) = nix::ifaddrs::getifaddrs() else {
             return Vec::new();
@@ -103,14 +127,7 @@ impl NameService for SystemNameService {
             }
             address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip()))
         });
-        unique(addresses.filter(|a| !a.is_loopback() && !link_local(*a)))
-    }
-}
-
-fn link_local(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(v4) => v4.is_link_local(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
+        unique(addresses.filter(|a| is_reachable_by_others(*a)))
     }
 }
 
@@ -160,7 +177,7 @@ pub fn find(names: &dyn NameService, name: &str, own: bool) -> Result<ResolvedHo
         .map(|name| name.trim_end_matches('.').to_ascii_lowercase())
         .find(|name| name.contains('.') && is_name(name))
         .unwrap_or_else(|| name.to_ascii_lowercase());
-    let mut addresses = unique(found.into_iter().filter(|a| !a.is_loopback()));
+    let mut addresses = unique(found.into_iter().filter(|address| is_reachable_by_others(*address)));
     if addresses.is_empty() && own {
         addresses = names.interfaces();
     }

@@ -171,7 +171,11 @@ impl Wizard<'_> {
             }
         }
         super::staging::publish_settings(self.paths)?;
-        if self.package_of(master).is_some() {
+        if let Some(package) = self.package_of(master) {
+            // A member with the new key must not find the old one in the copy.
+            let mut keys = super::csync::TrustedKeys::on_package(self.paths, &self.paths.at(&package.mount_point));
+            keys.publish()
+                .map_err(WizardError::io("cannot copy the trusted keys for the next master"))?;
             self.renew_member_keys()?;
         }
         local::service(self.paths, "restart")

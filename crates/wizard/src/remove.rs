@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use dsau_base::diag::Exit;
 use dsau_base::sys::DeferredSignals;
@@ -16,12 +17,12 @@ use super::error::WizardError;
 use super::fleet::{Fleet, Member};
 use super::journal::Journal;
 use super::leftovers;
-use super::local;
 use super::names::ResolvedHost;
 use super::question;
 use super::text;
 use super::transaction::addresses;
 use super::trust::Trust;
+use super::{local, logins, staging};
 
 /// What happens to a client that cannot be reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,19 +36,29 @@ pub(super) enum IfUnreachable {
 }
 
 impl Wizard<'_> {
-    /// `--remove`: removes clients, those that cannot be reached too. Nothing is changed if a name is unknown.
+    /// `--remove`: removes clients, those that cannot be reached too, and cleans those that an earlier removal could not. Nothing is
+    /// changed if a name is unknown.
     pub fn remove_clients(&mut self, names: &[String]) -> Result<Exit, WizardError> {
         let _lock = local::lock(self.paths)?;
         let before = self.recover()?;
         let (site, master) = self.managed()?;
+        let uncleaned = self.uncleaned();
         let names = names.iter().map(|name| self.take_login(name));
         let (managed, others): (Vec<_>, Vec<_>) = names.partition(|name| managed_name(&site, name).is_some());
+        let removed = Vec::from_iter(others.iter().filter_map(|name| find_name(&uncleaned, name)));
         let waiting = self.load_retries()?;
         let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
-        let never_added = others.into_iter().map(find_waiting).collect::<Result<Vec<_>, _>>()?;
+        let others = others.into_iter().filter(|name| find_name(&uncleaned, name).is_none());
+        let never_added = others.map(find_waiting).collect::<Result<Vec<_>, _>>()?;
         let mut exit = before;
         if !managed.is_empty() {
             exit = worst_exit(self.remove(&managed, IfUnreachable::Remove)?, before);
+        }
+        if !removed.is_empty() {
+            let mut fleet = self.named(&removed);
+            self.unconfigure(&master, &mut fleet)?;
+            self.report_removed(&fleet)?;
+            exit = worst_exit(fleet.exit(), exit);
         }
         if self.drop_retries(&never_added)? {
             for name in &never_added {
@@ -77,69 +88,22 @@ impl Wizard<'_> {
         }
     }
 
-    /// Removes clients, on them and here.
+    /// Removes clients: first here, which revokes their keys, and then on them.
     pub(super) fn remove(&mut self, names: &[String], unreachable: IfUnreachable) -> Result<Exit, WizardError> {
         let (site, master) = self.managed()?;
-        let mut members = Vec::new();
-        for name in names {
-            let name = managed_name(&site, name).ok_or_else(|| WizardError::NotClient(name.clone()))?;
-            if name == master.name {
-                return Err(WizardError::MasterItself(name));
-            }
-            if self.package_of(&master).is_some() && self.is_node(&name) {
-                return Err(WizardError::Member(name));
-            }
-            let mut addresses = self.names.addresses(&name);
-            if addresses.is_empty() {
-                addresses = self.reported_addresses(&name, &site, &master);
-            }
-            if members.iter().any(|member: &Member| member.host.name == name) {
-                continue;
-            }
-            members.push(Member::new(ResolvedHost { name, addresses }, true));
-        }
-        let mut fleet = Fleet::new(self.remote, members);
+        let mut fleet = Fleet::new(self.remote, self.leaving(names, &site, &master)?);
         self.follow_moves(&site.clients);
         fleet.all(|member| client::probe(&member.host.name));
-        let mut alone = Vec::new();
-        // It answers, and user or password may be mistyped.
-        let answers = |name: &str, fault: &ClientError| match fault {
-            ClientError::Unreachable(_) => fault.needs_login() && self.remote.user(name).is_some(),
-            _ => fault.is_sudo() || matches!(fault, ClientError::Step { .. }),
-        };
-        let told: Vec<(String, String, bool)> = fleet
-            .failed()
-            .map(|(member, fault)| {
-                (
-                    member.host.name.clone(),
-                    fault.to_string(),
-                    answers(&member.host.name, fault),
-                )
-            })
-            .collect();
-        for (name, fault, answers) in told {
-            self.dialog.say(&format!("{name} cannot be configured: {fault}."))?;
-            if unreachable == IfUnreachable::Remove && answers {
-                self.dialog.say(&format!(
-                    "The client {name} has not been removed. Choice 3 of the menu can remove it from the master only."
-                ))?;
-            } else if unreachable == IfUnreachable::Remove
-                || (unreachable == IfUnreachable::Ask && self.ask_yes(&question::REMOVE_HERE)?)
-            {
-                alone.push(name)
-            } else {
-                self.dialog.say(&format!("The client {name} has not been removed."))?
-            }
+        let mut staying = Fleet::new(self.remote, Vec::new());
+        for member in std::mem::take(&mut fleet.members) {
+            let is_removed = self.may_remove(&member, unreachable)?;
+            if is_removed { &mut fleet } else { &mut staying }.members.push(member);
         }
-        if alone.is_empty() && fleet.succeeded().next().is_none() {
-            return Ok(fleet.exit());
+        if fleet.members.is_empty() {
+            return Ok(staying.exit());
         }
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-        let going: Vec<String> = fleet
-            .succeeded_names()
-            .into_iter()
-            .chain(alone.iter().cloned())
-            .collect();
+        let going = Vec::from_iter(fleet.members.iter().map(|member| member.host.name.clone()));
         let asked = Answers {
             action: Action::Remove,
             policy_host: Some(master.name.clone()),
@@ -148,47 +112,148 @@ impl Wizard<'_> {
         };
         let mut journal = Journal::new(Some(asked), going.clone(), site.running.is_some());
         self.name_members(&mut journal)?;
-        let keys = addresses(&fleet);
-        let gone = self.transact(&journal, &keys, false, |wizard| {
-            wizard.commit_removed(&master, &alone, &mut fleet)
+        let done = self.transact(&journal, &addresses(&fleet), false, |wizard| {
+            wizard.revoke(&master, &fleet)?;
+            wizard.unconfigure(&master, &mut fleet)
         });
         hold.release();
-        let gone = match gone {
-            Ok(gone) => gone,
-            Err(error) => {
-                // The rollback has restored the files; this configures the clients again.
-                if matches!(error, WizardError::RolledBack(_)) {
-                    let _ = self.add_again(&going);
-                }
-                return Err(error);
-            }
-        };
-        let mut exit = Exit::Done;
-        let late: Vec<(String, String)> = fleet
-            .failed()
-            .filter(|(member, _)| going.contains(&member.host.name) && !gone.contains(&member.host.name))
-            .map(|(member, fault)| (member.host.name.clone(), fault.to_string()))
-            .collect();
-        for (name, fault) in late {
-            self.dialog
-                .say(&format!("The client {name} has not been removed: {fault}."))?;
-            exit = Exit::Failed;
+        if matches!(done, Err(WizardError::RolledBack(_))) {
+            // The rollback has restored the files; this configures the clients again.
+            let _ = self.add_again(&going);
         }
-        for name in &gone {
+        done?;
+        self.report_removed(&fleet)?;
+        self.drop_retries(&going)?;
+        self.retire_reports(&going)?;
+        // A client that is gone is no error.
+        let has_failed = fleet
+            .failed()
+            .any(|(member, fault)| unreachable != IfUnreachable::Ask && self.answers(member, fault));
+        Ok(worst_exit(
+            if has_failed { Exit::Failed } else { Exit::Done },
+            staying.exit(),
+        ))
+    }
+
+    fn leaving(
+        &self,
+        names: &[String],
+        site: &CurrentConfig,
+        master: &ResolvedHost,
+    ) -> Result<Vec<Member>, WizardError> {
+        let mut members: Vec<Member> = Vec::new();
+        for name in names {
+            let name = managed_name(site, name).ok_or_else(|| WizardError::NotClient(name.clone()))?;
+            if name == master.name {
+                return Err(WizardError::MasterItself(name));
+            }
+            if self.package_of(master).is_some() && self.is_node(&name) {
+                return Err(WizardError::Member(name));
+            }
+            let mut addresses = self.names.addresses(&name);
+            if addresses.is_empty() {
+                addresses = self.reported_addresses(&name, site, master);
+            }
+            if members.iter().all(|member| member.host.name != name) {
+                members.push(Member::new(ResolvedHost { name, addresses }, true));
+            }
+        }
+        Ok(members)
+    }
+
+    /// Whether a client that has failed is still there: user or password may be mistyped.
+    fn answers(&self, member: &Member, fault: &ClientError) -> bool {
+        match fault {
+            ClientError::Unreachable(_) => fault.needs_login() && self.remote.user(&member.host.name).is_some(),
+            _ => fault.is_sudo() || matches!(fault, ClientError::Step { .. }),
+        }
+    }
+
+    /// Decides about a client that cannot be cleaned. With staging it has private files to lose, so it cannot refuse its removal.
+    fn may_remove(&mut self, member: &Member, unreachable: IfUnreachable) -> Result<bool, WizardError> {
+        let (name, Some(fault)) = (&member.host.name, &member.fault) else {
+            return Ok(true);
+        };
+        self.dialog.say(&format!("{name} cannot be configured: {fault}."))?;
+        let (is_removed, advice) = match unreachable {
+            IfUnreachable::Keep => (false, ""),
+            IfUnreachable::Ask => (self.ask_yes(&question::REMOVE_HERE)?, ""),
+            IfUnreachable::Remove => (
+                !self.answers(member, fault) || staging::staged_master(self.paths).is_some(),
+                " Choice 3 of the menu can remove it from the master only.",
+            ),
+        };
+        if !is_removed {
+            self.dialog
+                .say(&format!("The client {name} has not been removed.{advice}"))?;
+        }
+        Ok(is_removed)
+    }
+
+    /// Takes the keys and the lines of clients away.
+    fn revoke(&mut self, master: &ResolvedHost, fleet: &Fleet<'_>) -> Result<(), WizardError> {
+        let mut trust = Trust::read(self.paths);
+        for Member { host, .. } in &fleet.members {
+            if host.addresses.is_empty() && !trust.has_name(&host.name) {
+                self.note(&format!(
+                    "The name {} no longer resolves: remove its key from {} by hand.",
+                    host.name,
+                    self.paths.ppkeys().display()
+                ));
+            }
+            trust.remove(host)?;
+        }
+        self.remove_from_policy(
+            master,
+            &Vec::from_iter(fleet.members.iter().map(|member| member.host.name.as_str())),
+        )?;
+        self.record(master)
+    }
+
+    /// Says what is left of each client, and remembers those that were not cleaned.
+    fn report_removed(&mut self, fleet: &Fleet<'_>) -> Result<(), WizardError> {
+        let mut uncleaned = self.uncleaned();
+        for Member {
+            host,
+            fault,
+            is_unconfigured,
+            ..
+        } in &fleet.members
+        {
+            let name = &host.name;
+            uncleaned.retain(|other| other != name);
             self.dialog.say(&text::removed(name))?;
-            let is_unconfigured = |member: &Member| member.host.name == *name && member.is_unconfigured;
-            for line in leftovers::report(self.paths, name, fleet.members.iter().any(is_unconfigured)) {
+            if let Some(fault) = fault {
+                uncleaned.push(name.clone());
+                self.dialog.say(&format!(
+                    "It could not be cleaned: {fault}. 'csync_wizard --remove {name}' tries that again."
+                ))?;
+            }
+            for line in leftovers::report(self.paths, name, *is_unconfigured) {
                 self.dialog.line(&line)?;
             }
         }
-        self.drop_retries(&gone)?;
-        self.retire_reports(&gone)?;
-        let left: Vec<&Member> = fleet.members.iter().filter(|m| !gone.contains(&m.host.name)).collect();
-        Ok(if left.is_empty() {
-            Exit::Done
+        let (file, logins) = (
+            self.uncleaned_file(),
+            uncleaned.iter().map(|name| format!("{}\n", self.remote.login(name))),
+        );
+        if uncleaned.is_empty() {
+            local::remove(&file)
         } else {
-            worst_exit(exit, fleet.exit())
-        })
+            local::write(&file, String::from_iter(logins).as_bytes(), 0o600)
+        }
+    }
+
+    fn uncleaned_file(&self) -> PathBuf {
+        self.paths.wizard_answers().with_file_name("csync_wizard_uncleaned.txt")
+    }
+
+    /// The removed clients that still have their policy. Their logins are used from now on, unless others are.
+    fn uncleaned(&self) -> Vec<String> {
+        let text = std::fs::read_to_string(self.uncleaned_file()).unwrap_or_default();
+        let hosts = Vec::from_iter(text.lines().filter_map(logins::parse));
+        hosts.iter().for_each(|host| self.use_recorded_login(host.clone()));
+        hosts.into_iter().map(|host| host.name).collect()
     }
 
     fn archives(&self) -> Vec<Archive> {
@@ -224,41 +289,10 @@ impl Wizard<'_> {
         }
         Ok(())
     }
-
-    /// Returns the names of the removed clients.
-    fn commit_removed(
-        &mut self,
-        master: &ResolvedHost,
-        alone: &[String],
-        fleet: &mut Fleet<'_>,
-    ) -> Result<Vec<String>, WizardError> {
-        self.unconfigure(master, fleet)?;
-        let gone: Vec<String> = fleet
-            .members
-            .iter()
-            .filter(|member| member.fault.is_none() || alone.contains(&member.host.name))
-            .map(|member| member.host.name.clone())
-            .collect();
-        let mut trust = Trust::read(self.paths);
-        for member in fleet.members.iter().filter(|member| gone.contains(&member.host.name)) {
-            if member.host.addresses.is_empty() && !trust.has_name(&member.host.name) {
-                self.note(&format!(
-                    "The name {} no longer resolves: remove its key from {} by hand.",
-                    member.host.name,
-                    self.paths.ppkeys().display()
-                ));
-            }
-            trust.remove(&member.host)?;
-        }
-        let names: Vec<&str> = gone.iter().map(String::as_str).collect();
-        self.remove_from_policy(master, &names)?;
-        self.record(master)?;
-        Ok(gone)
-    }
 }
 
 /// Finds a managed client by its full or short name.
-fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
+pub(super) fn managed_name(site: &CurrentConfig, name: &str) -> Option<String> {
     find_name(&site.clients, name)
 }
 

@@ -126,7 +126,7 @@ impl Wizard<'_> {
         let login = |name: &String| {
             let old = stored.iter().find(|client| client.name == *name);
             let new = Host {
-                name: name.clone(),
+                name: self.remote.alias(name).unwrap_or_else(|| name.clone()),
                 user: self.remote.user(name).or(old.and_then(|old| old.user.clone())),
                 port: self.remote.port(name).or(old.and_then(|old| old.port)),
             };

@@ -191,8 +191,17 @@ fn exchange_keys(wizard: &mut Wizard<'_>, run: &mut Run<'_>) -> Result<(), Wizar
     let store = KeyStore::at(wizard.paths.ppkeys());
     let key = local::ensure_own_key(&store, &run.master.addresses)?;
     let (master, id) = (&run.master, &run.journal.run);
+    // A package is reached at its own address, which is the first.
+    let is_package = run.answers().package.is_some() || wizard.package_of(master).is_some();
+    let seen_from = |client: &ResolvedHost| {
+        if is_package {
+            master.clone()
+        } else {
+            master.seen_from(client, wizard.names)
+        }
+    };
     run.clients.each(
-        |member| Ok(client::prepare(&member.host.name, id, master, &key)),
+        |member| Ok(client::prepare(&member.host.name, id, &seen_from(&member.host), &key)),
         |member, (key, rc)| {
             member.key = Some(key);
             member.rc = rc;

@@ -135,6 +135,38 @@ impl<'a> Trust<'a> {
         self.named.iter().any(|named| same_host(&named.name, name))
     }
 
+    /// The one name of a key that is this full or short name.
+    pub fn name_like(&self, name: &str) -> Option<String> {
+        let mut alike = self
+            .named
+            .iter()
+            .filter(|named| dsau_base::hosts::spelled_alike(&named.name, name));
+        alike
+            .next()
+            .filter(|_| alike.next().is_none())
+            .map(|named| named.name.clone())
+    }
+
+    /// Stores the key of a host, and what is known about its machine, under a further name.
+    pub fn copy_name(&mut self, old: &str, new: &str) -> Result<(), WizardError> {
+        for directory in [Location::directory(self.paths), Machine::directory(self.paths)] {
+            // The next connection records them again.
+            let _ = fs::copy(directory.join(old), directory.join(new));
+        }
+        let Some(NamedKey { key, addresses, .. }) =
+            self.named.iter().find(|named| same_host(&named.name, old)).cloned()
+        else {
+            return Ok(());
+        };
+        self.name(
+            &ResolvedHost {
+                name: new.into(),
+                addresses,
+            },
+            &key,
+        )
+    }
+
     fn take(&mut self, name: &str) -> Option<NamedKey> {
         let position = self.named.iter().position(|named| same_host(&named.name, name))?;
         Some(self.named.swap_remove(position))

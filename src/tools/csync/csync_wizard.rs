@@ -34,7 +34,7 @@ pub static TOOL: Tool = Tool {
 /// Seconds that a connection to a client stays open for the next step.
 const KEEP: u32 = 60;
 /// Options with which no client is added.
-const NOT_ADDING: [&str; 6] = ["remove", "check", "undo", "backups", "examples", "disable"];
+const NOT_ADDING: [&str; 7] = ["remove", "rename", "check", "undo", "backups", "examples", "disable"];
 /// What `--quick` enables.
 const QUICK: [&str; 4] = ["files", "staging", "schedule", STRICT];
 
@@ -49,6 +49,9 @@ struct Options {
     /// Remove these clients, even if they cannot be reached
     #[arg(long, value_name = "CLIENT", num_args = 1.., group = "what")]
     remove: Vec<String>,
+    /// List a client under another name; it keeps its key and its revisions, and the old name as an alias
+    #[arg(long, value_names = ["OLD", "NEW"], num_args = 2, group = "what")]
+    rename: Vec<String>,
     /// Check all clients and report the problems of each
     #[arg(long, group = "what")]
     check: bool,
@@ -134,6 +137,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         && options.enable.is_empty()
         && options.disable.is_empty()
         && options.remove.is_empty()
+        && options.rename.is_empty()
         && (terminal || options.undo.is_none());
     let dialog: &mut dyn Dialog = if asks {
         talks = TextDialog::new(&mut input, &mut out, terminal);
@@ -166,6 +170,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, Some(backup)) => wizard.undo(Some(backup)),
         (None, None) if options.retry => wizard.retry(),
         (None, None) if !options.remove.is_empty() => wizard.remove_clients(&expand(&options.remove)?),
+        (None, None) if options.rename.len() == 2 => wizard.rename(&options.rename[0], &options.rename[1]),
         (None, None) if options.check => {
             let done = wizard.check(options.json).map_err(failed)?;
             return match policy_check::check(&paths, &[]) {

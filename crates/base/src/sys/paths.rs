@@ -98,6 +98,11 @@ impl Paths {
         self.work().join("bin")
     }
 
+    /// The address at which this host has last reached its master.
+    pub fn master_address(&self) -> PathBuf {
+        self.work().join("master-address")
+    }
+
     /// The last known full name of this host.
     pub fn host_name(&self) -> PathBuf {
         self.work().join("host-name")

@@ -26,16 +26,23 @@ pub struct UserConfig {
     pub interactive: bool,
     /// The keyword of each `User` and `Port` line, with the patterns of its hosts.
     logins: Vec<(String, Vec<String>)>,
+    /// The patterns of each `Host` and `Match host` line.
+    sections: Vec<Vec<String>>,
 }
 
 impl UserConfig {
     /// Whether a line with the keyword `user` or `port` may apply to this host.
     pub fn sets(&self, keyword: &str, host: &str) -> bool {
-        let matches = |pattern: &str| fits(&pattern.to_lowercase(), &host.to_lowercase());
-        self.logins.iter().any(|(own, patterns)| {
-            let mut negated = patterns.iter().filter_map(|pattern| pattern.strip_prefix('!'));
-            own == keyword && patterns.iter().any(|pattern| matches(pattern)) && !negated.any(matches)
-        })
+        self.logins
+            .iter()
+            .any(|(own, patterns)| own == keyword && selects(patterns, host))
+    }
+
+    /// Whether a section applies to one name of a host, and not to another one.
+    pub fn has_own_section(&self, name: &str, other: &str) -> bool {
+        self.sections
+            .iter()
+            .any(|patterns| selects(patterns, name) && !selects(patterns, other))
     }
 
     /// Whether ssh would connect to this name and port 22 or the given one, and do nothing else.
@@ -43,6 +50,12 @@ impl UserConfig {
         let host = host.to_lowercase();
         !self.indirect.iter().any(|pattern| fits(&pattern.to_lowercase(), &host))
     }
+}
+
+fn selects(patterns: &[String], host: &str) -> bool {
+    let matches = |pattern: &str| fits(&pattern.to_lowercase(), &host.to_lowercase());
+    let mut negated = patterns.iter().filter_map(|pattern| pattern.strip_prefix('!'));
+    patterns.iter().any(|pattern| matches(pattern)) && !negated.any(matches)
 }
 
 /// Keywords that change where and how ssh connects, that need the address of the connection, or that run something whose
@@ -134,6 +147,7 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
             "host" => {
                 scope.general = outer && rest == ["*"];
                 scope.about = rest.to_vec();
+                found.sections.push(scope.about.clone());
             }
             "match" => {
                 // `final all` is every host too, in the second pass of ssh.
@@ -142,6 +156,7 @@ fn scan(text: &[u8], path: &Path, base: &Path, mut scope: Scope, depth: u32, fou
                 scope.general = outer && (words == "all" || words == "final all");
                 if let ["host" | "originalhost", patterns, ..] = Vec::from_iter(words.split(' '))[..] {
                     scope.about = patterns.split(',').map(String::from).collect();
+                    found.sections.push(scope.about.clone());
                 }
             }
             special if INDIRECT.contains(&special) => found.indirect.extend(scope.about.iter().cloned()),

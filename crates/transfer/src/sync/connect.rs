@@ -9,7 +9,7 @@ use bstr::BString;
 
 use super::backoff::{backoff, jitter};
 use super::frames::FrameStream;
-use super::{NO_KEYS, Remote, tcp};
+use super::{MasterAddress, NO_KEYS, Remote, tcp};
 use crate::fsx::{Revision, SourceError};
 use crate::keys::{KeyError, KeyStore, Location, Machine, NamedKey, PublicKey};
 use crate::tls::{Deadline, Identity, TlsError};
@@ -128,6 +128,25 @@ pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> 
     }
 }
 
+/// As [`resolve`], followed by the recorded address of the master, unless its name now leads to a server with another key.
+pub fn addresses_of_server(server: &str, port: u16, paths: &Paths) -> Result<Vec<SocketAddr>, SourceError> {
+    let resolved = resolve(server, port);
+    let Some(recorded) = MasterAddress::of(paths, server).map(|address| SocketAddr::new(address, port)) else {
+        return resolved;
+    };
+    let (store, mut found) = (KeyStore::at(paths.ppkeys()), resolved.unwrap_or_default());
+    let key_at = |address: &SocketAddr| store.trusted("root", address.ip()).ok().flatten();
+    if !found.contains(&recorded)
+        && found
+            .iter()
+            .filter_map(key_at)
+            .all(|key| Some(key) == key_at(&recorded))
+    {
+        found.push(recorded);
+    }
+    Ok(found)
+}
+
 /// Connects to a server and authenticates both sides. A busy server is tried again, for [`Options::patience`] at most.
 pub fn connect(server: &str, options: &Options) -> Result<Remote, SourceError> {
     let began = Instant::now();
@@ -177,7 +196,7 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
     let named = store.named(server);
     let mut addresses = match &named {
         Some(named) => locate(named, options)?,
-        None => resolve(server, options.port)?,
+        None => addresses_of_server(server, options.port, &options.paths)?,
     };
     if options.ipv4_only {
         addresses.retain(SocketAddr::is_ipv4);

@@ -7,6 +7,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `connect` | addresses, keys, the greeting |
+//! | `master_address` | where the master was last reached |
 //! | `tcp` | the TCP connection, also to an address that is moving |
 //! | `backoff` | when a busy server is tried again |
 //! | `frames` | reading frames, compressed or not |
@@ -25,6 +26,7 @@ mod content;
 mod frames;
 mod manifest;
 mod manifest_cache;
+mod master_address;
 mod order;
 mod patch;
 mod plan;
@@ -32,9 +34,10 @@ mod remote;
 mod tcp;
 
 pub use assembly::{Assembly, RangeSource};
-pub use connect::{Compress, Options, connect, is_disconnect, ping, port, resolve};
+pub use connect::{Compress, Options, addresses_of_server, connect, is_disconnect, ping, port, resolve};
 pub use manifest::{Listing, Manifest, ManifestError};
 pub use manifest_cache::ManifestCache;
+pub use master_address::MasterAddress;
 pub use plan::Plan;
 pub use remote::Remote;
 

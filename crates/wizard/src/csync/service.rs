@@ -115,7 +115,7 @@ impl<'a> MasterService<'a> {
         let name = name.file_name().unwrap_or_default().to_string_lossy();
         let known = self
             .keys
-            .newer(&name)
+            .get(&name)
             .map_err(io("cannot read the keys of the previous master"))?;
         if known.is_some_and(|known| known != key.pem().as_bytes()) {
             return Err(ServiceError::OtherKey(self.address));

@@ -1,7 +1,7 @@
 //! A copy of the trusted keys on the package's file system, so that a member that was down while clients came or went knows
 //! them when it becomes the master.
 //!
-//! The node that runs the package writes the copy. A key that was removed there leaves a `.removed` file, because a missing
+//! The node that runs the package writes the copy, and for every name in it the copy counts. A key that was removed there leaves a `.removed` file, because a missing
 //! copy alone must not lock a client out.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,8 @@ use dsau_setup::backup::private_dir;
 
 /// The end of the name of a key that was removed.
 const REMOVED: &str = ".removed";
-/// Written when the copy is made from a single master. An older key that the copy lacks is left over from an earlier package.
+/// Written when the copy is made from a single master, with a name for this package. Until a member has taken over under that name,
+/// a key that the copy lacks is left over from an earlier package.
 const ORIGIN: &str = ".origin";
 /// Larger files are no keys.
 const MAX_KEY_FILE: u64 = 64 * 1024;
@@ -24,14 +25,10 @@ const MAX_KEY_FILE: u64 = 64 * 1024;
 pub(crate) struct TrustedKeys {
     local: PathBuf,
     shared: PathBuf,
+    /// Has the content of [`ORIGIN`] as this member has last seen it.
+    seen_origin: PathBuf,
     /// When the local directory was last changed before the last [`TrustedKeys::publish`].
     published: Option<SystemTime>,
-}
-
-#[derive(PartialEq, Eq)]
-struct KeyFile {
-    bytes: Vec<u8>,
-    modified: SystemTime,
 }
 
 impl TrustedKeys {
@@ -42,48 +39,44 @@ impl TrustedKeys {
 
     fn new(local: PathBuf, shared: PathBuf) -> Self {
         TrustedKeys {
+            seen_origin: local.with_extension("origin"),
             local,
             shared,
             published: None,
         }
     }
 
-    /// The key that the last master had under this name, if it is newer than the one here.
-    pub fn newer(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        let local = modified(&self.local.join(name))?;
-        match read(&self.shared.join(name))? {
-            Some(shared) if local.is_none_or(|local| local < shared.modified) => Ok(Some(shared.bytes)),
-            _ => Ok(None),
-        }
+    /// The key that the last master had under this name.
+    pub fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        read(&self.shared.join(name))
     }
 
-    /// Brings the local keys up to date with the copy. Of two different keys of one host the newer file counts, and a removal
-    /// applies to any older key of the host.
+    /// Brings the local keys up to date with the copy.
     pub fn take_over(&self) -> io::Result<()> {
         private_dir(&self.shared)?;
-        let local = keys(&self.local)?;
-        for (name, shared) in keys(&self.shared)? {
-            let path = self.local.join(&name);
-            match local.get(&name) {
-                Some(own) if own.bytes == shared.bytes || own.modified >= shared.modified => {}
-                _ => sys::replace(&path, &shared.bytes, 0o600)?,
-            }
+        let (local, shared) = (keys(&self.local)?, keys(&self.shared)?);
+        for (name, key) in shared.iter().filter(|(name, key)| local.get(*name) != Some(key)) {
+            sys::replace(&self.local.join(name), key, 0o600)?;
         }
-        let origin = modified(&self.shared.join(ORIGIN))?;
-        for (name, own) in &local {
-            let removed = modified(&self.shared.join(format!("{name}{REMOVED}")))?;
-            let is_left_over = origin > Some(own.modified) && !self.shared.join(name).exists();
-            if removed >= Some(own.modified) || is_left_over {
+        let origin = self.get(ORIGIN)?;
+        let is_first = origin.is_some() && origin != read(&self.seen_origin)?;
+        for name in local.keys().filter(|name| !shared.contains_key(*name)) {
+            if is_first || self.shared.join(format!("{name}{REMOVED}")).exists() {
+                ::log::info!("removing the key {name}, which the last master did not trust");
                 fs::remove_file(self.local.join(name))?;
             }
         }
-        Ok(())
+        origin
+            .filter(|_| is_first)
+            .map_or(Ok(()), |origin| sys::replace(&self.seen_origin, &origin, 0o600))
     }
 
     /// Makes the local keys the only ones that any member trusts.
     pub fn originate(&mut self) -> io::Result<()> {
         self.publish()?;
-        sys::replace(&self.shared.join(ORIGIN), b"", 0o600)
+        let name = format!("{} {}\n", sys::clock::now(), std::process::id());
+        sys::replace(&self.shared.join(ORIGIN), name.as_bytes(), 0o600)?;
+        sys::replace(&self.seen_origin, name.as_bytes(), 0o600)
     }
 
     /// Makes the copy equal to the local keys, if they have changed.
@@ -95,13 +88,13 @@ impl TrustedKeys {
         private_dir(&self.shared)?;
         let (local, shared) = (keys(&self.local)?, keys(&self.shared)?);
         for (name, own) in &local {
-            if shared.get(name).is_none_or(|copy| copy.bytes != own.bytes) {
-                sys::replace(&self.shared.join(name), &own.bytes, 0o600)?;
+            if shared.get(name) != Some(own) {
+                sys::replace(&self.shared.join(name), own, 0o600)?;
             }
             remove(&self.shared.join(format!("{name}{REMOVED}")))?;
         }
         for (name, copy) in shared.iter().filter(|(name, _)| !local.contains_key(*name)) {
-            sys::replace(&self.shared.join(format!("{name}{REMOVED}")), &copy.bytes, 0o600)?;
+            sys::replace(&self.shared.join(format!("{name}{REMOVED}")), copy, 0o600)?;
             remove(&self.shared.join(name))?;
         }
         self.published = changed;
@@ -110,7 +103,7 @@ impl TrustedKeys {
 }
 
 /// The key files of other hosts: `USER-ADDRESS.pub`.
-fn keys(dir: &Path) -> io::Result<BTreeMap<String, KeyFile>> {
+fn keys(dir: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir)? {
         let Ok(name) = entry?.file_name().into_string() else {
@@ -128,15 +121,14 @@ fn keys(dir: &Path) -> io::Result<BTreeMap<String, KeyFile>> {
 }
 
 /// A file that is not there is none.
-fn read(path: &Path) -> io::Result<Option<KeyFile>> {
+fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match fs::File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
-    let modified = file.metadata()?.modified()?;
     let mut bytes = Vec::new();
     file.take(MAX_KEY_FILE).read_to_end(&mut bytes)?;
-    Ok(Some(KeyFile { bytes, modified }))
+    Ok(Some(bytes))
 }
 
 fn modified(path: &Path) -> io::Result<Option<SystemTime>> {
@@ -156,7 +148,6 @@ fn remove(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn names(dir: &Path) -> Vec<String> {
         keys(dir).unwrap().into_keys().collect()
@@ -197,41 +188,28 @@ mod tests {
         let (first, next, shared) = (top.path().join("a"), top.path().join("b"), top.path().join("s"));
         for (dir, name) in [(&first, "root-10.0.0.1.pub"), (&next, "root-10.0.0.2.pub")] {
             fs::create_dir(dir).unwrap();
-            let file = fs::File::create(dir.join(name)).unwrap();
-            file.set_modified(SystemTime::now() - Duration::from_secs(60)).unwrap();
+            fs::write(dir.join(name), "").unwrap();
         }
         TrustedKeys::new(first, shared.clone()).originate().unwrap();
-        TrustedKeys::new(next.clone(), shared).take_over().unwrap();
+        let keys = TrustedKeys::new(next.clone(), shared);
+        keys.take_over().unwrap();
         assert_eq!(names(&next), ["root-10.0.0.1.pub"]);
+        fs::write(next.join("root-10.0.0.3.pub"), "later").unwrap();
+        keys.take_over().unwrap();
+        assert_eq!(names(&next).len(), 2);
     }
 
     #[test]
-    fn newer_of_two_different_keys_counts() {
+    fn copy_counts_whatever_the_clocks_say() {
         let top = tempfile::tempdir().unwrap();
         let (local, shared) = (top.path().join("a"), top.path().join("s"));
-        let name = "root-10.0.0.1.pub";
-        for dir in [&local, &shared] {
+        for dir in [&shared, &local] {
             fs::create_dir(dir).unwrap();
-            fs::write(dir.join(name), dir.as_os_str().as_encoded_bytes()).unwrap();
+            fs::write(dir.join("root-10.0.0.1.pub"), dir.as_os_str().as_encoded_bytes()).unwrap();
         }
-        let age = |dir: &Path, seconds| {
-            let file = fs::File::options().append(true).open(dir.join(name)).unwrap();
-            file.set_modified(SystemTime::now() - Duration::from_secs(seconds))
-                .unwrap();
-        };
-        let keys = TrustedKeys::new(local.clone(), shared.clone());
-        age(&shared, 60);
-        keys.take_over().unwrap();
-        assert_eq!(
-            fs::read(local.join(name)).unwrap(),
-            local.as_os_str().as_encoded_bytes()
-        );
-        age(&local, 120);
-        assert!(keys.newer(name).unwrap().is_some());
-        keys.take_over().unwrap();
-        assert_eq!(
-            fs::read(local.join(name)).unwrap(),
-            shared.as_os_str().as_encoded_bytes()
-        );
+        fs::write(shared.join("root-10.0.0.2.pub.removed"), "").unwrap();
+        fs::write(local.join("root-10.0.0.2.pub"), "written later").unwrap();
+        TrustedKeys::new(local.clone(), shared.clone()).take_over().unwrap();
+        assert_eq!(keys(&local).unwrap(), keys(&shared).unwrap());
     }
 }

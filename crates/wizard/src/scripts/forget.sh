@@ -17,6 +17,7 @@ if [ -e "$work/inputs/update.conf" ]; then
     mkdir "$work/inputs"
     [ -z "$scheduled" ] || : >"$work/inputs.removed/.scheduled"
 fi
+rm -f "$work/master-address"
 for address in "$@"; do
     rm -f "$work/ppkeys/root-$address.pub"
 done

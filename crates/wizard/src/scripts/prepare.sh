@@ -5,7 +5,8 @@
 # 1. Looks for the master in /etc/hosts. If another address is there, prints it and changes nothing. A line that this script
 #    has written for an earlier address does not count.
 # 2. Saves the current state in WORK/wizard.before, once per run: policy, start-up file, trusted keys of the master,
-#    whether cfservd runs. Then adds the master with its first address to /etc/hosts.
+#    whether cfservd runs. Then adds the master with its first address to /etc/hosts, and to WORK/master-address, which
+#    counts when /etc/hosts has been written anew.
 # 3. Creates a key pair if there is none.
 # 4. Trusts the key of the master for root at its addresses.
 #
@@ -41,7 +42,7 @@ while read -r address whose; do
         [ "$address" != "$wanted" ] || known=yes
     done
     case $known$whose in
-    yes*) present=yes ;;
+    yes*) present=${present:-$address} ;;
     own) outdated="$outdated $address" ;;
     *) other="$other $address" ;;
     esac
@@ -58,6 +59,7 @@ if [ "$noted" != "$run" ]; then
     keep "$work/inputs/update.conf" update.conf
     keep "$work/inputs/cfservd.conf" cfservd.conf
     keep "$rc" rc
+    keep "$work/master-address" master-address
     for address in "$@"; do keep "$keys/root-$address.pub" "root-$address.pub"; done
     pid='' comm=''
     [ ! -f "$work/cfservd.pid" ] || read -r pid <"$work/cfservd.pid" || :
@@ -74,6 +76,7 @@ if [ -z "$present" ]; then
     [ -z "$(tail -c 1 "$hosts")" ] || echo >>"$hosts"
     printf '%s\t%s %s\n' "$1" "$name" "$short" >>"$hosts"
 fi
+printf '%s %s\n' "${present:-$1}" "$name" >"$work/master-address"
 if [ ! -f "$keys/localhost.priv" ] || [ ! -f "$keys/localhost.pub" ]; then
     "$R/opt/dsau/sbin/cfkey" </dev/null >&2
 fi

@@ -2,7 +2,7 @@
 # Prints whose client this system is, and then its public key. $1: name of the master; $2: the addresses of its interfaces; then
 # those of its name. Standard input: its public key.
 #
-# "other NAME (ADDRESS)": it is set to fetch from elsewhere, and no longer trusts this master. An address that only the name has is
+# "other NAME (ADDRESS)": it is set to fetch from elsewhere; "master ADDRESS..." follows. An address that only the name has is
 # the master's behind NAT, or its successor's: there the key decides.
 # "scheduled": the end of its management has stopped scheduled runs. "own" otherwise.
 set -eu
@@ -30,8 +30,6 @@ for address in $addresses; do
     case $address in 127.* | ::1) [ -d "${work}_master/inputs" ] || continue ;; esac
     standing="other $followed ($address)"
 done
-case $standing in
-other*) for address in $own; do rm -f "$work/ppkeys/root-$address.pub"; done ;;
-esac
 echo "$standing"
+echo "master $own"
 [ ! -f "$work/ppkeys/localhost.pub" ] || cat "$work/ppkeys/localhost.pub"

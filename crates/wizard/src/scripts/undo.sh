@@ -27,6 +27,7 @@ fi
 mkdir -p "$work/inputs"
 back update.conf "$work/inputs/update.conf"
 back cfservd.conf "$work/inputs/cfservd.conf"
+back master-address "$work/master-address"
 back rc "$R/etc/rc.config.d/cfservd"
 for address in "$@"; do back "root-$address.pub" "$work/ppkeys/root-$address.pub"; done
 if [ -s "$old/hosts.added" ] && grep -qxF -f "$old/hosts.added" "$hosts"; then

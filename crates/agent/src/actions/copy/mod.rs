@@ -222,6 +222,7 @@ fn from_server(run: &mut Run<'_>, job: &Job, options: &CopyOptions, server: &BSt
         encrypt: run.query.flag(job, "encrypt", false),
         ipv4_only: run.query.flag(job, "forceipv4", false),
         stealth: options.stealth,
+        is_master: run.query.phase == Phase::Update && !run.effects.dry && to.starts_with(run.query.paths.inputs()),
         ..run.open_options()
     };
     run.with_source(server, &open, |run, source| {
