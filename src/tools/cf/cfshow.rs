@@ -3,6 +3,7 @@
 mod directories;
 mod fleet;
 mod forget;
+mod hosts;
 mod views;
 
 use std::ffi::OsString;
@@ -56,6 +57,9 @@ struct Options {
     /// On a master: list the directories of master_files and the hosts that are served them
     #[arg(long, conflicts_with_all = ["fleet", "purge", "file"])]
     directories: bool,
+    /// On a master with staging: list the hosts with their recorded addresses, groups and aliases
+    #[arg(long, conflicts_with_all = ["fleet", "purge", "file", "directories"])]
+    hosts: bool,
     #[command(flatten)]
     fleet: FleetOptions,
 }
@@ -88,6 +92,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if options.fleet.fleet {
         return fleet::show(&options.fleet, options.regex.as_ref(), options.json);
+    }
+    if options.hosts {
+        return hosts::show(options.regex.as_ref(), options.json);
     }
     if options.directories {
         return directories::show(options.regex.as_ref(), options.json);

@@ -42,6 +42,8 @@ pub struct CfrunHost {
     pub options: BString,
     /// The other names that `aliases=` in its comment declares, in lower case.
     pub aliases: Vec<String>,
+    /// The login that `# ssh user` in its comment records.
+    pub ssh_user: Option<String>,
     /// The file of the line, which may be an included one.
     pub file: PathBuf,
     /// Counted from 1.
@@ -136,6 +138,9 @@ impl Reader<'_> {
                     port,
                     options: options.into(),
                     aliases: aliases(&text::blanks(text)).map_err(at)?,
+                    ssh_user: text
+                        .rsplit_once_str("# ssh user ")
+                        .and_then(|(_, rest)| Some(rest.fields().next()?.to_str().ok()?.into())),
                     file: path.to_path_buf(),
                     line: number,
                     own_address: None,
@@ -406,6 +411,38 @@ impl CfrunHostsFile {
         let before = self.lines.len();
         self.lines.retain(|_| !gone.next().unwrap_or(false));
         self.lines.len() != before
+    }
+
+    /// Gives every line of a host another name, and keeps the rest of it; returns whether there was one. With `keeps_alias`, the
+    /// old name is declared as an alias.
+    pub fn rename(&mut self, old: &str, new: &str, keeps_alias: bool) -> bool {
+        let (wanted, new) = (Some(identity(&self.spelling(old), self.domain())), self.spelling(new));
+        let listed = self.identities();
+        for (text, _) in self
+            .lines
+            .iter_mut()
+            .zip(&listed)
+            .filter(|(_, listed)| **listed == wanted)
+        {
+            let Ok(ParsedLine::Host { port, options, .. }) = line(text) else {
+                continue;
+            };
+            let (words, end) = (without_comment(text.trim_end()).len(), text.trim_end().len());
+            let parts = [
+                port.map_or_else(|| new.clone(), |port| format!("{new}:{port}"))
+                    .into_bytes(),
+                options.to_vec(),
+                if keeps_alias {
+                    format!("# aliases={old}").into_bytes()
+                } else {
+                    Vec::new()
+                },
+                text[words..end].to_vec(),
+            ];
+            let parts = bstr::join(" ", parts.iter().filter(|part| !part.is_empty()));
+            *text = [&parts, &text[end..]].concat().into();
+        }
+        listed.contains(&wanted)
     }
 
     /// How a name is written so that the domain of the file is not added to it.

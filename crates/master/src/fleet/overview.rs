@@ -32,6 +32,9 @@ pub struct ExpectedHost {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HostView {
     pub name: String,
+    /// The name that it gives itself.
+    #[serde(default)]
+    pub own_name: String,
     /// Its address, if known.
     pub address: String,
     /// See [`ExpectedHost::role`].
@@ -320,6 +323,7 @@ impl Sources {
         let report = &stored.report;
         view.seen = view.seen.max(stored.received);
         view.policy.clone_from(&report.policy);
+        view.own_name.clone_from(&report.host);
         view.version.clone_from(&report.version);
         view.revision = report.revision.as_ref().map(|revision| revision.number);
         let leftovers = report.leftovers.iter().map(|leftover| leftover.text.clone());

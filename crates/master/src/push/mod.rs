@@ -59,6 +59,8 @@ pub enum Doubt {
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]
     EndsStrict,
+    #[error("this push removes {file} from {host}, which its recorded login may need")]
+    LostLogin { host: String, file: BString },
 }
 
 fn others(count: usize) -> String {

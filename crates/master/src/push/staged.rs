@@ -113,6 +113,9 @@ impl Prepared<'_> {
         if let (Some((deleted, total)), Kind::Push) = (review.mass_deletion, request.kind) {
             request.settle(Doubt::MassDeletion { deleted, total }, operator)?;
         }
+        if let (Some((host, file)), Kind::Push) = (review.lost_login.clone(), request.kind) {
+            request.settle(Doubt::LostLogin { host, file }, operator)?;
+        }
         if review.ends_strict && request.kind == Kind::Push {
             request.settle(Doubt::EndsStrict, operator)?;
         }

@@ -47,6 +47,7 @@ pub(crate) use mark::unmark;
 pub use plan::Plan;
 pub use registry::Conflict;
 pub use registry::group_members::{Undecidable, group_members};
+pub use registry::listing::RegisteredHost;
 pub use review::{PrivateFiles, Review, Warning};
 pub use rollback::{Rollback, RollbackError};
 pub use stopped::StoppedChange;

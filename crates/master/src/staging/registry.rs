@@ -8,12 +8,14 @@
 //! | `aliases` | the other names of a host |
 //! | `names` | the classes that follow from names and addresses |
 //! | `access` | the directories that a host is served |
+//! | `listing` | the registry for `cfshow`, and hosts that go by another name |
 //! | `group_members`, `server_policy` | the hosts of `@GROUP`; the master's own `cfservd.conf` |
 
 pub(super) mod access;
 mod aliases;
 pub(super) mod group_members;
 mod keys;
+pub(super) mod listing;
 pub(super) mod names;
 mod server_policy;
 #[cfg(test)]

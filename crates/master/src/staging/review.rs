@@ -2,6 +2,7 @@
 
 mod audience;
 mod directories;
+mod losses;
 mod modes;
 mod refusal;
 #[cfg(test)]
@@ -23,10 +24,12 @@ use crate::pushes::{Contents, ObjectKind, TreeState, path_of};
 use crate::secrets::SUFFIX;
 use audience::Privacy;
 pub use directories::{Directory, Owner};
+use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_base::template::{GoldenTemplate, TemplateError};
-use dsau_policy::Outline;
+use dsau_base::text::normalized_host_name;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
+use dsau_policy::{KnownHost, Outline};
 pub use modes::PrivateFiles;
 pub use refusal::Refusal;
 
@@ -60,6 +63,8 @@ pub enum Warning {
     Personal(BString),
     /// The name servers now give a host other names, by which it would get another directory or group.
     OtherNames { host: String, class: String },
+    /// These hosts have had a secret, and no longer get it.
+    KnownSecret { file: BString, hosts: Vec<String> },
 }
 
 impl fmt::Display for Warning {
@@ -98,6 +103,11 @@ impl fmt::Display for Warning {
                 f,
                 "DNS or /etc/hosts now differs from the recorded names of {host}, which decide about {class}; 'csync_wizard {host}' adopts the new ones"
             ),
+            Warning::KnownSecret { file, hosts } => write!(
+                f,
+                "rotate {file}: it is no longer for {}, which had it",
+                hosts.join(", ")
+            ),
             Warning::Published { from, to } => {
                 write!(f, "{to} has the same content as {from}, and is served to every host")
             }
@@ -120,6 +130,8 @@ pub struct Review {
     pub mass_deletion: Option<(usize, usize)>,
     /// The tree is not strict, and replaces a revision that is.
     pub ends_strict: bool,
+    /// On a strict site: the first host that loses the keys or the sudoers file of its recorded login, and that file.
+    pub lost_login: Option<(String, BString)>,
     /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
     private_by_rule: BTreeSet<BString>,
     /// Those of them that were never private on the master, under their former names.
@@ -261,12 +273,39 @@ impl Staging<'_> {
         let mut inputs = Inputs::frozen(frozen, &contents);
         let outline = Outline::read("cfagent.conf", &mut inputs);
         let (mut seen, persons) = (BTreeSet::new(), PersonalIds::read(self.master.paths()));
+        let groups = outline.groups();
+        let new = losses::Side::new(frozen, Site::new(&outline, &groups, targets));
+        let list = CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")).unwrap_or_default();
+        let users = HashMap::<_, _>::from_iter(
+            list.hosts
+                .iter()
+                .map(|host| (normalized_host_name(&host.name), host.ssh_user.as_deref())),
+        );
+        let names = Vec::from_iter(hosts.iter().map(|host| normalized_host_name(host)));
         for number in revisions {
             // A push is the remedy for a lost revision, so that must not prevent it.
             let old = log.tree(number).ok().flatten().unwrap_or_default();
             let mut change = Review::of_change(&old, frozen, targets, &known);
-            if !outline.is_strict() {
-                review.ends_strict |= old.outline("cfagent.conf", &contents).is_strict();
+            let old_outline = old.outline("cfagent.conf", &contents);
+            let old_groups = old_outline.groups();
+            let sides = [
+                &losses::Side::new(&old, Site::new(&old_outline, &old_groups, targets)),
+                &new,
+            ];
+            let moving = names.iter().filter(|name| targets.target_of(name).revision == number);
+            let moving = Vec::from_iter(moving.map(|name| targets.known_host(name)));
+            change.warnings.extend(losses::lost_secrets(sides, &moving));
+            if outline.is_strict() {
+                let lost = |host: &KnownHost<'_>| {
+                    let user = users.get(host.name)?.unwrap_or("root");
+                    Some((
+                        host.name.into(),
+                        losses::lost_login_file(sides, *host, user, &contents)?,
+                    ))
+                };
+                review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
+            } else {
+                review.ends_strict |= old_outline.is_strict();
                 change
                     .warnings
                     .extend(newly_personal(&old, frozen, &persons).map(Warning::Personal));
@@ -279,7 +318,6 @@ impl Staging<'_> {
                 .warnings
                 .extend(warnings.filter(|warning| seen.insert(warning.to_string())));
         }
-        let groups = outline.groups();
         let privacy = Privacy::new(frozen, Site::new(&outline, &groups, targets), &inputs);
         for finding in privacy.findings().into_iter().chain(privacy.findings_about_values()) {
             review.warnings.extend(finding.warning);

@@ -120,10 +120,10 @@ impl<'a> Call<'a> {
         let master = self.master.map(|(master, _)| master).filter(|_| !self.is_dry);
         results.archive = master.map(Archive::of_master);
         if let Some((master, push)) = master.zip(push.as_ref()).filter(|_| is_staged) {
-            let revisions = Revisions::new(&hosts, push, given.pushes.rollback.is_some());
+            let revisions = Revisions::new(master, &hosts, push, given.pushes.rollback.is_some());
             // A rollout asks the hosts themselves.
             if given.batch.is_none() {
-                revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(master), false);
+                revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(), false);
             }
             results.revisions = Some(revisions);
             results.has_closing_line = is_readable || given.batch.is_some();

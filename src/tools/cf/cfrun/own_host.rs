@@ -44,6 +44,7 @@ fn unlisted_master(list: &CfrunHosts, paths: &Paths) -> Option<CfrunHost> {
         port: None,
         options: BString::default(),
         aliases: Vec::new(),
+        ssh_user: None,
         file: paths.cfrun_hosts(),
         line: 0,
     })

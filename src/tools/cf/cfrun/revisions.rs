@@ -25,6 +25,9 @@ pub struct Revisions<'a> {
     remains: BTreeMap<String, BTreeSet<usize>>,
     /// The hosts that have answered with a dsau that cannot revert exactly.
     old: BTreeSet<usize>,
+    master: &'a Master,
+    /// The names that the hosts have given themselves.
+    own_names: BTreeMap<usize, String>,
 }
 
 pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) {
@@ -43,7 +46,7 @@ pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) 
 }
 
 impl<'a> Revisions<'a> {
-    pub fn new(hosts: &'a [&'a CfrunHost], push: &Prepared<'_>, is_rollback: bool) -> Self {
+    pub fn new(master: &'a Master, hosts: &'a [&'a CfrunHost], push: &Prepared<'_>, is_rollback: bool) -> Self {
         let moves = hosts.iter().map(|host| {
             let after = push.revision_of(&host.name).unwrap_or_default();
             let before = push.plan().map(|plan| plan.revision_before(&host.name));
@@ -55,12 +58,14 @@ impl<'a> Revisions<'a> {
             is_rollback,
             remains: BTreeMap::new(),
             old: BTreeSet::new(),
+            master,
+            own_names: BTreeMap::new(),
         }
     }
 
     /// The hosts that get another revision, and whose last report is that of a dsau that cannot revert exactly.
-    pub fn old_hosts(&self, master: &Master) -> Vec<usize> {
-        let newest = LazyCell::new(|| NewestReports::read(master).unwrap_or_default());
+    pub fn old_hosts(&self) -> Vec<usize> {
+        let newest = LazyCell::new(|| NewestReports::read(self.master).unwrap_or_default());
         let is_old = |host: &usize| {
             let (before, after) = &self.moves[*host];
             before.id != after.id
@@ -77,6 +82,7 @@ impl<'a> Revisions<'a> {
             self.old.insert(number);
         }
         if let Some(report) = &result.report {
+            self.own_names.insert(number, report.host.clone());
             let new = Vec::from_iter(report.leftovers.iter().filter(|leftover| leftover.is_new));
             let further = report.further_leftovers().filter(|_| !new.is_empty());
             for line in new.into_iter().map(|leftover| &leftover.text).chain(&further) {
@@ -123,6 +129,13 @@ impl<'a> Revisions<'a> {
     }
 
     pub fn print_remains(&self) {
+        let reported = self
+            .own_names
+            .iter()
+            .map(|(host, own)| (&*self.hosts[*host].name, &**own));
+        for line in self.master.misnamed_hosts(reported) {
+            stderr_line(&format!("cfrun: warning: {line}"));
+        }
         for line in self.remains(self.is_rollback) {
             stderr_line(&format!("cfrun: {line}"));
         }

@@ -81,6 +81,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
         )],
     };
     notes.extend(copied);
+    notes.extend(master.misnamed_hosts(hosts.iter().map(|host| (&*host.name, &*host.own_name))));
     let pushes = master.push_log().and_then(|log| log.pushes());
     let pushes = pushes.map_err(cannot_read(records))?;
     Ok(Overview {

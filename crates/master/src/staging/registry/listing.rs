@@ -1,0 +1,109 @@
+//! The registry as administrators see it.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use serde::Serialize;
+
+use super::access::Site;
+use crate::Master;
+use crate::pushes::Contents;
+use crate::staging::{StagingError, Targets};
+use dsau_base::hosts::short_name;
+use dsau_base::text::{normalized_host_name, same_host};
+use dsau_policy::{KnownHost, Membership, Outline};
+
+/// One host of the registry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct RegisteredHost {
+    pub name: String,
+    pub aliases: Vec<String>,
+    /// The names that it was refused.
+    pub conflicts: Vec<String>,
+    pub addresses: Vec<IpAddr>,
+    pub keys: Vec<String>,
+    pub revision: u64,
+    /// Those of its revision that it certainly has.
+    pub groups: Vec<String>,
+}
+
+/// Reads the policy of each revision once.
+#[derive(Default)]
+struct Outlines(HashMap<u64, Outline>);
+
+impl Outlines {
+    fn of(&mut self, master: &Master, revision: u64) -> &Outline {
+        self.0.entry(revision).or_insert_with(|| {
+            let tree = master.push_log().and_then(|log| log.tree(revision)).ok().flatten();
+            tree.unwrap_or_default()
+                .outline("cfagent.conf", &Contents::of(&master.records().join("pushes")))
+        })
+    }
+}
+
+fn groups_of(outline: &Outline, targets: &Targets, host: KnownHost<'_>) -> Vec<String> {
+    let names = outline.groups();
+    let groups = Site::new(outline, &names, targets).access(host).groups;
+    names
+        .into_iter()
+        .filter(|group| groups.get(group) == Some(Membership::Yes))
+        .collect()
+}
+
+impl Master {
+    /// `None` without staging.
+    pub fn registered_hosts(&self) -> Result<Option<Vec<RegisteredHost>>, StagingError> {
+        let Some(targets) = Targets::read(self)? else {
+            return Ok(None);
+        };
+        let mut outlines = Outlines::default();
+        let hosts = targets.identities.iter().map(|(name, record)| {
+            let revision = targets.target_of(name).revision;
+            RegisteredHost {
+                name: name.clone(),
+                aliases: record.aliases.clone().unwrap_or_default(),
+                conflicts: record.conflicts.iter().cloned().collect(),
+                addresses: record.addresses.clone(),
+                keys: record.keys.iter().cloned().collect(),
+                revision,
+                groups: groups_of(outlines.of(self, revision), &targets, record.host(name)),
+            }
+        });
+        Ok(Some(hosts.collect()))
+    }
+
+    /// Gets listed names, each with the name that its host has reported. Returns a sentence for each host whose agent goes by
+    /// that name, and has other groups by it.
+    pub fn misnamed_hosts<'a>(&self, reported: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<String> {
+        let differs = |(listed, own): &(&str, &str)| !own.is_empty() && !same_host(short_name(listed), short_name(own));
+        let reported = Vec::from_iter(reported.into_iter().filter(differs));
+        let targets = (!reported.is_empty()).then(|| Targets::read(self).ok()?).flatten();
+        let (Some(targets), mut outlines) = (targets, Outlines::default()) else {
+            return Vec::new();
+        };
+        let sentence = |(listed, own): (&str, &str)| {
+            let (listed, own) = (normalized_host_name(listed), dsau_base::log::clean(own));
+            let outline =
+                Some(outlines.of(self, targets.target_of(&listed).revision)).filter(|outline| !outline.is_strict())?;
+            let host = targets.known_host(&listed);
+            let [wanted, actual] = [
+                host,
+                KnownHost {
+                    name: &own,
+                    aliases: &[],
+                    ..host
+                },
+            ]
+            .map(|host| groups_of(outline, &targets, host));
+            let group = wanted
+                .iter()
+                .chain(&actual)
+                .find(|group| wanted.contains(group) != actual.contains(group))?;
+            Some(format!(
+                "{listed} calls itself {own}, so its agent and this master disagree about the group {group}; \
+                 on a strict site the listed name counts"
+            ))
+        };
+        reported.into_iter().filter_map(sentence).collect()
+    }
+}

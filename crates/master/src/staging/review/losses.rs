@@ -1,0 +1,125 @@
+//! What a push takes from a host that it cannot do without, or has already read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::{Warning, files_of_classes};
+use crate::pushes::{Contents, MAX_POLICY, TreeState};
+use crate::secrets::SUFFIX;
+use crate::staging::frozen::class_of;
+use crate::staging::registry::access::Site;
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::{KnownHost, Membership, canonify};
+
+/// Groups through which distributions grant sudo.
+const ADMIN_GROUPS: [&str; 4] = ["%sudo", "%wheel", "%admin", "%adm"];
+
+/// A tree with its policy.
+pub(super) struct Side<'a> {
+    tree: &'a TreeState,
+    site: Site<'a>,
+    /// The files of keys and of sudo in class directories: their paths on a host, and in the tree.
+    login_files: Vec<(BString, BString)>,
+    /// The digests of the secrets, by their paths.
+    secrets: BTreeMap<BString, &'a str>,
+}
+
+fn is_login_file(path: &[u8]) -> bool {
+    path.starts_with(b"/etc/sudoers") || path.contains_str("/authorized_keys")
+}
+
+impl<'a> Side<'a> {
+    pub fn new(tree: &'a TreeState, site: Site<'a>) -> Self {
+        let mut secrets = files_of_classes(tree);
+        let on_host = |path: &BString| {
+            let rest = path.strip_prefix(b"master_files/")?;
+            let rest = &rest[rest.find_byte(b'/')?..];
+            let rest = rest.strip_suffix(SUFFIX.as_bytes()).unwrap_or(rest);
+            Some((rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest).into(), path.clone()))
+                .filter(|_| is_login_file(rest))
+        };
+        let login_files = secrets.keys().filter_map(on_host).collect();
+        secrets.retain(|path, _| path.ends_with(SUFFIX.as_bytes()));
+        Side {
+            tree,
+            site,
+            login_files,
+            secrets,
+        }
+    }
+
+    /// The files of keys and of sudo that a host has at least this certainly, each with its source in the tree.
+    fn login_files_of(&self, host: KnownHost<'_>, least: Membership) -> BTreeMap<BString, BString> {
+        let outline = self.site.outline;
+        let classes = outline.classes_with(host, &|_| None);
+        let has = |class: &BStr| class == "all" || classes.has(canonify(class).as_bstr()) >= least;
+        let golden = self
+            .login_files
+            .iter()
+            .filter(|(_, source)| class_of(source.as_bstr()).is_some_and(has));
+        let rules = outline.rules_of(&classes).filter(|(_, applies)| *applies >= least);
+        let copied = rules.filter_map(|(rule, _)| {
+            let destination =
+                Some(outline.expand(rule.destination.as_ref()?.as_bstr())).filter(|to| is_login_file(to))?;
+            let source = outline.expand(rule.promiser.as_bstr());
+            Some((destination, source.rsplit_str("/cfengine_master/").next()?.into()))
+        });
+        golden.cloned().chain(copied).collect()
+    }
+
+    /// Whether a file may be the one by which a user logs in or becomes root.
+    fn serves_login(&self, (path, source): (&BString, &BString), user: &str, contents: &Contents) -> bool {
+        if !path.starts_with(b"/etc/sudoers") {
+            return path.split_str("/").any(|name| name == user.as_bytes());
+        }
+        let is_plain = !source.ends_with(TEMPLATE_SUFFIX) && !source.ends_with(SUFFIX.as_bytes());
+        let text = self
+            .tree
+            .get(source)
+            .filter(|_| is_plain)
+            .and_then(|file| contents.text(&file.digest, MAX_POLICY));
+        let grants = |word: &[u8]| word == user.as_bytes() || ADMIN_GROUPS.iter().any(|group| word == group.as_bytes());
+        user != "root" && text.is_none_or(|text| text.fields_with(|c| c.is_whitespace() || c == ',').any(grants))
+    }
+}
+
+/// The first file by which `user` logs in to a host, and that the host no longer gets.
+pub(super) fn lost_login_file(
+    [old, new]: [&Side<'_>; 2],
+    host: KnownHost<'_>,
+    user: &str,
+    contents: &Contents,
+) -> Option<BString> {
+    let mut had = old.login_files_of(host, Membership::Yes);
+    had.retain(|path, source| old.serves_login((path, source), user, contents));
+    if !had.is_empty() {
+        let kept = new.login_files_of(host, Membership::Unknown);
+        had.retain(|path, _| !kept.contains_key(path));
+    }
+    had.into_keys().next()
+}
+
+/// The secrets that stay in use, and that one of these hosts may no longer read.
+pub(super) fn lost_secrets([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> Vec<Warning> {
+    let unchanged = Vec::from_iter(
+        old.secrets
+            .iter()
+            .filter(|(path, digest)| new.secrets.get(*path) == Some(digest)),
+    );
+    let mut lost = BTreeMap::<&BString, BTreeSet<String>>::new();
+    for host in hosts.iter().filter(|_| !unchanged.is_empty()) {
+        let [before, after] = [old, new].map(|side| side.site.access(*host));
+        for (path, _) in &unchanged {
+            let class = class_of(path.as_bstr()).unwrap_or_default();
+            if before.is_entrusted(class, *host) && !after.is_entrusted(class, *host) {
+                lost.entry(path).or_default().insert(host.name.into());
+            }
+        }
+    }
+    let warning = |(file, hosts): (&BString, BTreeSet<String>)| Warning::KnownSecret {
+        file: file.clone(),
+        hosts: hosts.into_iter().collect(),
+    };
+    lost.into_iter().map(warning).collect()
+}
