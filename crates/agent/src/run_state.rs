@@ -42,6 +42,8 @@ pub struct RunState {
     pub(crate) trial: Trial,
     /// The policy of the main phase is the one that this run has fetched.
     pub(crate) has_current_policy: bool,
+    /// This dry run has shown a revert, which a real one would have carried out first.
+    pub(crate) has_planned_withdrawal: bool,
     /// `None` unless the run has examined them.
     pub(crate) leftovers: Option<Vec<crate::leftovers::Leftover>>,
     written: Instant,
@@ -69,6 +71,7 @@ impl RunState {
             triggers: Triggers::default(),
             trial: Trial::default(),
             has_current_policy: false,
+            has_planned_withdrawal: false,
             leftovers: None,
             written: Instant::now(),
             digests: None,

@@ -45,6 +45,7 @@ impl Run<'_> {
         let effects = &mut self.effects;
         let served = effects.state.trial.revision();
         let (withdrawal, files) = trial::preview(self.query.paths, &self.query.options.withdraw, served);
+        effects.state.has_planned_withdrawal |= !withdrawal.revisions.is_empty();
         for number in &withdrawal.revisions {
             effects
                 .report

@@ -8,14 +8,13 @@ use std::rc::Rc;
 use bstr::{BStr, ByteSlice};
 
 use super::context::changed_class;
-use super::purge::BACKUP_SUFFIX;
 use crate::ledger::Copied;
 use crate::leftovers::Subject;
 use crate::services::{self, Intent, Spec, Step};
 use crate::undo::PackageOwners;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{Rule, Section};
-use dsau_transfer::fsx::{Dir, Meta};
+use dsau_transfer::fsx::{Backup, Dir, Meta, canonical};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Removal {
@@ -105,7 +104,7 @@ impl Remover {
         }
         if run.query.is_strict() && !meta.is_dir() {
             self.stop_unit(run, path)?;
-            remove_backup(run, (dir, name, path), entry)?;
+            remove_backups(run, path, entry)?;
         }
         let shown = path.display();
         run.effects.say_change(
@@ -193,16 +192,20 @@ fn unlink(run: &mut Run<'_>, (dir, name, path): At<'_>, is_dir: bool) -> io::Res
 }
 
 /// An earlier version of a file would keep what the host is to lose.
-fn remove_backup(run: &mut Run<'_>, (dir, name, path): At<'_>, entry: &Copied) -> io::Result<()> {
-    let name = [name.as_bytes(), BACKUP_SUFFIX].concat();
-    match dir.look(name.as_bstr())? {
-        Some(meta) if entry.is_unchanged(dir, name.as_bstr(), &meta)? => unlink(
-            run,
-            (dir, name.as_bstr(), &path.with_file_name(name.as_bstr().as_path())),
-            false,
-        ),
-        _ => Ok(()),
+fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
+    let beside = Backup::beside(path).path_beside();
+    let repository = run.query.repository(None).zip(beside.as_ref());
+    let moved = repository.map(|((dir, separator), beside)| dir.join(canonical(beside, separator).as_path()));
+    for backup in beside.iter().chain(&moved) {
+        // The repository may not exist, or the name may be too long for it.
+        if let Ok(place) = run.effects.files.place(backup)
+            && let Ok(Some(meta)) = place.dir.look(place.name())
+            && entry.is_unchanged(&place.dir, place.name(), &meta)?
+        {
+            unlink(run, (&place.dir, place.name(), backup), false)?;
+        }
     }
+    Ok(())
 }
 
 fn is_destination(run: &Run<'_>, path: &Path, counts: impl Fn(&Rule) -> bool) -> bool {

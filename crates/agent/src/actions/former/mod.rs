@@ -38,8 +38,7 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let Some(revision) = state.trial.revision().filter(|_| state.store().is_some()).cloned() else {
         return;
     };
-    // In the preview of a rollback, the ledger is still that of the withdrawn revision.
-    if !state.has_current_policy || run.effects.dry && !run.query.options.withdraw.is_empty() {
+    if !state.has_current_policy {
         return;
     }
     let current = promised::current(&run.query);
@@ -53,7 +52,10 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
         }
         ledger.progress().is_swept = matches!(swept, Ok(true)) && run.effects.counts.failed == 0;
     }
-    list(run, &current);
+    // In the preview of a rollback, the list is still that of the withdrawn revision.
+    if !run.effects.state.has_planned_withdrawal {
+        list(run, &current);
+    }
 }
 
 /// Returns whether nothing is left for the next run.
