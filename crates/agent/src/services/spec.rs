@@ -37,8 +37,8 @@ pub struct Spec {
     pub health: Vec<String>,
     /// One of its rules has `onchange=restart`.
     pub restart: bool,
-    /// Not stored: a withdrawal restarts the service if any rule does.
-    #[serde(skip)]
+    /// Empty in the records of version 0.4.0, so that `restart` applies to all files.
+    #[serde(default)]
     pub onchange: PathRules,
     /// The watched paths that have changed since it loaded its files.
     #[serde(skip)]

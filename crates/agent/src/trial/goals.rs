@@ -79,6 +79,16 @@ impl Goal {
         }
         spec
     }
+
+    /// As [`Goal::spec`], after these files were reverted. It is restarted if either rule asks for that for one of them.
+    pub fn spec_after(&self, paths: &Paths, reverted: &BTreeSet<PathBuf>) -> Spec {
+        let mut spec = self.spec(paths);
+        let scope = spec.scope(paths);
+        spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
+        let mut rules = self.earlier.iter().chain([&self.service.spec]);
+        spec.restart &= spec.changed.is_empty() || rules.any(|rule| rule.restarts_for(&spec.changed));
+        spec
+    }
 }
 
 /// What reverting a journal changes for each service. One that was reloaded may have any version of the files; any other has

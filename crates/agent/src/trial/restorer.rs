@@ -93,9 +93,7 @@ impl<'a> Restorer<'a> {
         reverted: &BTreeSet<PathBuf>,
         out: &mut Withdrawal,
     ) -> io::Result<Option<Failure>> {
-        let (mut spec, paths) = (goal.spec(self.paths), self.paths);
-        let scope = spec.scope(paths);
-        spec.changed = reverted.iter().filter(|path| scope.contains(path)).cloned().collect();
+        let (spec, paths) = (goal.spec_after(self.paths, reverted), self.paths);
         if goal.service.was_on_demand && spec.running {
             let is_installed = |socket: &Spec| {
                 services::manager_of(socket, paths)

@@ -12,7 +12,7 @@ use super::record::{SavedCommand, Service};
 use super::stack::{FollowUp, Generations, Leftovers};
 use crate::check::Failed;
 use crate::options::RunOptions;
-use crate::services::{Spec, Status, Survey};
+use crate::services::{Spec, Status, Survey, manager_of};
 use crate::undo::Undo;
 use dsau_base::sys::Paths;
 use dsau_base::sys::process::Command;
@@ -181,6 +181,29 @@ impl Trial {
         if let Some(open) = &mut self.open {
             open.watch(spec.clone()).applies = true;
         }
+    }
+
+    /// The watched services that are not installed.
+    pub fn absent_services(&self, paths: &Paths) -> Vec<Spec> {
+        let open = self.open.iter().filter(|open| open.is_affected());
+        let services = open.flat_map(|open| open.record.services.values());
+        let untouched = services
+            .filter(|service| service.before.is_none())
+            .map(|service| &service.spec);
+        let is_absent = |spec: &&Spec| manager_of(spec, paths).status().is_ok_and(|status| !status.installed);
+        untouched.filter(is_absent).cloned().collect()
+    }
+
+    /// After packages were installed. Those stay after a revert, but a service that came with them is stopped and disabled.
+    pub fn note_installed(&mut self, absent: Vec<Spec>, paths: &Paths) -> io::Result<()> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        for spec in absent {
+            if let Some(status) = manager_of(&spec, paths).status().ok().filter(|status| status.installed) {
+                open.watch(spec).before = Some((false, status.enabled.map(|_| false)));
+                open.save()?;
+            }
+        }
+        Ok(())
     }
 
     /// Before a service is started, stopped or reloaded.

@@ -328,7 +328,7 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
         .changes
         .extend(programs.map(|program| (program, ChangeKind::Executed)));
     for (goal, change) in marked.services() {
-        let spec = goal.spec(paths);
+        let spec = goal.spec_after(paths, &restored);
         if let Ok(status) = services::manager_of(&spec, paths).status() {
             let steps = services::plan(&spec, status, change).into_iter();
             withdrawal.add_steps(steps.map(|step| (spec.name.clone(), step)));

@@ -59,6 +59,16 @@ impl Transaction<'_, '_> {
 
     /// Success means only that the command has succeeded.
     pub fn apply(&mut self, rules: &[&PackageRule]) -> Result<(), PackageError> {
+        let paths = self.run.query.paths;
+        let absent = self.run.effects.state.trial.absent_services(paths);
+        let result = self.apply_with_remedies(rules);
+        if let Err(error) = self.run.effects.state.trial.note_installed(absent, paths) {
+            self.run.effects.report.error(error);
+        }
+        result
+    }
+
+    fn apply_with_remedies(&mut self, rules: &[&PackageRule]) -> Result<(), PackageError> {
         let tool = self.installer()?.tool(self.database.manager);
         let refresh = tool.filter(|_| self.operation == Operation::Install).map(Tool::refresh);
         // Old lists can succeed with the wrong version, and anything may have changed a repository since they were fetched.
