@@ -128,7 +128,7 @@ fn add_options(command: clap::Command) -> clap::Command {
 fn main(args: &[OsString]) -> Result<Exit, Fail> {
     // Only the exact word `--` separates: `--inform` is an option.
     let mut parts = args.split(|arg| arg == "--");
-    let given: Options = crate::tools::options(&TOOL, parts.next().unwrap_or_default())?;
+    let given: Options = crate::tools::options(&TOOL, &history::separate_hosts(parts.next().unwrap_or_default()))?;
     let words = |part: Option<&[OsString]>| -> Vec<BString> {
         let bytes = |word: &OsString| BString::from(word.clone().into_encoded_bytes());
         part.unwrap_or_default().iter().map(bytes).collect()

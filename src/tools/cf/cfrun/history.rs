@@ -1,5 +1,6 @@
 //! `--history`, and the options that name a push.
 
+use std::ffi::OsString;
 use std::io;
 
 use bstr::{BString, ByteSlice};
@@ -21,6 +22,22 @@ pub struct HistoryOptions {
     /// On a master: withdraw the last push, or all after this one, and restore the working tree
     #[arg(long, value_name = "PUSH", value_parser = clap::value_parser!(u64).range(1..))]
     pub rollback: Option<Option<u64>>,
+}
+
+/// Moves `--rollback` to the end if a host follows it, which would be taken for the number of a push.
+pub fn separate_hosts(args: &[OsString]) -> Vec<OsString> {
+    let is_host = |word: &OsString| {
+        let word = word.as_encoded_bytes();
+        !word.starts_with(b"-") && !word.iter().all(u8::is_ascii_digit)
+    };
+    let mut args = args.to_vec();
+    if let Some(index) = args
+        .windows(2)
+        .position(|pair| pair[0] == "--rollback" && is_host(&pair[1]))
+    {
+        args[index..].rotate_left(1);
+    }
+    args
 }
 
 fn cannot(what: &str) -> impl Fn(io::Error) -> Fail {
