@@ -4,6 +4,7 @@ pub mod events;
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::thread;
@@ -14,7 +15,9 @@ use bstr::BString;
 use crate::fleet::RunReport;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
+use dsau_base::text::normalized_host_name;
 use dsau_transfer::fsx::{Revision, Source as _, SourceError};
+use dsau_transfer::keys::Location;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
 use dsau_transfer::wire::{RESUME, RUN_ID, RunCounts};
 
@@ -224,10 +227,25 @@ impl Run<'_> {
         self.call_with(number, None, &["--dry-run".into()])
     }
 
+    /// A host that has moved is reached where it has last connected from. Everything else goes by its name.
+    fn note_stale_name(&self, host: &CfrunHost, reached: SocketAddr) {
+        let location = Location::read(&self.paths, &normalized_host_name(&host.name));
+        if location.is_some_and(|location| location.address == reached.ip() && location.previous != location.address)
+            && let Ok(resolved) = sync::resolve(&host.name, reached.port())
+            && let Some(stale) = resolved.first().filter(|_| !resolved.contains(&reached))
+        {
+            let (now, stale) = (reached.ip(), stale.ip());
+            let text =
+                format!("it has moved to {now}, but its name still resolves to {stale}, which templates and ssh use");
+            (self.note)(host, &text);
+        }
+    }
+
     fn call_with(&self, number: usize, revision: Option<&Revision>, options: &[BString]) -> CallResult {
         let host = self.hosts[number];
         let mut result = CallResult::default();
         let done = self.connect(number).and_then(|mut remote| {
+            self.note_stale_name(host, remote.address());
             if self.preview && !remote.reports() || self.offers_revisions && !remote.supports_revisions() {
                 return Ok(None);
             }
