@@ -152,10 +152,13 @@ fn site_of(programs: &[Program], paths: &Paths) -> Option<Site> {
     site::read(tree, site::listed_hosts(tree).unwrap_or_default()).ok()
 }
 
-/// The hosts that this master manages.
+/// The names and declared aliases of the hosts that this master manages.
 fn managed_hosts(paths: &Paths) -> Vec<String> {
     let hosts = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
-    hosts.into_iter().map(|host| host.name).collect()
+    hosts
+        .into_iter()
+        .flat_map(|host| [host.name].into_iter().chain(host.aliases))
+        .collect()
 }
 
 /// Whether a host has the class because of its name, short or whole.
