@@ -199,7 +199,7 @@ fn a_check_has_a_line_for_each_client_and_says_what_is_wrong() {
 }
 
 #[test]
-fn several_clients_are_removed_at_once_and_one_that_fails_stays() {
+fn client_that_cannot_be_cleaned_is_still_removed() {
     let site = Site::new(&["m", "c1", "c2", "far"]);
     site.menu("\n1\ny\nc1\nc2\nfar\n\n\n\n9\n");
     *site.broken.lock().unwrap() = Some(("c2".to_string(), "inputs.removed"));
@@ -212,15 +212,15 @@ fn several_clients_are_removed_at_once_and_one_that_fails_stays() {
     let (exit, screen) = site.replay(&answers);
     assert_ne!(exit.unwrap(), Exit::Done, "{screen}");
     assert!(
-        screen.contains("The client c2.example.com has not been removed:"),
+        !site.read("m", &format!("{INPUTS}/cfrun.hosts")).contains("\nc2"),
         "{screen}"
     );
-    assert!(
-        site.read("m", &format!("{INPUTS}/cfrun.hosts"))
-            .ends_with("\nc2.example.com\n"),
-        "{screen}"
-    );
+    assert!(!site.exists("m", "var/opt/dsau/cfengine/ppkeys/root-10.0.0.3.pub"));
     assert!(site.runs("c2") && !site.runs("c1") && !site.runs("far"));
+
+    *site.broken.lock().unwrap() = None;
+    let (exit, screen) = site.silent(|wizard| wizard.remove_clients(&["c2".into()]));
+    assert!(exit.unwrap() == Exit::Done && !site.runs("c2"), "{screen}");
 }
 
 #[test]

@@ -48,6 +48,27 @@ pub(super) fn report(paths: &Paths, name: &str, reached: bool) -> Vec<String> {
     lines
 }
 
+/// The lines about the secrets that these hosts have received. They must still be listed.
+pub(super) fn known_secrets(paths: &Paths, names: &[String]) -> Vec<String> {
+    let mut lines = Vec::new();
+    let Some(master) = super::staging::staged_master(paths) else {
+        return lines;
+    };
+    for name in names {
+        match master.secrets_of(name) {
+            Ok(files) if files.is_empty() => {}
+            Ok(files) => {
+                lines.push(format!(
+                    "{name} keeps these secrets, also below /var/opt/dsau/cfengine; rotate them:"
+                ));
+                lines.extend(files.iter().map(|file| format!("  {file}")));
+            }
+            Err(error) => lines.push(format!("Cannot list the secrets of {name}: {error}")),
+        }
+    }
+    lines
+}
+
 /// Adds the files below `dir` under their paths on a client.
 fn collect_files(dir: &Path, installed: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {

@@ -102,8 +102,10 @@ impl Wizard<'_> {
         if fleet.members.is_empty() {
             return Ok(staying.exit());
         }
+        let faulty = Vec::from_iter(fleet.failed().map(|(member, _)| member.host.name.clone()));
         let hold = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
         let going = Vec::from_iter(fleet.members.iter().map(|member| member.host.name.clone()));
+        let known_secrets = leftovers::known_secrets(self.paths, &going);
         let asked = Answers {
             action: Action::Remove,
             policy_host: Some(master.name.clone()),
@@ -123,12 +125,13 @@ impl Wizard<'_> {
         }
         done?;
         self.report_removed(&fleet)?;
+        known_secrets.iter().try_for_each(|line| self.dialog.line(line))?;
         self.drop_retries(&going)?;
         self.retire_reports(&going)?;
-        // A client that is gone is no error.
-        let has_failed = fleet
-            .failed()
-            .any(|(member, fault)| unreachable != IfUnreachable::Ask && self.answers(member, fault));
+        // A client that was gone from the start is no error.
+        let has_failed = fleet.failed().any(|(member, fault)| {
+            !faulty.contains(&member.host.name) || unreachable != IfUnreachable::Ask && self.answers(member, fault)
+        });
         Ok(worst_exit(
             if has_failed { Exit::Failed } else { Exit::Done },
             staying.exit(),

@@ -29,7 +29,9 @@ impl Wizard<'_> {
             WizardError::MasterItself(_) | WizardError::Member(_) => Err(error),
             _ => Ok(()),
         })?;
-        let new = match self.client_host(new, &master) {
+        let resolved = self.client_host(new, &master);
+        let is_unresolved = resolved.is_err();
+        let new = match resolved {
             // The name servers may still have the new name as an alias of the old one.
             Ok(host) if host.name != old => host.name,
             Err(error @ (WizardError::MasterItself(_) | WizardError::Member(_))) => return Err(error),
@@ -63,6 +65,11 @@ impl Wizard<'_> {
         self.dialog.say(&format!(
             "The client {old} is now listed as {new}. 'cfrun --preview {new}' shows what that changes."
         ))?;
+        if is_unresolved {
+            self.note(&format!(
+                "The name {new} does not resolve. It is listed as typed, and ssh cannot reach the client by it."
+            ));
+        }
         Ok(before)
     }
 }

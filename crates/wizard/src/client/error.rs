@@ -77,7 +77,7 @@ impl ClientError {
             ClientError::NeedsPackage(_) => Some("Name a package for it with --package.".to_string()),
             ClientError::CopiedKey(other) => Some(format!(
                 "If it is a copy of that system, remove /var/opt/dsau/cfengine/ppkeys/localhost.* on it. If it is the same system \
-                 under a new name, run 'csync_wizard --remove {other}' first."
+                 under a new name, run 'csync_wizard --rename {other} NAME'."
             )),
             ClientError::OtherAddress { .. } => Some("Correct the line in its /etc/hosts.".to_string()),
             _ => None,

@@ -3,11 +3,14 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use bstr::{BString, ByteSlice};
 use serde::Serialize;
 
 use super::access::Site;
 use crate::Master;
-use crate::pushes::Contents;
+use crate::pushes::{Contents, path_of};
+use crate::secrets::SUFFIX;
+use crate::staging::frozen::class_of;
 use crate::staging::{StagingError, Targets};
 use dsau_base::hosts::short_name;
 use dsau_base::text::{normalized_host_name, same_host};
@@ -70,6 +73,25 @@ impl Master {
             }
         });
         Ok(Some(hosts.collect()))
+    }
+
+    /// The files of the secrets that a listed host gets with its revision.
+    pub fn secrets_of(&self, name: &str) -> Result<Vec<BString>, StagingError> {
+        let (Some(targets), name) = (Targets::read(self)?, normalized_host_name(name)) else {
+            return Ok(Vec::new());
+        };
+        let tree = self
+            .push_log()?
+            .tree(targets.target_of(&name).revision)?
+            .unwrap_or_default();
+        let outline = tree.outline("cfagent.conf", &Contents::of(&self.records().join("pushes")));
+        let (groups, host) = (outline.groups(), targets.known_host(&name));
+        let access = Site::new(&outline, &groups, &targets).access(host);
+        let is_known = |path: &BString| {
+            path.ends_with(SUFFIX.as_bytes())
+                && class_of(path.as_bstr()).is_some_and(|class| access.is_entrusted(class, host))
+        };
+        Ok(tree.objects.keys().map(|key| path_of(key)).filter(is_known).collect())
     }
 
     /// Gets listed names, each with the name that its host has reported. Returns a sentence for each host whose agent goes by
