@@ -29,6 +29,7 @@ mod overview;
 mod package_rules;
 mod policy;
 mod private_files;
+mod roles;
 mod rollout;
 mod run_service;
 mod selftest;

@@ -207,11 +207,20 @@ impl<'a> Site<'a> {
         );
         self.assert_motd(&["client1"], &good);
 
-        // The client is removed.
+        // It leaves the group, and the next master knows what it has kept.
+        self.ok(&format!(
+            "sed -i '$s/client2/client2 -client2/' {INPUTS}/cf.main; cfrun --exit-status client2"
+        ));
         self.move_package();
+        let is_listed = self
+            .ok("cfshow --fleet")
+            .contains(&format!("left behind: /etc/{group}"));
+        assert_eq!(is_listed, self.is_staged);
+
+        // The client is removed.
         assert!(self.overview().iter().any(|(host, _)| host == "client2"));
         let removed = self.ok("csync_wizard --remove client2");
-        assert!(removed.contains(&format!("{group} = ( client2 )")), "{removed}");
+        assert!(removed.contains(&format!("{group} = ( client2 ")), "{removed}");
         self.ok(&format!(
             "sed -i '$d' {INPUTS}/cf.main; sed -i '$d' {INPUTS}/cf.main; rm -r {FILES}/{group}"
         ));

@@ -75,7 +75,7 @@ fn host_listed_by_address_owns_the_directory_of_its_name() {
 }
 
 #[test]
-fn groups_follow_the_names_of_a_host_listed_by_address() {
+fn new_name_in_dns_counts_once_the_host_is_added_again() {
     let Some(lab) = Lab::trusted(2) else { return };
     lab.ok(
         "master",
@@ -99,10 +99,16 @@ fn groups_follow_the_names_of_a_host_listed_by_address() {
     assert_eq!(lab.read("client1", "/etc/key"), "old\n");
 
     rename("db1");
+    let pushed = lab.sh("master", "cfrun --exit-status");
+    assert!(
+        pushed.code == 0 && pushed.err.contains("'csync_wizard 10.78.1.2' adopts"),
+        "{}",
+        pushed.all()
+    );
     golden(&lab, "600", "web/etc/key", "new");
     lab.ok(
         "master",
-        "cfrun; cfshow --directories | grep '^web ' | grep -v 10.78.1.2",
+        "csync_wizard --no-run 10.78.1.2; cfrun; cfshow --directories | grep '^web ' | grep -v 10.78.1.2",
     );
     lab.ok("client1", "cfagent -K -q; ! grep new /etc/key");
 }
@@ -141,8 +147,9 @@ fn other_name_returns_with_its_host_and_excludes_the_next() {
     assert!(fetches("client2", "inner"), "{listing}");
 
     let listing = push(&name(2));
-    assert!(!fetches("client1", "mail") && !fetches("client2", "mail"), "{listing}");
-    assert!(!fetches("client2", "inner"), "{listing}");
+    assert!(fetches("client1", "mail") && fetches("client2", "inner"), "{listing}");
+    let listing = push("csync_wizard client2");
+    assert!(!fetches("client2", "mail") && !fetches("client2", "inner"), "{listing}");
 
     push(&name(1));
     let listing = push("csync_wizard --disable staging && csync_wizard --enable staging");

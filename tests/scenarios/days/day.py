@@ -30,7 +30,7 @@ class Day:
     def __init__(self, site: Site, rng: random.Random, changes: list[str], defects: list[str]) -> None:
         self.site, self.rng = site, rng
         self.changes, self.defects = deck(rng, changes), deck(rng, defects)
-        self.tree = Tree.initial()
+        self.tree = Tree.initial(site.is_strict)
         self.hosts = {name: Host(name, self.tree) for name in site.hosts}
         # The working tree as it was written, by serial.
         self.written: list[Disk] = []
@@ -225,5 +225,16 @@ def draft(day: Day) -> bool:
     return True
 
 
+def change_host_name(day: Day) -> bool:
+    """As DHCP or cloud-init do. A scheduled run follows."""
+    name = day.rng.choice(day.on(CLIENTS))
+    own = day.rng.choice([*CLIENTS, "dhcp-7"])
+    day.site.note(f"    {name} calls itself {own}")
+    day.site.must(name, f"hostname {own}")
+    day.run_agents([name])
+    return True
+
+
+STRICT_EVENTS: list[Event] = [change_host_name]
 EVENTS: list[Event] = [push, push_to_some, push_to_some, push_again, rollout, bad_rollout, bad_rollout, late_failure, draft]
 EVENTS += [rollback] * 3

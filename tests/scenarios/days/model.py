@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 CLIENTS = ["client1", "client2", "client3"]
+# On a strict site each client is in one of these groups. 'cart' is a part of 'web'.
+GROUPS = ["web", "cart", "db"]
 # A host can withdraw this many revisions exactly.
 DEPTH = 3
 
@@ -13,6 +15,10 @@ DEPTH = 3
 APP, GOLDEN = "/etc/app", "/srv/day/golden"
 # The hosts have files here before the first revision.
 LOCAL = "/srv/day/local"
+# The hosts have a link from the first to the second, as from /lib to /usr/lib.
+LINKED, REAL = "/srv/day/lib", "/srv/day/real"
+# The golden file with this name is encrypted on the master.
+SECRET = f"{GOLDEN}/newsecret"
 # Changes with each revision, so that each concerns every host.
 STAMP = f"{GOLDEN}/stamp"
 FIREWALL = "/etc/day.nft"
@@ -20,7 +26,8 @@ FIREWALL = "/etc/day.nft"
 SERVICES = "/var/lib/day"
 
 CHANGES = ["edit", "reload", "file", "directory", "link", "mode", "private", "drop", "adopt"]
-CHANGES += ["editfiles", "files", "links", "directories", "tidy", "services", "drop-rule"]
+CHANGES += ["editfiles", "files", "links", "directories", "tidy", "services", "drop-rule", "types", "linked"]
+STRICT_CHANGES = ["roles", "group-file", "secret"] * 2
 DEFECTS = ["command", "validate", "health", "update.conf", "incoming", "outgoing"]
 
 
@@ -52,7 +59,7 @@ def fact(text: str) -> Node:
 def initial_disk() -> Disk:
     names = [f"{kind}{number}" for kind in ("adopt", "editfiles", "files", "tidy") for number in range(3)]
     disk = {f"{LOCAL}/{name}": file(f"local {name}") for name in names}
-    return disk | {LOCAL: DIRECTORY, SERVICES: DIRECTORY, f"{SERVICES}/aux.loaded": Node("f")}
+    return disk | {LOCAL: DIRECTORY, REAL: DIRECTORY, LINKED: link("real"), SERVICES: DIRECTORY, f"{SERVICES}/aux.loaded": Node("f")}
 
 
 @dataclass
@@ -65,12 +72,23 @@ class Tree:
     # The value of each rule, by its section and promiser.
     rules: dict[tuple[str, str], str] = field(default_factory=dict)
     defect: str = ""
+    # Empty unless the site is strict.
+    group_of: dict[str, str] = field(default_factory=dict)
 
     @staticmethod
-    def initial() -> "Tree":
+    def initial(is_strict: bool) -> "Tree":
         golden = {APP: DIRECTORY, GOLDEN: DIRECTORY, FIREWALL: file("flush ruleset"), STAMP: file("0")}
         golden |= {f"{APP}/main": file("main"), f"{GOLDEN}/motd": file("motd"), f"{GOLDEN}/issue": file("issue")}
-        return Tree(golden={("all", path): node for path, node in golden.items()})
+        tree = Tree(golden={("all", path): node for path, node in golden.items()})
+        if is_strict:
+            tree.group_of = dict(zip(CLIENTS, GROUPS))
+            tree.golden |= {(group, f"{APP}/{group}"): file(group) for group in GROUPS}
+        return tree
+
+    def groups(self, host: str) -> list[str]:
+        """The least specific first."""
+        group = self.group_of.get(host)
+        return [] if group is None else ["web", group] if group == "cart" else [group]
 
     def successor(self, serial: int) -> "Tree":
         """A copy without the defect."""
@@ -95,10 +113,24 @@ class Tree:
             "mode": {f"{GOLDEN}/issue": file("issue")._replace(mode=mode)},
             "private": {f"{GOLDEN}/{rng.choice(['motd', 'newkey'])}": file(text)._replace(mode="600")},
             "adopt": {local: file(text)},
+            "linked": {f"{LINKED}/new{number}": file(text)},
+            "group-file": {rng.choice([f"{GOLDEN}/motd", f"{parent}/new{number}"]): file(text)},
+            "secret": {SECRET: file(text)._replace(mode="600")},
         }
+        shape = f"{GOLDEN}/newshape"
+        directory = {shape: DIRECTORY, f"{shape}/file": file(text)}
+        golden["types"] = rng.choice([{shape: file(text)}, {shape: link(target)}, directory])
+        if kind == "types":
+            self.golden = {key: node for key, node in self.golden.items() if not key[1].startswith(shape)}
+        if kind == "roles":
+            one, other = rng.sample(CLIENTS, 2)
+            self.group_of[one], self.group_of[other] = self.group_of[other], self.group_of[one]
+            return f"{one} and {other} exchange their groups"
         values = {"editfiles": text, "files": mode, "links": target, "directories": "750", "tidy": ""}
         if kind in golden:
             owner = rng.choice(CLIENTS) if kind == "private" else "all"
+            if self.group_of and kind in ("group-file", "secret", "types", "linked"):
+                owner = rng.choice(GROUPS)
             self.golden |= {(owner, path): node for path, node in golden[kind].items()}
             return f"{kind} {owner}{min(golden[kind])}"
         if kind in values:
@@ -120,9 +152,9 @@ class Tree:
 
     def applied_to(self, host: str, before: Disk) -> Disk:
         """The disk after a run. Golden files that were dropped go; what a dropped rule has done stays."""
-        disk = {path: node for path, node in before.items() if not path.startswith((APP, GOLDEN))}
-        for directory in "all", host:
-            disk |= {path: node for (owner, path), node in self.golden.items() if owner == directory}
+        disk = {path: node for path, node in before.items() if not path.startswith((APP, GOLDEN, f"{REAL}/"))}
+        for directory in "all", *self.groups(host), host:
+            disk |= {path.replace(LINKED, REAL): node for (owner, path), node in self.golden.items() if owner == directory}
         for (section, path), value in self.rules.items():
             if section == "editfiles" and value not in disk[path].text.splitlines():
                 disk[path] = file(disk[path].text + value)
@@ -141,6 +173,7 @@ class Tree:
         loaded = [node.text for path, node in sorted(disk.items()) if path.startswith(APP) and node.kind == "f"]
         disk[f"{SERVICES}/app.loaded"] = Node("f", "644", "".join(loaded))
         disk["enabled"] = fact("app aux" if f"{SERVICES}/aux.loaded" in disk else "app")
+        disk["secrets"] = fact(" ".join(sorted(self.groups(host))))
         disk["policy"] = fact(f"# serial {self.serial}")
         return disk
 

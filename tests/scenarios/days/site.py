@@ -4,7 +4,8 @@ import json
 import shlex
 
 from .lab import HERE, Broken, Command, Lab, wait_for
-from .model import APP, CLIENTS, FIREWALL, GOLDEN, LOCAL, SERVICES, STAMP, Disk, Node, Tree, fact, file, initial_disk
+from .model import APP, CLIENTS, FIREWALL, GOLDEN, GROUPS, LINKED, LOCAL, REAL, SECRET, SERVICES, STAMP
+from .model import Disk, Node, Tree, fact, file, initial_disk
 
 MASTER = "/var/opt/dsau/cfengine_master"
 INPUTS = "/var/opt/dsau/cfengine/inputs"
@@ -42,6 +43,7 @@ LIST = r"find {0} -printf '%p\t%y\t%m\t%l\n'; find {0} -type f -exec grep -H '' 
 FACTS = rf"""
 printf 'enabled\tfact\t\t%s\n' "$(ls /etc/rc2.d | sed -n 's/^S..\(app\|aux\)$/\1/p' | sort | xargs)"
 printf 'policy\tfact\t\t%s\n' "$(grep -h -e '^# serial' -e inputs{TYPO} {INPUTS}/cf.main {INPUTS}/update.conf | xargs)"
+printf 'secrets\tfact\t\t%s\n' "$(cat {INPUTS}/../values/*/token_* 2>/dev/null | xargs -r -n1 | sort | xargs)"
 nft list tables | sed 's/.*/firewall\tfact\t\t&/'
 """
 
@@ -53,6 +55,11 @@ def creating(path: str, node: Node) -> str:
     if node.kind == "l":
         return f"ln -s {node.text} {path}"
     return f"printf %s {shlex.quote(node.text)} | install -D -m {node.mode} /dev/stdin {path}"
+
+
+def encrypting(path: str, text: str) -> str:
+    """The shell line that creates a secret on the master."""
+    return f"printf %s {shlex.quote(text)} | age -a -R {MASTER}/recipients | install -D -m 644 /dev/stdin {path}.age"
 
 
 def parse_disk(listing: str) -> Disk:
@@ -70,8 +77,9 @@ def parse_disk(listing: str) -> Disk:
 
 
 class Site(Lab):
-    def __init__(self, is_cluster: bool, is_verbose: bool) -> None:
+    def __init__(self, is_cluster: bool, is_strict: bool, is_verbose: bool) -> None:
         super().__init__(is_verbose)
+        self.is_strict = is_strict
         self.last_output = ""
         self.members = MEMBERS if is_cluster else []
         self.hosts = CLIENTS + (self.members or ["master"])
@@ -90,6 +98,10 @@ class Site(Lab):
         self.must(self.master, "nft --check -f -", BLOCK.format("input") + "\n")
         clients = "" if self.members else " ".join(CLIENTS)
         self.must(self.master, f"csync_wizard --enable files --enable staging {clients}")
+        if self.is_strict:
+            # Each group has a secret value with its own name as the text.
+            tokens = [encrypting(f"{MASTER}/values/{group}/token_{group}", group + " ") for group in GROUPS]
+            self.must(self.master, "csync_wizard --enable strict --enable secrets && sh -e", "\n".join(tokens))
         lines = [creating(path, node) for path, node in sorted(initial_disk().items())]
         for script, path in ("gate", "/root/gate"), ("service", "/etc/init.d/app"), ("service", "/etc/init.d/aux"):
             text = (HERE / "days" / script).read_text().replace("NAME", path.rsplit("/", 1)[1])
@@ -100,6 +112,9 @@ class Site(Lab):
         """Makes this the working tree."""
         golden = dict(tree.golden)
         policy = f"# serial {tree.serial}{POLICY}"
+        member = {group: host for host, group in tree.group_of.items()}
+        if member:
+            policy += "classes: any:: cart = ( {cart} ) web = ( {web} cart ) db = ( {db} )\n".format(**member)
         for (section, path), value in tree.rules.items():
             policy += f"{section}: any:: {RULES[section].format(path=path, name=path.rsplit('/')[-1], value=value)}\n"
         if tree.defect == "command":
@@ -113,9 +128,10 @@ class Site(Lab):
             "sed -i '/^# serial/,$d' cf.main",
             f"printf %s {shlex.quote(policy)} >>cf.main",
             f"sed -i '/master_cfinput = /s,/inputs[^ ]*,/inputs{typo},' update.conf",
-            f"cd ../master_files; rm -rf all {' '.join(CLIENTS)}",
-            *(creating(directory + path, node) for (directory, path), node in sorted(golden.items())),
+            f"cd ../master_files; rm -rf all {' '.join(CLIENTS + GROUPS)}",
         ]
+        for (directory, path), node in sorted(golden.items()):
+            lines.append(encrypting(directory + path, node.text) if path == SECRET else creating(directory + path, node))
         self.must(self.master, "sh -e", "\n".join(lines))
 
     def working_tree(self) -> Disk:
@@ -123,7 +139,7 @@ class Site(Lab):
         return parse_disk(self.must(self.master, f"cd {MASTER}; {files}"))
 
     def disks(self, hosts: list[str]) -> dict[str, Disk]:
-        line = LIST.format(f"{APP} {GOLDEN} {LOCAL} {SERVICES} {FIREWALL}") + FACTS
+        line = LIST.format(f"{APP} {GOLDEN} {LOCAL} {LINKED} {REAL} {SERVICES} {FIREWALL}") + FACTS
         return {host: parse_disk(listing) for host, listing in self.on_each(hosts, line).items()}
 
     def in_sync(self) -> set[str]:
