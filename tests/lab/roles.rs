@@ -142,6 +142,34 @@ fn only_the_revision_removes_a_file() {
 }
 
 #[test]
+fn mistake_or_another_action_removes_nothing() {
+    let Some(site) = Site::new(STRICT) else { return };
+    let key = site.ok("cat /root/.ssh/id_ed25519.pub | tee templates/keys");
+    site.client("useradd -m ops; install -d -o ops /home/ops/.ssh");
+    site.push(&format!(
+        "put master_files/web/srv/file text; put templates/tree/conf/a text; rules 'copy: web:: {FROM} dest=/srv/link
+            $(masterdir)/templates/keys dest=/home/ops/.ssh/authorized_keys owner=ops server=$(policyhost)
+            $(masterdir)/templates/tree dest=/srv/tree recurse=inf server=$(policyhost)'"
+    ));
+    let all = site.files();
+    site.ok("put master_files/all/etc/new text; cfrun client1 -- -N web");
+    assert_eq!(site.files(), all);
+    assert_ne!(site.master("sed -i s/web/www/ inputs/cf.groups; cfrun").code, 0);
+    assert_eq!(site.files(), all);
+
+    let pushed = site.ok(&format!(
+        "web client1; rules 'links: web:: /srv/link ->! /srv/file users: web:: ops sshkey=\"{}\"
+            copy: web:: $(masterdir)/templates/typo dest=/srv/tree/conf recurse=inf server=$(policyhost)'; cfrun --no-check",
+        key.trim()
+    ));
+    assert!(
+        !pushed.contains("Removing") && !pushed.contains("left behind"),
+        "{pushed}"
+    );
+    site.client("test -e /srv/tree/conf/a; test -L /srv/link; test -s /home/ops/.ssh/authorized_keys");
+}
+
+#[test]
 fn unit_is_stopped_before_its_file_goes() {
     let Some(site) = Site::with_systemd() else { return };
     let unit = "$'[Service]\\nExecStart=/bin/sleep 7777\\n[Install]\\nWantedBy=multi-user.target'";

@@ -101,6 +101,8 @@ fn path_of(key: &str) -> PathBuf {
 #[derive(Default)]
 pub struct Observed {
     pub jobs: HashSet<(usize, usize)>,
+    /// The rules with a copy that has failed, by their numbers.
+    pub failed: HashSet<usize>,
     pub providers: HashSet<String>,
     pub provided: HashSet<PathBuf>,
     /// The paths that came from the directory of a class which the host has left.

@@ -74,6 +74,11 @@ pub struct RunOptions {
 }
 
 impl RunOptions {
+    /// Whether the run takes the usual policy, and leaves none of it out.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.just.is_empty() && self.avoid.is_empty() && self.off.is_empty() && !self.is_named()
+    }
+
     /// Whether copies from this server read files of this machine, without a connection.
     pub fn copies_locally(&self, server: &BStr) -> bool {
         is_local(server) && !self.force_net_copy

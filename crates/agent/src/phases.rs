@@ -469,8 +469,7 @@ impl<'a> AgentRun<'a> {
         self.parts()?.state.has_current_policy = is_current;
         self.is_strict = program.context.is_strict();
         self.phase(program, Phase::Main)?;
-        self.is_whole =
-            options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();
+        self.is_whole = options.is_whole();
         Ok(())
     }
 

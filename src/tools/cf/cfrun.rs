@@ -97,7 +97,7 @@ struct Options {
     /// With staging: have the hosts run their current revisions, and leave the working tree unpushed
     #[arg(long, conflicts_with = "rollback")]
     no_freeze: bool,
-    /// With staging: push even if most golden files are deleted, or those of the recorded login
+    /// With staging: push even if most golden files are deleted, or those of a whole group or the recorded login
     #[arg(long)]
     allow_deletions: bool,
     /// With staging: push the change of a stopped rollout without --batch

@@ -102,7 +102,7 @@ class Site(Lab):
             # Each group has a secret value with its own name as the text.
             tokens = [encrypting(f"{MASTER}/values/{group}/token_{group}", group + " ") for group in GROUPS]
             self.must(self.master, "csync_wizard --enable strict --enable secrets && sh -e", "\n".join(tokens))
-        lines = [creating(path, node) for path, node in sorted(initial_disk().items())]
+        lines = [f"mkdir -p {REAL}", *(creating(path, node) for path, node in sorted(initial_disk().items()))]
         for script, path in ("gate", "/root/gate"), ("service", "/etc/init.d/app"), ("service", "/etc/init.d/aux"):
             text = (HERE / "days" / script).read_text().replace("NAME", path.rsplit("/", 1)[1])
             lines.append(creating(path, Node("f", "755", text)))

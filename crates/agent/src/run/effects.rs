@@ -319,6 +319,9 @@ impl Effects<'_> {
         if let Some(begun) = self.begun.get_mut(&job.id) {
             begun.objects.add(outcome);
         }
+        if outcome == Outcome::Failed && job.rule.section == dsau_policy::Section::Copy {
+            self.ledger.observed.borrow_mut().failed.insert(job.id.0);
+        }
     }
 
     /// Counts an object of a rule that only warns, which sets no classes.

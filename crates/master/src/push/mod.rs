@@ -61,6 +61,8 @@ pub enum Doubt {
     EndsStrict,
     #[error("this push removes {file} from {host}, which its recorded login may need")]
     LostLogin { host: String, file: BString },
+    #[error("the group {0} is no longer defined, so its hosts will lose the files of master_files/{0}")]
+    LostGroup(String),
 }
 
 fn others(count: usize) -> String {

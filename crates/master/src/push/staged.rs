@@ -116,6 +116,9 @@ impl Prepared<'_> {
         if let (Some((host, file)), Kind::Push) = (review.lost_login.clone(), request.kind) {
             request.settle(Doubt::LostLogin { host, file }, operator)?;
         }
+        if let (Some(group), Kind::Push) = (review.lost_group.clone(), request.kind) {
+            request.settle(Doubt::LostGroup(group), operator)?;
+        }
         if review.ends_strict && request.kind == Kind::Push {
             request.settle(Doubt::EndsStrict, operator)?;
         }

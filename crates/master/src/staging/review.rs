@@ -132,6 +132,8 @@ pub struct Review {
     pub ends_strict: bool,
     /// On a strict site: the first host that loses the keys or the sudoers file of its recorded login, and that file.
     pub lost_login: Option<(String, BString)>,
+    /// On a strict site: a group that is no longer defined, while its directory still has files.
+    pub lost_group: Option<String>,
     /// The opened files that a rule keeps private: by the last push, and after [`Review::opened`] by this one.
     private_by_rule: BTreeSet<BString>,
     /// Those of them that were never private on the master, under their former names.
@@ -304,6 +306,7 @@ impl Staging<'_> {
                     ))
                 };
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
+                review.lost_group = review.lost_group.or_else(|| losses::lost_group(sides, &moving));
             } else {
                 review.ends_strict |= old_outline.is_strict();
                 change

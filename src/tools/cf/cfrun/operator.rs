@@ -66,7 +66,7 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Staging(StagingError::Read { .. }) => {
             "restore the records, or start over with 'csync_wizard --enable staging'"
         }
-        PushError::Refused(Doubt::MassDeletion { .. } | Doubt::LostLogin { .. }) => {
+        PushError::Refused(Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_)) => {
             "nothing was pushed; use --allow-deletions to confirm"
         }
         PushError::Refused(Doubt::Stopped(_)) => {
@@ -176,7 +176,7 @@ impl Operator for Terminal<'_> {
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {
         let is_allowed = match doubt {
-            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } => self.options.allow_deletions,
+            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) => self.options.allow_deletions,
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Readable(_) => self.options.allow_readable,
             Doubt::EndsStrict => self.options.allow_non_strict,

@@ -5,7 +5,8 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-use bstr::{BStr, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
+use nix::unistd::User;
 
 use super::context::changed_class;
 use crate::ledger::Copied;
@@ -18,7 +19,7 @@ use dsau_transfer::fsx::{Backup, Dir, Meta, canonical};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// It does not exist, or is a directory that has other uses.
+    /// It does not exist, is a directory that has other uses, or now belongs to another action.
     Gone,
     /// It was removed, or is held. Its entry stays until a later run finds it gone: a service may still revert the removal.
     Pending,
@@ -94,6 +95,8 @@ impl Remover {
             if run.query.is_strict() && self.packages.of(path).is_some() {
                 return Ok(Removal::Gone);
             }
+        } else if is_taken_over(run, path) {
+            return Ok(Removal::Gone);
         } else if is_managed(run, path) {
             return Ok(Removal::Managed);
         } else if let Some(why) = self.reason_to_keep(run, (dir, name, path), &meta, entry)?.or(obstacle) {
@@ -234,4 +237,26 @@ fn is_managed(run: &Run<'_>, path: &Path) -> bool {
     };
     let rules = [Section::Copy, Section::EditFiles].map(|section| query.rules(section));
     rules.iter().flatten().any(reads) || is_destination(run, path, |_| true)
+}
+
+/// Whether a rule makes a link of the path, or keeps the ssh keys of an account in it.
+fn is_taken_over(run: &Run<'_>, path: &Path) -> bool {
+    let query = &run.query;
+    let names = |section, counts: fn(&Rule) -> bool| {
+        let rules = query.rules(section).into_iter();
+        let rules = rules.filter(move |rule| counts(rule) && query.holds(&rule.class));
+        rules.flat_map(|rule| query.iterate(rule.promiser.as_bstr()))
+    };
+    let has_keys = |rule: &Rule| {
+        ["sshkey", "sshkeyfile"]
+            .iter()
+            .any(|name| rule.attrs.get(name).is_some())
+    };
+    let is_key_file_of = |name: BString| {
+        let account = User::from_name(&name.to_str_lossy()).ok().flatten();
+        account.is_some_and(|account| path == account.dir.join(".ssh/authorized_keys"))
+            || path.ends_with(Path::new("authorized_keys").join(name.as_path()))
+    };
+    names(Section::Links, |_| true).any(|link| link.as_path() == path)
+        || names(Section::Users, has_keys).any(is_key_file_of)
 }

@@ -18,7 +18,7 @@ use crate::event::ChangeKind;
 use crate::ledger::{Copied, Promised};
 use crate::leftovers::{self, Leftover, Subject};
 use crate::services::{Spec, key_of_name};
-use crate::{Action, Job, Level, Outcome, Run, Work};
+use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
 use dsau_policy::{Attrs, Body, ClassExpr, Pos, Rule, Section};
 use outlook::Outlook;
 
@@ -38,7 +38,8 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
     let Some(revision) = state.trial.revision().filter(|_| state.store().is_some()).cloned() else {
         return;
     };
-    if !state.has_current_policy {
+    let options = run.query.options;
+    if !state.has_current_policy || !options.is_whole() || !options.negate.is_empty() || options.no_hard_classes {
         return;
     }
     let current = promised::current(&run.query);
@@ -65,10 +66,18 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
     add_skipped_copies(run, &mut outlook);
     let mut files = {
         let observed = ledger.observed.borrow();
+        // A copy that has failed may be the new source of any path below its destination.
+        let failed = observed
+            .failed
+            .iter()
+            .filter_map(|number| run.query.all_rules().get(*number)?.attrs.get("destination"));
+        let failed = Vec::from_iter(failed.flat_map(|to| run.query.iterate(to.value.as_bstr())));
         ledger.select(|path, entry| {
             let is_orphan =
                 || !observed.providers.contains(&entry.provider) && !outlook.may_copy(path, !entry.from.is_empty());
-            !observed.provided.contains(path) && (observed.unwanted.contains(path) || is_orphan())
+            !observed.provided.contains(path)
+                && !failed.iter().any(|to| path.starts_with(to.as_path()))
+                && (observed.unwanted.contains(path) || is_orphan())
         })?
     };
     // A service that ends with its unit no longer needs its other files.

@@ -100,6 +100,24 @@ pub(super) fn lost_login_file(
     had.into_keys().next()
 }
 
+/// A group of one of these hosts that is no longer defined, although its directory remains. It was probably renamed in one place only.
+pub(super) fn lost_group([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> Option<String> {
+    let mut undefined = old.site.groups.difference(new.site.groups);
+    let has_directory = |group: &str| {
+        let is_below = |path: &BString| {
+            path.starts_with(b"master_files/") && class_of(path.as_bstr()).is_some_and(|class| canonify(class) == group)
+        };
+        files_of_classes(new.tree).keys().any(is_below)
+    };
+    let is_lost = |group: &str, host: &KnownHost<'_>| {
+        old.site.has_class(*host, group.into()) == Membership::Yes
+            && new.site.has_class(*host, group.into()) != Membership::Yes
+    };
+    undefined
+        .find(|group| hosts.iter().any(|host| is_lost(group, host)) && has_directory(group))
+        .cloned()
+}
+
 /// The secrets that stay in use, and that one of these hosts may no longer read.
 pub(super) fn lost_secrets([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> Vec<Warning> {
     let unchanged = Vec::from_iter(
