@@ -172,7 +172,7 @@ impl Wizard<'_> {
         }
     }
 
-    /// Decides about a client that cannot be cleaned. With staging it has private files to lose, so it cannot refuse its removal.
+    /// Decides about a client that cannot be cleaned. With staging it has private files to lose, so only a mistyped user or password keeps it.
     fn may_remove(&mut self, member: &Member, unreachable: IfUnreachable) -> Result<bool, WizardError> {
         let (name, Some(fault)) = (&member.host.name, &member.fault) else {
             return Ok(true);
@@ -182,7 +182,8 @@ impl Wizard<'_> {
             IfUnreachable::Keep => (false, ""),
             IfUnreachable::Ask => (self.ask_yes(&question::REMOVE_HERE)?, ""),
             IfUnreachable::Remove => (
-                !self.answers(member, fault) || staging::staged_master(self.paths).is_some(),
+                !self.answers(member, fault)
+                    || matches!(fault, ClientError::Step { .. }) && staging::staged_master(self.paths).is_some(),
                 " Choice 3 of the menu can remove it from the master only.",
             ),
         };
