@@ -12,10 +12,10 @@ use super::destination::OpenDirs;
 use super::host_links::HostLinks;
 use super::options::CopyOptions;
 use super::provider::Provider;
-use super::removal::{Removal, Remover};
+use super::removal::{Removal, Remover, report_failure};
 use super::taken_paths::TakenPaths;
 use crate::ledger::Copied;
-use crate::{BytesPath, Job, Outcome, Run};
+use crate::{BytesPath, Job, Run};
 use dsau_policy::canonify;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_transfer::fsx::{Dir, Select, Source, SourceError};
@@ -109,10 +109,7 @@ pub(super) fn remove(
             Ok(Removal::Gone | Removal::Kept(_)) => _ = ledger.set(&path, None)?,
             Err(error) => {
                 is_settled = false;
-                run.effects
-                    .report
-                    .error(format_args!("Cannot remove {}: {error}", path.display()));
-                run.record(job, Outcome::Failed);
+                report_failure(run, job, &path, &error);
             }
         }
     }

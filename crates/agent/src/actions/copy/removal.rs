@@ -184,6 +184,14 @@ impl Remover {
     }
 }
 
+/// Fails the promise for an object that could not be removed.
+pub fn report_failure(run: &mut Run<'_>, job: &Job, path: &Path, error: &io::Error) {
+    run.effects
+        .report
+        .error(format_args!("Cannot remove {}: {error}", path.display()));
+    run.record(job, Outcome::Failed);
+}
+
 fn unlink(run: &mut Run<'_>, (dir, name, path): At<'_>, is_dir: bool) -> io::Result<()> {
     if run.effects.dry {
         run.effects.plan_removal(path);

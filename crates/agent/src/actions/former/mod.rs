@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
-use super::copy::removal::{Removal, Remover};
+use super::copy::removal::{Removal, Remover, report_failure};
 use crate::action::Promises;
 use crate::event::ChangeKind;
 use crate::ledger::{Copied, Promised};
 use crate::leftovers::{self, Leftover, Subject};
 use crate::services::{Spec, key_of_name};
-use crate::{Action, BytesPath, Job, Level, Outcome, Run, Work};
+use crate::{Action, BytesPath, Job, Level, Run, Work};
 use dsau_policy::{Attrs, Body, ClassExpr, Pos, Rule, Section};
 use outlook::Outlook;
 
@@ -183,10 +183,7 @@ fn remove_all(
             Ok(is_pending) => is_settled &= !is_pending,
             Err(error) => {
                 is_settled = false;
-                run.effects
-                    .report
-                    .error(format_args!("Cannot remove {}: {error}", path.display()));
-                run.record(job, Outcome::Failed);
+                report_failure(run, job, &path, &error);
             }
         }
     }
