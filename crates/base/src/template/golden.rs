@@ -12,8 +12,6 @@ use super::typed::{self, Budget, Data};
 use super::{TemplateError, partials};
 use crate::text::{TextError, TextFormat};
 
-/// The largest rendered file in bytes.
-const MAX_OUTPUT: usize = 64 << 20;
 /// Nesting that the stack of any thread holds.
 const SHALLOW: usize = 12;
 
@@ -155,9 +153,7 @@ struct Limited(Vec<u8>);
 
 impl io::Write for Limited {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > MAX_OUTPUT {
-            return Err(io::Error::other(format!("the output exceeds {} MiB", MAX_OUTPUT >> 20)));
-        }
+        typed::check_size(self.0.len() + bytes.len()).map_err(io::Error::other)?;
         self.0.write(bytes)
     }
 
@@ -250,6 +246,9 @@ impl Uses {
         for parameter in call.params.iter_mut().chain(call.hash.values_mut()) {
             self.parameter(parameter, place);
         }
+        if let (Some("lookup"), Some(index)) = (call.name.as_name(), call.params.get_mut(1)) {
+            pass_through(index, typed::INDEX);
+        }
         if let Some((helper, count)) = check {
             let checked = call.params.iter_mut().take(count);
             checked.for_each(|parameter| pass_through(parameter, helper));
@@ -301,6 +300,12 @@ mod tests {
         }
         data.set_variable("servers", "p:q".into(), vec!["p".into(), "q".into()]);
         data.set_variable("n", "10".into(), vec!["10".into()]);
+        data.set(
+            "ratios",
+            json!([typed::decimal("1.10"), typed::decimal("+1e3"), typed::decimal("inf")]),
+        );
+        data.set("by_ratio", json!({"1.10": "x"}));
+        data.set("many", json!(vec!["e"; 10_000]));
         data.set_unknown("ipv4");
         let rendered = GoldenTemplate::compile("t", text.as_bytes()).and_then(|template| template.render(&data));
         rendered
@@ -361,6 +366,61 @@ mod tests {
         ] {
             let error = render(text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn decimals_are_printed_as_written() {
+        let text = "{{json ratios}} {{join ratios}} {{json (first ratios)}} {{eq ratios.0 '1.10'}} {{gt ratios.0 1}} {{lookup by_ratio ratios.0}}";
+        assert_eq!(
+            render(text).unwrap(),
+            r#"[1.10,1e3,"inf"] 1.10 +1e3 inf 1.10 true true x"#
+        );
+    }
+
+    #[test]
+    fn versions_are_ordered_by_their_numbers() {
+        for call in [
+            "gt '10.2.1' '9.6.0'",
+            "gte ratios.0 '1.9'",
+            "eq 15 'v15.0'",
+            "lt '9.0p1' '9.1'",
+            "lt '2~rc1' '2.0'",
+            "lte '1.2-3' '1.2'",
+        ] {
+            assert_eq!(render(&format!("{{{{version_{call}}}}}")).unwrap(), "true", "{call}");
+        }
+        assert!(
+            render("{{version_gt 'latest' 1}}")
+                .unwrap_err()
+                .contains("two versions")
+        );
+    }
+
+    #[test]
+    fn nested_helpers_are_limited() {
+        let large = "(join many (indent text 1000))";
+        let held = format!("{{{{#if {}}}}}{{{{/if}}}}", [large; 30].join(" "));
+        for text in [
+            "{{len (join many (join many))}}",
+            r"{{len (indent (join many 'a\nb\nc\nd\ne\nf\ng\nh\n') 1000)}}",
+            &held,
+        ] {
+            assert!(render(text).unwrap_err().contains("MiB"), "{text}");
+        }
+    }
+
+    /// The table in cfvalues(5).
+    #[test]
+    fn braces_and_backslashes_can_be_written() {
+        for (text, expected) in [
+            (r"\{{port}}", "{{port}}"),
+            (r"CORP\\{{port}}", r"CORP\80"),
+            (r"\\\{{port}}", r"\\80"),
+            ("${ {{~port~}} }", "${80}"),
+            ("{{{{raw}}}}{{a}} {% b %}{{{{/raw}}}}", "{{a}} {% b %}"),
+        ] {
+            assert_eq!(render(text).as_deref(), Ok(expected), "{text}");
         }
     }
 

@@ -20,7 +20,7 @@ mod typed;
 mod values;
 
 pub use golden::GoldenTemplate;
-pub use typed::Data;
+pub use typed::{Data, decimal};
 pub use values::{Values, parse_json};
 
 use bstr::ByteSlice;

@@ -1,6 +1,7 @@
 //! The data of a golden template, and the helpers that know its types. Handlebars itself would print a table as `[object]`, and take
 //! the text `false` for true.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -9,7 +10,9 @@ use handlebars::{
     Context, Handlebars, Helper, HelperDef, JsonRender, JsonTruthy, RenderContext, RenderError, RenderErrorReason,
     ScopedJson,
 };
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
+
+use crate::text::versions;
 
 /// Helpers that the compiler inserts. The names in a template have no blanks.
 pub(super) const TEXT: &str = "as text";
@@ -19,6 +22,7 @@ pub(super) const OPTIONAL_ELEMENTS: &str = "as optional elements";
 pub(super) const OPERAND: &str = "as operand";
 pub(super) const OPTIONAL_OPERAND: &str = "as optional operand";
 pub(super) const NUMBER: &str = "as number";
+pub(super) const INDEX: &str = "as index";
 /// Before a name of the host that follows `@root`.
 pub(super) const OF_HOST: &str = "\0host ";
 
@@ -29,9 +33,38 @@ const ELEMENT: &str = "\0element";
 const LISTS: &str = "\0lists";
 const UNKNOWN: &str = "\0unknown";
 
+/// Before the text of a [`decimal`].
+const DECIMAL: &str = "\0decimal ";
+
+/// The largest rendered file in bytes, and the largest result of a helper.
+pub(super) const MAX_OUTPUT: usize = 64 << 20;
+/// Bytes that all helpers of one rendering may return. Nested helpers hold their results at the same time.
+const MAX_RESULTS: usize = 4 * MAX_OUTPUT;
 /// Elements that the loops of one rendering may visit.
 const MAX_STEPS: usize = 1_000_000;
 const MAX_INDENT: u64 = 1000;
+
+/// A number that is printed as it is written, such as `1.10`, and that `json` does not quote.
+pub fn decimal(written: &str) -> Value {
+    format!("{DECIMAL}{written}").into()
+}
+
+/// A [`decimal`] as its text.
+fn unmarked(value: Value) -> Value {
+    value
+        .as_str()
+        .and_then(|text| text.strip_prefix(DECIMAL))
+        .map(Value::from)
+        .unwrap_or(value)
+}
+
+/// Fails if a text of this length is too large.
+pub(super) fn check_size(bytes: usize) -> Result<(), String> {
+    if bytes > MAX_OUTPUT {
+        return Err(format!("the output exceeds {} MiB", MAX_OUTPUT >> 20));
+    }
+    Ok(())
+}
 
 /// What the names of a template stand for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -104,13 +137,25 @@ impl Data {
     }
 }
 
-/// Counts the steps of loops.
+/// What one rendering has used.
 #[derive(Clone, Default)]
-pub(super) struct Budget(Arc<AtomicUsize>);
+pub(super) struct Budget {
+    steps: Arc<AtomicUsize>,
+    bytes: Arc<AtomicUsize>,
+}
 
 impl Budget {
     pub fn reset(&self) {
-        self.0.store(0, Relaxed);
+        self.steps.store(0, Relaxed);
+        self.bytes.store(0, Relaxed);
+    }
+
+    fn charge(&self, result: Value) -> Result<Value, String> {
+        let bytes = result.as_str().map_or(0, str::len);
+        if self.bytes.fetch_add(bytes, Relaxed) + bytes > MAX_RESULTS {
+            return Err(format!("the results of the helpers exceed {} MiB", MAX_RESULTS >> 20));
+        }
+        Ok(result)
     }
 }
 
@@ -119,18 +164,19 @@ type Work = fn(&Call<'_, '_>) -> Result<Value, String>;
 struct Typed(Work, Budget);
 
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
-    let helpers: [(&str, Work); 13] = [
+    let helpers: [(&str, Work); 19] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
         (TRUTH, |call| {
-            Ok(call.optional(0)?.is_some_and(|value| is_true(&value)).into())
+            Ok(call.optional(0)?.is_some_and(|value| is_true(&unmarked(value))).into())
         }),
         (ELEMENTS, elements),
         (OPTIONAL_ELEMENTS, |call| {
             call.optional(0)?.map_or(Ok(Value::Null), |_| elements(call))
         }),
         (OPERAND, |call| call.required(0).map(operand)),
+        (INDEX, |call| call.required(0).map(unmarked)),
         (NUMBER, |call| {
-            let value = call.required(0)?;
+            let value = unmarked(call.required(0)?);
             let number = value.as_str().and_then(|text| text.trim().parse().ok());
             Ok(number.map_or(value, Value::Number))
         }),
@@ -144,8 +190,16 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
         }),
         ("indent", indent),
         ("join", join),
-        ("json", |call| Ok(without_hidden(call.required(0)?).to_string().into())),
-        ("len", |call| match call.required(0)? {
+        ("json", |call| {
+            let mut out = String::new();
+            write_json(&call.required(0)?, &mut out).map(|()| out.into())
+        }),
+        ("version_eq", |call| compare_versions(call, Ordering::is_eq)),
+        ("version_gt", |call| compare_versions(call, Ordering::is_gt)),
+        ("version_gte", |call| compare_versions(call, Ordering::is_ge)),
+        ("version_lt", |call| compare_versions(call, Ordering::is_lt)),
+        ("version_lte", |call| compare_versions(call, Ordering::is_le)),
+        ("len", |call| match unmarked(call.required(0)?) {
             Value::String(text) if call.variable().is_none() => Ok(text.len().into()),
             _ => Ok(call.list()?.len().into()),
         }),
@@ -166,7 +220,7 @@ impl HelperDef for Typed {
         _: &mut RenderContext<'reg, 'rc>,
     ) -> Result<ScopedJson<'rc>, RenderError> {
         let (root, budget) = (context.data(), &self.1);
-        let value = self.0(&Call { helper, root, budget });
+        let value = self.0(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
         Ok(ScopedJson::Derived(value.map_err(RenderErrorReason::Other)?))
     }
 }
@@ -223,6 +277,7 @@ impl Call<'_, '_> {
     }
 
     fn text(&self, value: Value) -> Result<String, String> {
+        let value = unmarked(value);
         match value.get(KEY).unwrap_or(&value) {
             Value::Array(_) | Value::Object(_) => Err(format!(
                 "{} is {}, not a single value; use #each, join or json",
@@ -288,8 +343,8 @@ fn is_true(value: &Value) -> bool {
 
 /// Single values are compared as they are printed: the variables of a policy are all text.
 fn operand(value: Value) -> Value {
-    match value {
-        Value::Bool(_) | Value::Number(_) => value.render().into(),
+    match unmarked(value) {
+        value @ (Value::Bool(_) | Value::Number(_)) => value.render().into(),
         value => value.get(KEY).cloned().unwrap_or(value),
     }
 }
@@ -298,7 +353,7 @@ fn elements(call: &Call<'_, '_>) -> Result<Value, String> {
     let collection = call.collection()?;
     let count = collection.as_array().map(Vec::len);
     let count = count.or(collection.as_object().map(Map::len)).unwrap_or_default();
-    if call.budget.0.fetch_add(count, Relaxed) + count > MAX_STEPS {
+    if call.budget.steps.fetch_add(count, Relaxed) + count > MAX_STEPS {
         return Err(format!(
             "the loops of this template visit more than {MAX_STEPS} elements"
         ));
@@ -313,6 +368,8 @@ fn join(call: &Call<'_, '_>) -> Result<Value, String> {
     };
     let texts: Result<Vec<String>, _> = call.list()?.into_iter().map(|element| call.text(element)).collect();
     let texts = texts.map_err(|_| format!("{} has lists or tables, which cannot be joined", call.name(0)))?;
+    let separators = separator.len().saturating_mul(texts.len().saturating_sub(1));
+    check_size(separators.saturating_add(texts.iter().map(String::len).sum()))?;
     Ok(texts.join(&separator).into())
 }
 
@@ -326,6 +383,52 @@ fn indent(call: &Call<'_, '_>) -> Result<Value, String> {
             out.extend((0..width).map(|_| ' '));
         }
         out.push_str(line);
+        check_size(out.len())?;
     }
     Ok(out.into())
+}
+
+fn write_json(value: &Value, out: &mut String) -> Result<(), String> {
+    let comma = |index: usize| if index > 0 { "," } else { "" };
+    match value {
+        Value::Array(list) => {
+            out.push('[');
+            for (index, element) in list.iter().enumerate() {
+                out.push_str(comma(index));
+                write_json(element, out)?;
+            }
+            out.push(']');
+        }
+        Value::Object(table) => {
+            out.push('{');
+            for (index, (key, field)) in table.iter().filter(|(key, _)| !key.starts_with(HIDDEN)).enumerate() {
+                out.extend([comma(index), &Value::from(key.as_str()).to_string(), ":"]);
+                write_json(field, out)?;
+            }
+            out.push('}');
+        }
+        _ => match value.as_str().and_then(|text| text.strip_prefix(DECIMAL)) {
+            // JSON has no plus sign, no infinity and no NaN.
+            Some(text) if text.trim_start_matches('+').parse::<Number>().is_ok() => {
+                out.push_str(text.trim_start_matches('+'))
+            }
+            Some(text) => out.push_str(&Value::from(text).to_string()),
+            None => out.push_str(&value.to_string()),
+        },
+    }
+    check_size(out.len())
+}
+
+fn compare_versions(call: &Call<'_, '_>, holds: fn(Ordering) -> bool) -> Result<Value, String> {
+    let [version, other] = [call.text(call.required(0)?)?, call.text(call.required(1)?)?];
+    let has_unknown = call.root.get(UNKNOWN).is_some_and(is_true);
+    match versions::compare(&version, &other) {
+        Some(order) => Ok(holds(order).into()),
+        // See `Data::set_unknown`.
+        None if has_unknown && (version.starts_with('<') || other.starts_with('<')) => Ok(false.into()),
+        None => Err(format!(
+            "{} needs two versions, which begin with a number",
+            call.helper.name()
+        )),
+    }
 }

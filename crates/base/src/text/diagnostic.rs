@@ -44,6 +44,16 @@ impl fmt::Display for Diagnostic {
 impl std::error::Error for Diagnostic {}
 
 impl Diagnostic {
+    /// Without a hint or an excerpt.
+    pub fn new(pos: &Pos, message: impl Into<String>) -> Self {
+        Diagnostic {
+            pos: pos.clone(),
+            message: message.into(),
+            hint: None,
+            excerpt: None,
+        }
+    }
+
     /// Replaces the hint.
     #[must_use]
     pub fn with_hint(mut self, hint: Option<String>) -> Self {

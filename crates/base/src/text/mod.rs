@@ -21,6 +21,7 @@
 //! | `file` | reading a file with a limit for its size; errors with file and line |
 //! | `diagnostic` | errors and warnings with file, line, column, hint and excerpt |
 //! | `similar` | "did you mean" |
+//! | `versions` | the order of versions |
 //! | `wildcard` | shell wildcards |
 
 mod characters;
@@ -28,13 +29,14 @@ mod diagnostic;
 mod file;
 mod format;
 mod similar;
+pub mod versions;
 pub mod wildcard;
 
 pub use characters::{Kind, LookAlike, blanks, hint, look_alike, plain, visible, whole_chars};
 pub use diagnostic::{Diagnostic, Pos, format_error};
 pub use file::{FILE_LIMIT, FileError, error_text, read_file, read_to_limit};
 pub use format::{TextError, TextFormat, line_break, read, read_lines};
-pub use similar::{did_you_mean, distance};
+pub use similar::{did_you_mean, distance, is_typo};
 
 use std::borrow::Cow;
 

@@ -15,6 +15,27 @@ fn most_similar(word: &[u8], candidates: &mut dyn Iterator<Item = &str>) -> Opti
         .map(|(_, name)| format!("did you mean '{name}'?"))
 }
 
+/// Whether `word` is probably `name` mistyped. Stricter than [`did_you_mean`], because it decides whether there is a mistake at all.
+/// Names that differ only in their numbers are different names.
+pub fn is_typo(word: &str, name: &str) -> bool {
+    if word == name || word.len().abs_diff(name.len()) > 2 || word.len() > 256 {
+        return false;
+    }
+    let [word, name] = [word, name].map(|text| text.to_ascii_lowercase().replace('-', "_").into_bytes());
+    let letters = |text: &[u8]| Vec::from_iter(text.iter().copied().filter(|byte| !byte.is_ascii_digit()));
+    let is_swap = |at: usize| {
+        let mut swapped = word.clone();
+        swapped.swap(at - 1, at);
+        swapped == name
+    };
+    let most = match word.len().max(name.len()) {
+        0..3 => 0,
+        3..10 => 1,
+        _ => 2,
+    };
+    word == name || letters(&word) != letters(&name) && (distance(&word, &name) <= most || (1..word.len()).any(is_swap))
+}
+
 /// Edit distance; swapping two neighbours costs two.
 pub fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();

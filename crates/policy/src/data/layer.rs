@@ -34,6 +34,8 @@ pub(super) type Table = BTreeMap<String, Node>;
 pub(super) enum Kind {
     /// A string, number or Boolean.
     Single(Value),
+    /// A number that would be printed in another way, such as the version `1.10`.
+    Decimal(String),
     /// `None` while it is encrypted.
     Secret(Option<Secret>),
     List(Arc<Vec<Node>>),
@@ -47,32 +49,34 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// `secret` gives the text that stands for a secret.
-    pub fn to_json(&self, secret: &dyn Fn(Option<&Secret>) -> String) -> Value {
+    /// `secret` gives the text that stands for a secret, `decimal` the value of a [`Kind::Decimal`].
+    pub fn to_json(&self, secret: &dyn Fn(Option<&Secret>) -> String, decimal: fn(&str) -> Value) -> Value {
+        let json = |node: &Node| node.to_json(secret, decimal);
         match &self.kind {
             Kind::Single(value) => value.clone(),
+            Kind::Decimal(text) => decimal(text),
             Kind::Secret(text) => secret(text.as_ref()).into(),
-            Kind::List(list) => list.iter().map(|node| node.to_json(secret)).collect(),
-            Kind::Table(table) => Value::Object(
-                table
-                    .iter()
-                    .map(|(key, node)| (key.clone(), node.to_json(secret)))
-                    .collect(),
-            ),
+            Kind::List(list) => list.iter().map(json).collect(),
+            Kind::Table(table) => table.iter().map(|(key, node)| (key.clone(), json(node))).collect(),
         }
+    }
+
+    /// Without the texts of secrets.
+    pub fn to_public_json(&self) -> Value {
+        self.to_json(&|_| "(secret)".into(), |text| text.into())
     }
 
     pub fn secrets(&self) -> Vec<&Node> {
         match &self.kind {
             Kind::Secret(_) => vec![self],
             Kind::Table(table) => table.values().flat_map(Node::secrets).collect(),
-            Kind::Single(_) | Kind::List(_) => Vec::new(),
+            Kind::Single(_) | Kind::Decimal(_) | Kind::List(_) => Vec::new(),
         }
     }
 
     /// For messages.
     pub fn shown(&self) -> String {
-        match self.to_json(&|_| "(secret)".into()) {
+        match self.to_public_json() {
             Value::String(text) if !text.contains(char::is_control) => text,
             value => value.to_string(),
         }
@@ -212,11 +216,13 @@ impl Parser {
                 let number = i64::from_str_radix(number.as_str(), number.radix());
                 Kind::Single(number.map_err(|_| error(&pos, "the number is out of range"))?.into())
             }
-            // A version such as 1.10 stays as it is written.
             DeValue::Float(number) => {
                 let exact = number.as_str().parse::<Number>().ok();
                 let exact = exact.filter(|exact| exact.to_string() == number.as_str());
-                Kind::Single(exact.map_or_else(|| number.as_str().into(), Value::Number))
+                exact.map_or_else(
+                    || Kind::Decimal(number.as_str().into()),
+                    |exact| Kind::Single(exact.into()),
+                )
             }
             DeValue::Boolean(truth) => Kind::Single((*truth).into()),
             DeValue::Datetime(time) => Kind::Single(time.to_string().into()),

@@ -191,6 +191,6 @@ fn disagree(one: &Node, other: &Node) -> bool {
         (Kind::Table(_), Kind::Table(_)) => false,
         // A check without the key must come to the same result.
         (Kind::Secret(_), _) | (_, Kind::Secret(_)) => true,
-        _ => one.to_json(&|_| String::new()) != other.to_json(&|_| String::new()),
+        _ => one.to_public_json() != other.to_public_json(),
     }
 }

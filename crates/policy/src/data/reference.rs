@@ -129,7 +129,7 @@ impl<'v> Resolver<'v, '_> {
         }
         loop {
             match &node.kind {
-                Kind::Single(Value::String(text)) => return Ok(Some(Found::Text(text.clone()))),
+                Kind::Single(Value::String(text)) | Kind::Decimal(text) => return Ok(Some(Found::Text(text.clone()))),
                 Kind::Single(value) => return Ok(Some(Found::Text(value.to_string()))),
                 Kind::Secret(text) => return Ok(Some(Found::Secret(path, text.as_ref()))),
                 Kind::Table(_) | Kind::List(_) => {}

@@ -8,7 +8,7 @@ use super::reference::{Found, Resolver, Stop, pieces};
 use super::rules::{inline_variables, names_value};
 use super::{Origin, Secret};
 use crate::Context;
-use dsau_base::template::{Data, GoldenTemplate, TemplateError};
+use dsau_base::template::{Data, GoldenTemplate, TemplateError, decimal};
 
 /// The end of the name of a template.
 pub const TEMPLATE_SUFFIX: &[u8] = b".cftemplate";
@@ -55,7 +55,7 @@ impl TemplateInput<'_> {
             Some(node) if self.is_unknown.is_none() => {
                 Err(format!("{} was not decrypted by the master", node.pos.file))
             }
-            _ => Ok(node.to_json(secret)),
+            _ => Ok(node.to_json(secret, decimal)),
         };
         for name in template.names() {
             if let Some(node) = context.values().root.get(name) {

@@ -9,10 +9,10 @@ use super::error::PackageError;
 use super::manager::Manager;
 use super::plan::Step;
 use super::program::{capture, words};
-use super::versions;
 use crate::Query;
 use crate::event::ChangeKind;
 use dsau_base::sys::process;
+use dsau_base::text::versions;
 
 pub(super) const DPKG_QUERY: &str = "/usr/bin/dpkg-query";
 

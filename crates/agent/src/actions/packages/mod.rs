@@ -16,7 +16,6 @@ mod protection;
 mod rule;
 mod tool;
 mod transaction;
-mod versions;
 
 use std::collections::BTreeMap;
 

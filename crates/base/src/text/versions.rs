@@ -28,6 +28,22 @@ pub fn rpm(installed: &[u8], wanted: &[u8]) -> Ordering {
     a.0.cmp(&b.0).then_with(|| segments(&a.1, &b.1)).then_with(releases)
 }
 
+/// As [`rpm`], for versions as people write them: `v1.2` is `1.2.0`. `None` if one does not begin with a number.
+pub fn compare(version: &str, other: &str) -> Option<Ordering> {
+    let normalized = |text: &str| {
+        let text = text.trim().trim_start_matches('v');
+        let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ':');
+        let (numbers, rest) = text.split_at(end.unwrap_or(text.len()));
+        let is_version = text.starts_with(|c: char| c.is_ascii_digit());
+        is_version.then(|| (numbers.to_string(), rest.to_string()))
+    };
+    let both = [normalized(version)?, normalized(other)?];
+    let dots = |numbers: &str| numbers.trim_end_matches('.').matches('.').count();
+    let most = dots(&both[0].0).max(dots(&both[1].0));
+    let [version, other] = both.map(|(numbers, rest)| format!("{numbers}{}{rest}", ".0".repeat(most - dots(&numbers))));
+    Some(rpm(version.as_bytes(), other.as_bytes()))
+}
+
 /// Digits compare as numbers, letters as text. Numbers are newer than letters, `~` is older than everything, and the longer
 /// version is newer. `^` is newer than the end, and older than anything else, see rpm-version(7).
 fn segments(mut a: &[u8], mut b: &[u8]) -> Ordering {
