@@ -18,6 +18,9 @@ pub const MAX_VALUE_FILE: usize = 4 << 20;
 /// Lists and tables within each other.
 const MAX_DEPTH: usize = 16;
 
+/// The key that lists the inherited values which a class does not get.
+pub(crate) const UNSET: &str = "dsau_unset";
+
 /// Text that no message may show.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
@@ -89,7 +92,11 @@ impl Node {
 
 /// The values of one file.
 #[derive(Debug, Default)]
-pub struct Layer(pub(super) Table);
+pub struct Layer {
+    pub(super) table: Table,
+    /// The dotted names in [`UNSET`].
+    pub(super) unset: Vec<(String, Pos)>,
+}
 
 fn start_of(file: &str) -> Pos {
     Pos {
@@ -138,7 +145,9 @@ impl Layer {
                 ..error(&pos, format!("invalid TOML: {}", wrong.message()))
             }
         })?;
-        parser.table(table.get_ref(), 0).map(Layer)
+        let mut table = parser.table(table.get_ref(), 0)?;
+        let unset = table.remove(UNSET).map_or(Ok(Vec::new()), |list| unset_names(&list))?;
+        Ok(Layer { table, unset })
     }
 
     /// One secret, whose name is a path through tables. The last line end of its text is dropped.
@@ -158,17 +167,35 @@ impl Layer {
             table = Table::from([(key.to_string(), Node { kind, pos })]);
             kind = Kind::Table(Arc::new(table.clone()));
         }
-        Ok(Layer(table))
+        Ok(Layer {
+            table,
+            ..Layer::default()
+        })
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.table.keys().map(String::as_str)
     }
 
     /// Whether the value of this name is a secret, or contains one.
     pub fn has_secret(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|node| !node.secrets().is_empty())
+        self.table.get(name).is_some_and(|node| !node.secrets().is_empty())
     }
+}
+
+fn unset_names(list: &Node) -> Result<Vec<(String, Pos)>, PolicyError> {
+    let invalid = |node: &Node| {
+        let hint = format!("write {UNSET} = [\"name\", \"table.key\"]");
+        error(&node.pos, format!("{UNSET} must be a list of names")).with_hint(Some(hint))
+    };
+    let Kind::List(names) = &list.kind else {
+        return Err(invalid(list));
+    };
+    let name = |node: &Node| match &node.kind {
+        Kind::Single(Value::String(name)) => Ok((name.clone(), node.pos.clone())),
+        _ => Err(invalid(node)),
+    };
+    names.iter().map(name).collect()
 }
 
 fn too_deep(pos: &Pos) -> PolicyError {
@@ -197,6 +224,10 @@ impl Parser {
             let pos = self.pos(key.span().start);
             if key.get_ref().contains(char::is_control) {
                 return Err(error(&pos, "a key must not contain control characters"));
+            }
+            if depth > 0 && key.get_ref() == UNSET {
+                let hint = "move it above the first [table], and give the full names: \"table.key\"";
+                return Err(error(&pos, format!("{UNSET} cannot be in a table")).with_hint(Some(hint.into())));
             }
             nodes.insert(key.get_ref().to_string(), self.node(value, pos, depth)?);
         }

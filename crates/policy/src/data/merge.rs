@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::layer::{Kind, Node, Table};
-use super::{Layer, Precedence, Rank, error};
+use super::{Layer, Precedence, Rank, error, unset};
 use crate::PolicyError;
 
 #[derive(Clone, Debug, Default)]
 pub struct Values {
     pub(super) root: Table,
     /// The least specific first.
-    layers: Vec<(Rank, String, Arc<Layer>)>,
+    pub(super) layers: Vec<(Rank, String, Arc<Layer>)>,
 }
 
 /// A value, and the class that has it.
@@ -29,11 +29,10 @@ impl Values {
         precedence: Precedence<'_>,
     ) -> Result<Values, Vec<PolicyError>> {
         precedence.sort(&mut layers, |(rank, class, _)| (*rank, class.as_bytes()));
-        let tables: Vec<_> = layers
-            .iter()
-            .map(|(rank, class, layer)| (*rank, class.as_str(), &layer.0))
-            .collect();
         let mut errors = Vec::new();
+        let remaining = unset::apply(&layers, precedence, &mut errors);
+        let tables = layers.iter().zip(&remaining);
+        let tables = Vec::from_iter(tables.map(|((rank, class, _), table)| (*rank, class.as_str(), &**table)));
         let root = merge_tables(&tables, "", precedence, &mut errors);
         if errors.is_empty() {
             Ok(Values { root, layers })
@@ -57,7 +56,7 @@ impl Values {
 
     /// The texts of all secrets.
     pub fn secrets(&self) -> BTreeSet<&str> {
-        let nodes = self.layers.iter().flat_map(|(_, _, layer)| layer.0.values());
+        let nodes = self.layers.iter().flat_map(|(_, _, layer)| layer.table.values());
         let texts = nodes.flat_map(Node::secrets).filter_map(|node| match &node.kind {
             Kind::Secret(text) => Some(text.as_ref()?.0.as_str()),
             _ => None,
@@ -70,6 +69,12 @@ impl Values {
         let mut lines = Vec::new();
         if let Some((path, node)) = find(&self.root, name) {
             self.explain_node(path, node, &mut lines);
+        }
+        let is_within = |inner: &str, outer: &str| format!("{inner}.").starts_with(&format!("{outer}."));
+        for (unset, pos) in self.unset() {
+            if (is_within(unset, name) || is_within(name, unset)) && find(&self.root, unset).is_none() {
+                lines.push((unset.clone(), "(unset)".into(), format!("{}:{}", pos.file, pos.line)));
+            }
         }
         lines
     }
@@ -87,7 +92,7 @@ impl Values {
             .layers
             .iter()
             .rev()
-            .filter_map(|(_, _, layer)| at_path(&layer.0, &path));
+            .filter_map(|(_, _, layer)| at_path(&layer.table, &path));
         let others = others.filter(|other| other.pos != node.pos);
         let replaced: String = others
             .map(|other| format!(", over {} in {}", other.shown(), other.place()))
@@ -109,7 +114,7 @@ fn at_path<'a>(table: &'a Table, path: &[&str]) -> Option<&'a Node> {
 }
 
 /// A key may contain dots itself.
-fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
+pub(super) fn find<'a>(table: &'a Table, name: &str) -> Option<(Vec<&'a str>, &'a Node)> {
     table
         .iter()
         .find_map(|(key, node)| match (name.strip_prefix(key.as_str())?, &node.kind) {

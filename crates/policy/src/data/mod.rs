@@ -5,6 +5,7 @@
 //! | `layer` | one file as a tree of nodes with their places: [`Layer`] |
 //! | `directory` | which files a host reads, and in which order: [`Rank`] |
 //! | `merge` | the values of one host: [`Values`] |
+//! | `unset` | dropping inherited values |
 //! | `members` | the members of groups as a value |
 //! | `reference` | what `$(a.b)` stands for |
 //! | `quote` | a value as text within a command, a path or a regular expression |
@@ -21,6 +22,7 @@ mod quote;
 mod reference;
 mod rules;
 mod template;
+mod unset;
 
 pub(crate) use directory::read_layers;
 pub use directory::{MEMBERS_FILE, ValueFile, files_below, values_beside};
@@ -34,10 +36,5 @@ pub use template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
 use crate::{PolicyError, Pos};
 
 fn error(pos: &Pos, message: impl Into<String>) -> PolicyError {
-    PolicyError {
-        pos: pos.clone(),
-        message: message.into(),
-        hint: None,
-        excerpt: None,
-    }
+    PolicyError::new(pos, message)
 }

@@ -111,7 +111,7 @@ impl<'a> Precedence<'a> {
         self.subgroups.is_some()
     }
 
-    fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
+    pub(super) fn overrides(&self, one: Ranked<'_>, other: Ranked<'_>) -> bool {
         let Some(subgroups) = self.subgroups.filter(|_| one.0 == other.0) else {
             return one.0 > other.0;
         };
