@@ -372,3 +372,17 @@ fn interrupted_change_is_loaded_although_its_rule_needs_a_class() {
         assert_eq!([client.read("etc/a.conf"), client.read("loaded")], [loaded; 2]);
     }
 }
+
+#[test]
+fn check_with_an_unknown_name_never_runs() {
+    let second = r#"app health="/bin/touch W/ran$(gone)" control: StrictSite = ( on )"#;
+    let client = client(&format!("{COPY}\n{SERVICE}\n{second}"));
+    client.file("golden/a.conf", "new\n", 0o644);
+    let ran = run(&client);
+    assert!(
+        ran.status != 0 && ran.out.contains("no value for $(gone)"),
+        "{}",
+        ran.out
+    );
+    assert!(!client.w().join("ran").exists());
+}

@@ -8,7 +8,8 @@ use super::functions::Env;
 use super::program::Import;
 use super::source::Source;
 use super::{
-    Attrs, Body, ClassExpr, Options, Phase, PolicyError, Pos, Program, Rule, Section, World, check, names, uses,
+    Attrs, Body, ClassExpr, Options, Phase, PolicyError, Pos, Program, Rule, Section, World, check, names, unknown,
+    uses,
 };
 
 /// Further warnings are dropped.
@@ -66,6 +67,9 @@ impl<'a> Evaluation<'a> {
         if let Some(text) = &mut self.program.text {
             text.assignments.push(assignment.clone());
         }
+        if self.refuses_command(&assignment) {
+            return;
+        }
         let Assignment {
             groups,
             class,
@@ -81,6 +85,23 @@ impl<'a> Evaluation<'a> {
         } else {
             self.control(&class, &name, values, pos)
         }
+    }
+
+    /// On a strict site, a function runs no command that has an unknown name.
+    fn refuses_command(&mut self, assignment: &Assignment) -> bool {
+        let (context, mut found) = (&self.program.context, Vec::new());
+        if context.is_strict() && context.holds(&assignment.class) && self.world.runs_commands() {
+            uses::assignment_texts(assignment, &mut |used| {
+                if used.reader == uses::Reader::Shell {
+                    found.extend(unknown::in_text(&used, context));
+                }
+            });
+        }
+        for unknown in &found {
+            let hint = "a function sees only the variables above it, and no values; $(dollar) is a literal '$'";
+            self.error(unknown.pos.clone(), unknown.message(), Some(hint));
+        }
+        !found.is_empty()
     }
 
     /// Records what must not be a value of the site: see [`Program::early_uses`].

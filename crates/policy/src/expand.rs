@@ -36,6 +36,8 @@ enum Mode {
 struct Budget {
     steps: usize,
     bytes: usize,
+    /// The references that have stayed as text, if they are wanted.
+    unresolved: Option<Vec<BString>>,
 }
 
 impl Default for Budget {
@@ -43,6 +45,7 @@ impl Default for Budget {
         Budget {
             steps: MAX_STEPS,
             bytes: MAX_LEN,
+            unresolved: None,
         }
     }
 }
@@ -56,6 +59,18 @@ impl Context {
     /// [`Context::expand`] for a value that is assigned: `$(dollar)` and `$(colon)` stay.
     pub fn expand_value(&self, text: &BStr) -> BString {
         self.expand_as(text, Mode::Assign)
+    }
+
+    /// The references that [`Context::iterate`] leaves as text, also those within variables.
+    pub(super) fn unresolved(&self, text: &BStr) -> Vec<BString> {
+        let mut budget = Budget {
+            unresolved: Some(Vec::new()),
+            ..Budget::default()
+        };
+        if text.contains(&b'$') {
+            self.cut(text, self.split(), false, 0, &mut budget);
+        }
+        budget.unresolved.unwrap_or_default()
     }
 
     fn expand_as(&self, text: &BStr, mode: Mode) -> BString {
@@ -85,9 +100,14 @@ impl Context {
 
     /// Expands one reference.
     fn reference(&self, written: &[u8], mode: Mode, depth: usize, budget: &mut Budget, out: &mut Vec<u8>) {
-        let literal = |budget: &mut Budget, out: &mut Vec<u8>| match mode {
-            Mode::Split(separator) => append(&escape(written, separator), budget, out),
-            _ => append(written, budget, out),
+        let literal = |budget: &mut Budget, out: &mut Vec<u8>| {
+            if let Some(unresolved) = &mut budget.unresolved {
+                unresolved.push(written.into());
+            }
+            match mode {
+                Mode::Split(separator) => append(&escape(written, separator), budget, out),
+                _ => append(written, budget, out),
+            }
         };
         if depth >= MAX_DEPTH || budget.steps == 0 || budget.bytes == 0 {
             return literal(budget, out);

@@ -17,6 +17,7 @@
 //! | `lint` | valid but probably unintended statements: `cfagent -p --lint` |
 //! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
 //! | `definers`, `uses` | where classes are defined, where classes and variables are used |
+//! | `unknown` | references that have no variable and no value |
 //! | `hard`, `satisfy` | names of hard classes; whether predicates can be true together |
 //! | `outline` | groups and constants as a master can evaluate them for other hosts |
 //! | `data` | the values of a site, in rules and templates |
@@ -69,6 +70,7 @@ mod source;
 mod strict;
 #[cfg(test)]
 mod tests;
+mod unknown;
 mod uses;
 mod values;
 mod world;
@@ -95,5 +97,6 @@ pub use section::Section;
 pub use signals::signal;
 pub use source::{PolicyError, Pos, aside, format_error, wording};
 pub use strict::{BEFORE_PACKAGES, STRICT_SITE, Stage};
+pub use unknown::{UnknownReference, unknown_references};
 pub use uses::variables_in;
 pub use world::{CommandOutput, FileFacts, FileKind, World};

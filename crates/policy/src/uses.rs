@@ -27,24 +27,7 @@ pub(super) struct Used<'a> {
 /// Calls `look` for each text of a program that may contain references.
 pub(super) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
     for assignment in program.text.iter().flat_map(|text| &text.assignments) {
-        for value in &assignment.values {
-            match value {
-                Value::Word(text, pos) | Value::Text(text, pos) => {
-                    let text = text.as_bstr();
-                    let reader = Reader::Agent;
-                    look(Used { text, pos, reader });
-                }
-                Value::Call(_) | Value::Expression(_) => value.calls().iter().for_each(|call| {
-                    let shell = call.name.to_ascii_lowercase();
-                    let reader = match shell.as_slice() {
-                        b"execshellresult" | b"returnszeroshell" | b"execresult" | b"returnszero" => Reader::Shell,
-                        _ => Reader::Agent,
-                    };
-                    let (text, pos) = (call.whole.as_bstr(), &call.pos);
-                    look(Used { text, pos, reader });
-                }),
-            }
-        }
+        assignment_texts(assignment, look);
     }
     for entry in &program.sequence {
         let reader = Reader::Agent;
@@ -56,6 +39,30 @@ pub(super) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
     }
     for rule in &program.rules {
         rule_texts(rule, look);
+    }
+}
+
+pub(super) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn FnMut(Used<'a>)) {
+    let mut say = |text: &'a BString, pos: &'a Pos, is_command: bool| {
+        let (text, reader) = (text.as_bstr(), if is_command { Reader::Shell } else { Reader::Agent });
+        look(Used { text, pos, reader });
+    };
+    for value in &assignment.values {
+        if let Value::Word(text, pos) | Value::Text(text, pos) = value {
+            say(
+                text,
+                pos,
+                text.starts_with_str(if assignment.groups { "/" } else { "exec /" }),
+            );
+        }
+        for call in value.calls() {
+            let name = call.name.to_ascii_lowercase();
+            say(
+                &call.whole,
+                &call.pos,
+                name.starts_with(b"exec") || name.starts_with(b"returnszero"),
+            );
+        }
     }
 }
 

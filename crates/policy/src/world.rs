@@ -37,6 +37,11 @@ pub struct FileFacts {
 }
 
 pub trait World {
+    /// False if [`World::run`] only returns a placeholder.
+    fn runs_commands(&self) -> bool {
+        true
+    }
+
     /// Reads a policy file and returns its path and content. A name that begins with neither `.` nor `/` is looked up
     /// in the inputs directory (`CFINPUTS`).
     fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)>;

@@ -222,6 +222,24 @@ impl Query<'_> {
         &self.rules
     }
 
+    /// Why a rule must not run: its values do not fit, or a reference would stay as text in it or in one of its filters.
+    pub fn value_error(&self, rule: &Rule) -> Option<String> {
+        let context = self.current_context();
+        if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
+            return Some(error.to_string());
+        }
+        if context.values().is_empty() && !context.is_strict() {
+            return None;
+        }
+        let names = Vec::from_iter(rule.attrs.all("filter").map(|attr| self.expand(attr.value.as_bstr())));
+        let mut filters = self.rules(Section::Filters);
+        filters.retain(|filter| context.is_strict() && self.holds(&filter.class) && names.contains(&filter.promiser));
+        let rules = [rule].into_iter().chain(filters.iter().map(Rc::as_ref));
+        let mut references = rules.flat_map(|rule| dsau_policy::unknown_references(rule, context));
+        let unknown = references.find(|unknown| unknown.is_refused(context))?;
+        Some(format!("{}: {}", unknown.pos, unknown.message()))
+    }
+
     /// Adds a rule that is in no section, for work that the policy only implies. Returns its promise.
     pub(crate) fn add_rule(&mut self, rule: Rule) -> Job {
         let (id, object, rule) = ((self.rules.len(), 0), rule.promiser.clone(), Rc::new(rule));

@@ -17,7 +17,6 @@ use crate::outcome::{Outcome, PromiseOutcome, Tally};
 use crate::run::{OpenPromise, Part, Run};
 use crate::run_state::RunState;
 use crate::{owed_commands, trial};
-use dsau_policy::data::unknown_references;
 use dsau_policy::{Phase, Section};
 
 /// The promises of one action, for [`crate::action::Work::All`].
@@ -99,7 +98,7 @@ impl Schedule {
         if !run.applies(job.id.0) || self.done.contains(&job.id) {
             return false;
         }
-        let error = value_error(run, job);
+        let error = run.query.value_error(&job.rule);
         let turn = match turn::of(run, job, self.stage, self.providers_follow) {
             Turn::Whole if self.providers_follow && self.waiting.holds_up(job) => Turn::Wait,
             turn => turn,
@@ -230,21 +229,6 @@ fn lock_key(run: &Run<'_>, operator: &str, job: &Job) -> String {
         Some(called) => format!("{}.{key}", called.lock()),
         None => key,
     }
-}
-
-/// With values, a reference that stays as it is written would name a file, a package or an account.
-fn value_error(run: &Run<'_>, job: &Job) -> Option<String> {
-    let context = run.query.current_context();
-    if let Some(error) = job.rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
-        return Some(error.to_string());
-    }
-    if context.values().is_empty() {
-        return None;
-    }
-    let unknown = unknown_references(&job.rule, context)
-        .into_iter()
-        .find(|unknown| !unknown.may_be_foreign)?;
-    Some(format!("{}: no value for {}", unknown.pos, unknown.written))
 }
 
 /// What the run does from now on belongs to this promise.

@@ -139,6 +139,10 @@ impl World for Nowhere<'_> {
         }
     }
 
+    fn runs_commands(&self) -> bool {
+        false
+    }
+
     fn env(&self, _: &BStr) -> Option<BString> {
         None
     }

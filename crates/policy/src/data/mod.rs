@@ -30,7 +30,8 @@ pub use layer::{Layer, MAX_VALUE_FILE, Secret};
 pub use members::{Member, member_groups, members_file};
 pub use merge::Values;
 pub use precedence::{Precedence, Rank, Subgroups};
-pub use rules::{ElementSet, Instances, Origin, UnknownReference, instantiate, unknown_references};
+pub(crate) use reference::top_name;
+pub use rules::{ElementSet, Instances, Origin, instantiate};
 pub use template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
 
 use crate::{PolicyError, Pos};

@@ -1,15 +1,15 @@
-//! Applies values to the rules of a program, and finds the references that have none.
+//! Applies values to the rules of a program.
 
 mod repeater;
 
 use std::sync::Arc;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
 use super::layer::Node;
 use super::reference::{Resolver, Stop, pieces, top_name};
 use super::{Secret, error};
-use crate::uses::{self, Reader};
+use crate::uses;
 use crate::{Attr, Attrs, Body, ClassExpr, Context, PolicyError, Pos, Program, Rule, Section, check};
 
 /// Variables within variables.
@@ -194,34 +194,4 @@ pub(super) fn inline_variables<'v>(text: &[u8], resolver: &Resolver<'v, '_>) -> 
     Err("the variables in this text refer to each other without end"
         .to_string()
         .into())
-}
-
-/// A reference that is neither to a variable nor to a value.
-pub struct UnknownReference<'r> {
-    pub written: &'r BStr,
-    /// The first part of its name.
-    pub name: &'r str,
-    pub pos: &'r Pos,
-    /// It may be meant for a shell, or for whoever reads an edited file.
-    pub may_be_foreign: bool,
-}
-
-pub fn unknown_references<'r>(rule: &'r Rule, context: &Context) -> Vec<UnknownReference<'r>> {
-    let mut all = Vec::new();
-    uses::rule_texts(rule, &mut |used| {
-        for (reference, _) in pieces(used.text).into_iter().filter(|(_, is_reference)| *is_reference) {
-            let written = reference.as_bstr();
-            // Actions set `this` when they run.
-            if top_name(reference) != "this" && context.iterate(written) == [written] {
-                let (name, may_be_foreign) = (top_name(reference), used.reader != Reader::Agent);
-                all.push(UnknownReference {
-                    written,
-                    name,
-                    pos: used.pos,
-                    may_be_foreign,
-                });
-            }
-        }
-    });
-    all
 }

@@ -8,32 +8,7 @@ use super::{Lint, Severity};
 use crate::ast::Value;
 use crate::source::{did_you_mean, distance};
 use crate::uses::{Reader, Reference, references};
-use crate::{Body, Pos, Scope, Section, names, uses};
-
-/// Commands that often appear as `$(command)` in shell text.
-static COMMANDS: &[&str] = &[
-    "hostname",
-    "pwd",
-    "whoami",
-    "uname",
-    "tty",
-    "nproc",
-    "id",
-    "logname",
-    "who",
-    "uptime",
-    "mktemp",
-    "dirname",
-    "basename",
-    "cat",
-    "runlevel",
-    "domainname",
-    "dnsdomainname",
-    "users",
-    "groups",
-    "locale",
-    "getconf",
-];
+use crate::{Body, Pos, Scope, Section, names, unknown, uses};
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let set = set(lint);
@@ -97,7 +72,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
                 continue;
             }
             let near = near(set, reference.name);
-            if near.is_none() && (!whole || !meant(&reference, used.text, used.reader)) {
+            if near.is_none() && (!whole || !meant(&reference, used.text, used.reader, program.context.is_strict())) {
                 continue;
             }
             let pos = used.pos.clone();
@@ -122,30 +97,12 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
 
 /// Whether the agent should have expanded the reference. Shells and programs that read an edited file have their own
 /// variables.
-fn meant(reference: &Reference<'_>, text: &BStr, reader: Reader) -> bool {
-    let name = reference.name.to_str_lossy();
-    let braces = reference.written.starts_with(b"${");
-    let upper = !name.bytes().any(|byte| byte.is_ascii_lowercase());
+fn meant(reference: &Reference<'_>, text: &BStr, reader: Reader, is_strict: bool) -> bool {
     match reader {
         Reader::Agent => true,
-        Reader::Shell if COMMANDS.contains(&&*name) || name == "date" => false,
-        Reader::Shell => !(shell_sets(text, &name) || (braces && upper)),
+        Reader::Shell => is_strict || !unknown::looks_foreign(reference.written, &reference.name.to_str_lossy(), text),
         Reader::Other => false,
     }
-}
-
-/// Whether the command line sets the variable: `x=`, `for x in`, `read x`.
-fn shell_sets(text: &BStr, name: &str) -> bool {
-    let boundary = |byte: Option<&u8>| byte.is_none_or(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    text.find_iter(name.as_bytes()).any(|at| {
-        let before = &text[..at];
-        let after = &text[at + name.len()..];
-        let alone = boundary(before.last()) && !before.ends_with(b"${") && !before.ends_with(b"$(");
-        alone
-            && (after.starts_with(b"=")
-                || before.ends_with(b"for ")
-                || (before.contains_str("read ") && boundary(after.first())))
-    })
 }
 
 fn near(set: &BTreeMap<BString, Pos>, name: &BStr) -> Option<String> {

@@ -21,6 +21,10 @@ pub fn only_warns(query: &Query<'_>, job: &Job) -> bool {
 pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     let name = job.object.to_str().ok().filter(|name| key_of_name(name).is_some());
     let name = name.ok_or_else(|| BadAttr(format!("invalid service name '{}'", job.object)))?;
+    // The checks of all rules of a service run together, so it is not enough that this one is skipped.
+    if let Some(error) = query.value_error(&job.rule) {
+        return Err(BadAttr(error));
+    }
     let invalid = |attribute: &str, value: &BString| BadAttr(format!("invalid value {attribute}={value}"));
     // Whether the attribute has the second of two words.
     let choice = |attribute, words: [&str; 2]| {

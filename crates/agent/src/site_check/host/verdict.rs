@@ -7,7 +7,6 @@ use crate::site_check::policy::UNKNOWN;
 use crate::site_check::tree::{ENCRYPTED, Tree};
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::did_you_mean;
-use dsau_policy::data;
 use dsau_policy::{Membership, PolicyError, Pos, Rule};
 
 use super::{Assumed, FACTS, Host, Prepared};
@@ -79,18 +78,21 @@ impl Host<'_> {
                 excerpt,
             });
         }
-        let unknown = data::unknown_references(rule, &prepared.context)
+        let unknown = dsau_policy::unknown_references(rule, &prepared.context)
             .into_iter()
             .find(|unknown| {
                 let is_meant = !unknown.may_be_foreign
-                    || self.site.has_value(unknown.name)
-                    || self.similar_value(unknown.name).is_some();
-                is_meant && !self.is_unknown(unknown.name, prepared) && !unknown.written.contains_str(UNKNOWN)
+                    || self.site.has_value(&unknown.name)
+                    || self.similar_value(&unknown.name).is_some();
+                unknown.is_direct
+                    && is_meant
+                    && !self.is_unknown(&unknown.name, prepared)
+                    && !unknown.written.contains_str(UNKNOWN)
             })?;
         Some(PolicyError {
             pos: unknown.pos.clone(),
-            message: format!("no value for {}", unknown.written),
-            hint: self.hint_for(unknown.name),
+            message: unknown.message(),
+            hint: self.hint_for(&unknown.name).or(Some(unknown.hint())),
             excerpt: None,
         })
     }
