@@ -140,7 +140,7 @@ bench:
 $(OUT)/%/dsau $(OUT)/%/cfservd:
 	@[ -e $@ ] || { echo "make: $@ is not there: run 'make $*' first" >&2; exit 1; }
 
-# Each tool names its directory, bin or sbin, in the source.
+# Each tool names its directory, bin or sbin, in the source. cfrun is in both, because any user runs 'cfrun --check'.
 install: $(BUILT)/dsau $(BUILT)/cfservd
 	install -d $(OPT)/bin $(OPT)/sbin $(OPT)/libexec $(OPT)/doc $(DESTDIR)/usr/bin $(DESTDIR)/usr/sbin
 	install -m 755 $(BUILT)/dsau $(OPT)/bin/dsau
@@ -151,6 +151,7 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 		[ -e $(OPT)/$$dir/$$name ] || ln -sfn $$target $(OPT)/$$dir/$$name; \
 		ln -sfn ../../opt/dsau/$$dir/$$name $(DESTDIR)/usr/$$dir/$$name; \
 	done
+	ln -sfn ../../opt/dsau/sbin/cfrun $(DESTDIR)/usr/bin/cfrun
 	install -d $(OPT)/lib/spellings
 	for name in $(SPELLINGS); do ln -sfn ../../bin/dsau $(OPT)/lib/spellings/$$name || exit 1; done
 	@set -e; put() { [ ! -d "$$2" ] || (cd "$$2" && find . -type f ! -name '.*') | while read -r file; do \

@@ -163,6 +163,8 @@ fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
         let target = format!("../../opt/dsau/{directory}/{name}");
         entries.push(Entry::link(format!("/usr/{directory}/{name}"), target));
     }
+    // Any user runs `cfrun --check`.
+    entries.push(Entry::link("/usr/bin/cfrun", "../../opt/dsau/sbin/cfrun"));
     for spelling in spellings::ALL {
         let path = format!("/opt/dsau/lib/spellings/{}", spelling.name);
         entries.push(Entry::link(path, "../../bin/dsau"));
