@@ -112,7 +112,7 @@ fn the_rules_of_a_server_are_judged_too() {
 
 #[test]
 fn every_check_stands_in_the_manual_page() {
-    let page = fs::read_to_string(support::project().join("man/cfagent.8")).unwrap();
+    let page = fs::read_to_string(support::project().join("man/cfcheck.7")).unwrap();
     for (name, _) in CHECKS {
         assert!(page.contains(&format!(".It Cm {name}\n")), "{name}");
     }

@@ -1,5 +1,9 @@
 //! `cfrun --check` on a git clone of a small site, without privileges.
 
+mod example;
+mod findings;
+mod mutations;
+
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

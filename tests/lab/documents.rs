@@ -90,6 +90,8 @@ fn cookbook(lab: &Lab) {
         "ssh admin@client3 grep Sunday /etc/motd",
         "ssh -i /root/deploy deploy@client1 true && ! ssh admin@client3 id deploy",
         "ssh admin@client1 sudo grep s3cret /etc/db.password && ssh admin@client3 test ! -e /etc/db.password",
+        "age -d -i /root/admin.key /var/opt/dsau/cfengine_master/master_files/web/etc/db.password.age | grep s3cret",
+        "cp -r /var/opt/dsau/cfengine_master /tmp/clone && chown -R nobody /tmp/clone && runuser -u nobody -- env PATH=/usr/bin:/bin cfrun --check /tmp/clone",
         "ssh admin@client3 grep Sunday /etc/motd && cfshow --fleet --exit-status",
     ];
     let text = std::fs::read_to_string(support::project().join("share/doc/cookbook.md")).unwrap();
@@ -100,6 +102,14 @@ fn cookbook(lab: &Lab) {
         let place = start.last().filter(|_| number > 0).cloned();
         type_in(lab, &Vec::from_iter(place.into_iter().chain(commands_in(section))));
         lab.ok("master", result);
+        assert_eq!(
+            lab.ok(
+                "master",
+                "cfrun --check /var/opt/dsau/cfengine_master -v --json && cfagent --lint"
+            ),
+            "",
+            "{section}"
+        );
     }
 }
 

@@ -82,6 +82,25 @@ impl<'a> Site<'a> {
         self.lab.ok("client1", "mv /root/ssh /root/.ssh");
     }
 
+    /// Without the value, the rule would get the special variable of that name.
+    fn rename_a_used_value(&self) {
+        let in_tree = |line: &str| format!("set -e; cd {INPUTS}/..; {line}");
+        self.ok(&in_tree(
+            "cp inputs/cf.main /root; mkdir -p values; echo 'version = 7' >values/client1.toml
+            echo 'directories: client1:: /srv/app/$(version)' >>inputs/cf.main; cfrun --exit-status",
+        ));
+        let push = self.run(&in_tree("echo 'release = 7' >values/client1.toml; cfrun --json"));
+        assert!(
+            push.code == 3 && push.out.contains("\"removed-value\""),
+            "{}",
+            push.all()
+        );
+        assert_eq!(self.lab.ok("client1", "ls /srv/app"), "7\n");
+        self.ok(&in_tree(
+            "cp /root/cf.main inputs; rm values/client1.toml; cfrun --exit-status",
+        ));
+    }
+
     fn edit(&self, text: &str) -> String {
         let text = format!("{text} {}\n", self.round);
         self.lab.write(self.owner, &format!("{FILES}/all/etc/motd"), &text);
@@ -143,6 +162,7 @@ impl<'a> Site<'a> {
         self.assert_motd(&["client1", self.owner], &good);
 
         self.run_with_recorded_login();
+        self.rename_a_used_value();
 
         // Edit and preview.
         let new = self.edit("new");

@@ -272,3 +272,19 @@ fn links_of_the_host_are_followed_and_kept() {
     );
     site.client("test -L /lib -a -L /srv/disk -a -L /srv/open/link; rmdir /srv/data");
 }
+
+#[test]
+fn findings_stop_a_push_but_no_stored_revision() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.fails("put etc/app.cftemplate '{% if x %}'", "[jinja-syntax]");
+    site.client("cfagent -qK; test ! -e /etc/app");
+    site.0.ok("master", "cfrun --no-check --exit-status master");
+    let history = site.0.ok("master", "cfrun --history | grep app.cftemplate");
+    let stored = history.split_whitespace().next().unwrap();
+    site.push("put etc/app.cftemplate good");
+    site.0.ok("master", &format!("cfrun --rollback {stored} --exit-status"));
+    assert_eq!(
+        site.client("rm /etc/app; cfagent -qK --exit-status; cat /etc/app"),
+        "{% if x %}\n"
+    );
+}

@@ -3,41 +3,54 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use bstr::ByteSlice;
+use bstr::{BStr, ByteSlice};
 
 use super::BytesPath;
-use dsau_policy::{self as policy, Finding, GoldenFile, Program};
-use dsau_transfer::fsx::{Kind, Select, scan};
+use dsau_policy::{self as policy, Finding, GoldenFile, Program, SiteNames};
+use dsau_transfer::fsx::{Entry, Kind, Select, scan};
 
 /// Bytes of a file that are looked through for tokens.
 const MAX_BYTES: u64 = 64 * 1024;
 
 /// What is probably wrong in the tree `dir` (`master_files`), with the policy that copies it. `hosts` are the names of the managed
 /// hosts: a directory may have the name of one.
-pub fn check_golden_files(dir: &Path, program: &Program, hosts: &[String]) -> io::Result<Vec<Finding>> {
+pub fn check_golden_files(
+    dir: &Path,
+    program: &Program,
+    hosts: &[String],
+    site: &dyn SiteNames,
+) -> io::Result<Vec<Finding>> {
     let select = Select {
         recurse: u32::MAX,
         ..Select::default()
     };
     let entries = scan(dir, &select, &mut |_, _| ())?;
-    let files: Vec<GoldenFile> = entries
-        .into_iter()
-        .filter(|entry| match entry.kind {
-            Kind::File | Kind::Dir => !entry.path.is_empty(),
-            kind => kind == Kind::Link && !entry.path.is_empty() && !entry.path.contains(&b'/'),
-        })
-        .map(|entry| GoldenFile {
-            is_dir: entry.kind == Kind::Dir,
-            is_link: entry.kind == Kind::Link,
-            mode: if entry.kind == Kind::Link { 0 } else { entry.mode },
-            text: match entry.kind {
-                Kind::File => beginning(&dir.join(entry.path.as_path())).into(),
-                _ => "".into(),
-            },
-            path: entry.path,
-        })
-        .collect();
-    Ok(policy::golden_files(program, &dir.display().to_string(), &files, hosts))
+    let files = Vec::from_iter(
+        entries
+            .iter()
+            .filter_map(|entry| golden_file(dir, entry.path.as_bstr(), entry)),
+    );
+    Ok(policy::golden_files(
+        program,
+        &dir.display().to_string(),
+        &files,
+        hosts,
+        site,
+    ))
+}
+
+/// `path` is that of the entry below `dir`.
+pub(crate) fn golden_file(dir: &Path, path: &BStr, entry: &Entry) -> Option<GoldenFile> {
+    (matches!(entry.kind, Kind::File | Kind::Dir | Kind::Link) && !path.is_empty()).then(|| GoldenFile {
+        is_dir: entry.kind == Kind::Dir,
+        is_link: entry.kind == Kind::Link,
+        mode: if entry.kind == Kind::Link { 0 } else { entry.mode },
+        text: match entry.kind {
+            Kind::File => beginning(&dir.join(path.as_path())).into(),
+            _ => "".into(),
+        },
+        path: path.into(),
+    })
 }
 
 /// The finding that a master has files for every machine, and that its policy copies none of them.

@@ -84,6 +84,24 @@ impl ClassExpr {
         }
     }
 
+    /// The predicate that holds where both do.
+    pub(super) fn and(&self, other: &ClassExpr) -> ClassExpr {
+        let term = |class: &ClassExpr| match class.text() {
+            text if text.contains(&b'|') => format!("({text})"),
+            text => text.to_string(),
+        };
+        match (self.is_any(), other.is_any()) {
+            (true, _) => other.clone(),
+            (_, true) => self.clone(),
+            _ => ClassExpr::parse(format!("{}.{}", term(self), term(other))).unwrap_or_else(|_| other.clone()),
+        }
+    }
+
+    /// The predicate that holds where either does.
+    pub(super) fn or(&self, other: &ClassExpr) -> ClassExpr {
+        ClassExpr::parse(bstr::join("|", [self.text(), other.text()])).unwrap_or_else(|_| self.clone())
+    }
+
     /// The predicate as written, without the `::`.
     pub fn text(&self) -> &BStr {
         self.0.text.as_ref()

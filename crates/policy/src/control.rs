@@ -259,7 +259,8 @@ impl Evaluation<'_> {
     }
 
     fn redefinition(&mut self, own: Option<&str>, name: &BString, text: &BString, pos: &Pos) {
-        if own.is_some() || !self.program.context.is_set(name) {
+        // A default that a class overrides is no mistake.
+        if own.is_some() || self.program.is_survey || !self.program.context.is_set(name) {
             return;
         }
         let allowed = self.program.context.list("allowredefinitionof");

@@ -146,6 +146,12 @@ pub(super) fn shape(name: &BStr) -> Shape {
     }
 }
 
+/// Whether every host has this class at some time.
+pub fn is_time_class(name: &BStr) -> bool {
+    let text = &*name.to_str_lossy();
+    WEEKDAYS.contains(&text) || MONTHS.contains(&text) || time(text) == Some(Shape::Possible)
+}
+
 /// Recognizes time classes and misspelled ones.
 fn time(text: &str) -> Option<Shape> {
     let number = |digits: &str, from: u32, to: u32, two: bool| -> bool {

@@ -14,6 +14,8 @@
 //! | `functions`, `class_functions`, `values`, `ranges` | the table of functions; class functions; value functions |
 //! | `check` | semantic errors of rules |
 //! | `accounts` | rules of `users:`: password hashes, conflicts |
+//! | `finding` | the names and severities of findings |
+//! | `survey` | the policy with the files of all classes, for checks |
 //! | `lint` | valid but probably unintended statements: `cfagent -p --lint` |
 //! | `explain` | statements that concern a path, class or variable: `cfagent --explain` |
 //! | `definers`, `uses` | where classes are defined, where classes and variables are used |
@@ -47,6 +49,7 @@ mod evaluate;
 mod expand;
 mod explain;
 pub mod facts;
+mod finding;
 mod functions;
 mod groups;
 mod hard;
@@ -68,6 +71,7 @@ mod section;
 mod signals;
 mod source;
 mod strict;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod unknown;
@@ -83,8 +87,11 @@ pub use criterion::Criterion;
 pub use ere::{Ere, EreError};
 pub use expand::{MAX_PRODUCTS, split_list};
 pub use explain::{About, Explained, Mention, class_dirs, explain};
+pub use finding::{CHECKS, Check, Finding, Severity};
+pub use hard::is_time_class;
 pub use lint::{
-    CHECKS, Check, Finding, GoldenFile, Severity, SiteNames, golden_files, lint, lint_in_site, uncopied_golden_files,
+    GoldenFile, NoSite, SiteNames, golden_files, lint, lint_in_site, uncopied_golden_files, value_classes,
+    words as actions_of,
 };
 pub use names::ACTIONS as ACTION_WORDS;
 pub use outline::{
@@ -97,6 +104,7 @@ pub use section::Section;
 pub use signals::signal;
 pub use source::{PolicyError, Pos, aside, format_error, wording};
 pub use strict::{BEFORE_PACKAGES, STRICT_SITE, Stage};
-pub use unknown::{UnknownReference, unknown_references};
+pub use survey::survey;
+pub use unknown::{UnknownReference, may_be_in_environment, unknown_references};
 pub use uses::variables_in;
 pub use world::{CommandOutput, FileFacts, FileKind, World};

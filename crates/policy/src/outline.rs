@@ -158,6 +158,10 @@ impl Outline {
         self.variables.contains_key(name.as_bytes().as_bstr())
     }
 
+    pub(crate) fn variable_names(&self) -> impl Iterator<Item = &BString> {
+        self.variables.keys()
+    }
+
     /// As [`Outline::assigns`], for one host.
     pub fn may_set(&self, name: &str, host: &HostClasses<'_>) -> bool {
         let mut assignments = self.variables.get(name.as_bytes().as_bstr()).into_iter().flatten();

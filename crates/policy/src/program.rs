@@ -15,7 +15,7 @@ use super::evaluate::Evaluation;
 use super::look_alikes;
 use super::parse::{ClassCache, parse};
 use super::source::Source;
-use super::{ClassExpr, Context, PolicyError, Pos, Rule, Section, Stage, World, strict};
+use super::{ClassExpr, Context, PolicyError, Pos, Rule, Section, Stage, World, strict, survey};
 use dsau_base::diag::plain;
 
 /// Limit of files in one program.
@@ -102,6 +102,8 @@ pub struct Program {
     pub(super) near_misses: Vec<(&'static str, BString, PolicyError)>,
     /// Bytes of all values, for the memory limit.
     pub(super) held: usize,
+    /// See [`crate::survey()`].
+    pub(super) is_survey: bool,
 }
 
 impl Program {
@@ -154,20 +156,31 @@ pub fn load(
     entry: &BStr,
     phase: Phase,
     options: &Options,
-    mut context: Context,
+    context: Context,
     world: &mut dyn World,
 ) -> Result<Program, Vec<PolicyError>> {
-    context.set_scope(match phase {
+    let empty = Program {
+        context,
+        ..Program::default()
+    };
+    let (program, errors) = read_files(empty, entry, phase, options, world);
+    if errors.is_empty() { Ok(program) } else { Err(errors) }
+}
+
+pub(super) fn read_files(
+    mut program: Program,
+    entry: &BStr,
+    phase: Phase,
+    options: &Options,
+    world: &mut dyn World,
+) -> (Program, Vec<PolicyError>) {
+    program.context.set_scope(match phase {
         Phase::Update => Scope::Update,
         Phase::Main | Phase::Server => Scope::Main,
         Phase::Method => Scope::PrivateMethod,
     });
-    context.clear_list("actionsequence");
-    let mut program = Program {
-        context,
-        text: options.keep_text.then(Box::default),
-        ..Program::default()
-    };
+    program.context.clear_list("actionsequence");
+    program.text = options.keep_text.then(Box::default);
     let mut errors = Vec::new();
     let mut cache = ClassCache::new();
     let mut seen: HashSet<PathBuf> = HashSet::new();
@@ -203,7 +216,12 @@ pub fn load(
                     };
                     errors.extend(odd);
                     program.files.push(path);
-                    let parsed = parse(&source, &mut cache);
+                    let mut parsed = parse(&source, &mut cache);
+                    if let Some(import) = next.as_ref().filter(|_| program.is_survey) {
+                        let others = queue.iter().filter(|other| other.name == import.name);
+                        let guard = others.fold(import.class.clone(), |guard, other| guard.or(&other.class));
+                        survey::restrict(&mut parsed.stmts, &guard);
+                    }
                     errors.extend(parsed.errors);
                     learn_env(&source.bytes, &mut program.context, world);
                     let mut evaluation = Evaluation::new(&source, phase, options, &mut program, world);
@@ -241,7 +259,7 @@ pub fn load(
         // The predicate of an import is evaluated after the importing file is read.
         next = loop {
             match queue.pop_front() {
-                Some(import) if !program.context.holds(&import.class) => continue,
+                Some(import) if !program.is_survey && !program.context.holds(&import.class) => continue,
                 other => break other,
             }
         };
@@ -250,7 +268,7 @@ pub fn load(
         }
     }
     look_alikes::name_in(&mut errors);
-    if phase == Phase::Main && errors.is_empty() {
+    if phase == Phase::Main && (errors.is_empty() || program.is_survey) {
         if program.context.is_strict() {
             strict::arrange(&mut program);
         }
@@ -275,13 +293,10 @@ pub fn load(
             "{unlikely} rules are kept even though their classes are not defined yet"
         ));
     }
-    if !errors.is_empty() {
-        sort(&mut errors, &program.files);
-        errors.truncate(MAX_ERRORS);
-        return Err(errors);
-    }
+    sort(&mut errors, &program.files);
+    errors.truncate(MAX_ERRORS);
     program.rules.shrink_to_fit();
-    Ok(program)
+    (program, errors)
 }
 
 /// Reads the values beside the policy, and puts them into its rules.

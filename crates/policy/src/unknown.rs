@@ -127,3 +127,9 @@ pub(crate) fn shell_sets(text: &BStr, name: &str) -> bool {
                 || (before.contains_str("read ") && boundary(after.first())))
     })
 }
+
+/// For checks: whether the agent may find this name in its environment. That differs between a push, cron and a terminal, so a strict
+/// site counts only on `PATH`.
+pub fn may_be_in_environment(name: &str, context: &Context) -> bool {
+    name == "PATH" || !context.is_strict() && !name.contains(|c: char| c.is_ascii_lowercase())
+}

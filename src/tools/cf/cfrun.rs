@@ -55,7 +55,7 @@ struct Options {
     /// Print the output of the agents without the lines around it
     #[arg(short = 'S', long)]
     silent: bool,
-    /// Print what is done
+    /// Print what is done; with --check, also the notes
     #[arg(short, long)]
     verbose: bool,
     /// Print more detail
@@ -79,7 +79,7 @@ struct Options {
     /// Exit with status 1 if a host failed or could not keep a promise; without this option, with 0
     #[arg(long)]
     exit_status: bool,
-    /// Print one JSON object a line: the events of the agents and the result of each host
+    /// Print one JSON object a line: the findings, the events of the agents and the result of each host
     #[arg(long)]
     json: bool,
     /// On a master: push without checking the policy there
@@ -150,7 +150,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     };
     dsau_base::log::init(c"cfrun", level);
     if let Some(dir) = &given.site.check {
-        return check::run(dir, &given.site, &given.hosts, given.output_dir.as_deref());
+        return check::run(dir, &given);
     }
     let paths = Paths::from_env();
     if let Some(answered) = history::answer(&given.pushes, given.json, given.show_private, &paths) {

@@ -1,25 +1,23 @@
 //! Checks the policy of a master before it is pushed; otherwise every client would report the same errors.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bstr::ByteSlice;
 
 use super::cfrun::folded;
 use super::policy_reader::{PolicyReader, policy_host};
-use super::policy_report::{finding_text, findings};
 use super::{lock_out, site};
-use dsau_agent::site_check::Site;
+use dsau_agent::site_check::{Purpose, Site};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::calls::Lacks;
 use dsau_master::groups::Groups;
 use dsau_master::{Master, staging};
-use dsau_policy::{self as policy, About, Finding, PolicyError, Severity};
+use dsau_policy::{self as policy, About, Severity};
 
 /// Findings that a push prints. The rest is only counted.
-const MAX_FINDINGS: usize = 10;
+const MAX_FINDINGS: usize = 20;
 
 /// Whether this machine has a tree that it serves as a master.
 pub fn is_master(paths: &Paths) -> bool {
@@ -32,9 +30,9 @@ fn edited_tree(paths: &Paths) -> PathBuf {
     inputs.parent().map_or(inputs.clone(), PathBuf::from)
 }
 
-/// Fails if the site that the administrator edits has an error for one of these hosts or would lock this master out, and prints valid
-/// but probably unintended rules. Does nothing on a machine that is not a master.
-pub fn check(paths: &Paths, hosts: &[&str]) -> Result<Option<Site>, Fail> {
+/// Fails if the site that the administrator edits has an error for one of these hosts or would lock this master out, and prints its
+/// findings. Does nothing on a machine that is not a master.
+pub fn check(paths: &Paths, hosts: &[&str], purpose: Purpose<'_>, has_json: bool) -> Result<Option<Site>, Fail> {
     if !is_master(paths) {
         return Ok(None);
     }
@@ -46,38 +44,34 @@ pub fn check(paths: &Paths, hosts: &[&str]) -> Result<Option<Site>, Fail> {
         return Err(Fail::new(Exit::Policy, format!("{place}: {what} need staging"))
             .hint("'csync_wizard --enable staging' enables it"));
     }
-    let excerpt = std::io::stderr().is_terminal();
+    let mut problems = site.findings(purpose);
+    problems.retain(|one| one.finding.severity != Severity::Note);
+    site::print(&problems[..problems.len().min(MAX_FINDINGS)]);
+    if problems.len() > MAX_FINDINGS {
+        let more = problems.len() - MAX_FINDINGS;
+        stderr_line(&format!(
+            "and {more} more: 'cfrun --check {}' shows them all",
+            tree.display()
+        ));
+    }
+    if has_json && !problems.is_empty() {
+        // Each object of a push names the host that it comes from.
+        let master = policy::facts::HostFacts::detect().full;
+        site::print_json(problems.iter().map(site::json).map(|mut object| {
+            object["host"] = master.as_str().into();
+            object
+        }))?;
+    }
+    site::conclude(&problems, &tree, Exit::Policy)?;
+    // This runs the commands of functions, so it comes after the check of their names.
     let reader = PolicyReader::new(paths);
     let read = reader.policy(&inputs);
     let read = read.and_then(|programs| reader.server(&inputs).map(|server| (programs, server)));
-    // The check of the site names the hosts too.
-    let is_in_values = |errors: &Vec<PolicyError>| {
-        errors
-            .iter()
-            .any(|error| !Path::new(&*error.pos.file).starts_with(&inputs))
-    };
-    if read.as_ref().err().is_none_or(is_in_values) {
-        site::check(&site, &tree, Exit::Policy)?;
-    }
     let (programs, server) = read.map_err(|errors| {
-        for error in &errors {
-            stderr_line(&policy::format_error(error, excerpt));
-        }
+        site::print_errors(&errors);
         Fail::new(Exit::Policy, format!("the policy in {} has errors", inputs.display()))
     })?;
-    if Master::find(paths).is_ok_and(|master| staging::is_enabled(&master)) {
-        site::warn_of_ties(&site);
-    }
     lock_out::check(paths, &reader, &programs, server.as_ref())?;
-    let findings = findings(&programs, paths, Some(&site)).into_iter();
-    let findings: Vec<Finding> = findings.filter(|finding| finding.severity != Severity::Note).collect();
-    for finding in findings.iter().take(MAX_FINDINGS) {
-        stderr_line(&finding_text(finding, excerpt));
-    }
-    if findings.len() > MAX_FINDINGS {
-        let more = findings.len() - MAX_FINDINGS;
-        stderr_line(&format!("and {more} more: cfagent -p --lint shows them all"));
-    }
     Ok(Some(site))
 }
 
@@ -93,11 +87,7 @@ pub fn warn_of_old_hosts(paths: &Paths, hosts: &[(String, Lacks)]) {
         ));
         stderr_line("  hint: 'csync_wizard --install --no-run HOST...' upgrades it");
     }
-    let without_values = hosts.iter().filter(|(_, lacks)| *lacks != Lacks::Strict);
-    let without_values = Vec::from_iter(without_values.map(|(name, _)| name.as_str()));
-    if !without_values.is_empty() {
-        warn_of_hosts_without_values(paths, &without_values);
-    }
+    warn_of_unsupported_values(paths, hosts);
 }
 
 /// The places of the rules that run only because the site is strict, each with its section and promiser.
@@ -108,14 +98,18 @@ pub fn rules_woken_by_strict(paths: &Paths) -> Result<Vec<String>, Fail> {
     Ok(site::read(&tree, hosts)?.rules_of_unnamed_sections())
 }
 
-fn warn_of_hosts_without_values(paths: &Paths, hosts: &[&str]) {
+fn warn_of_unsupported_values(paths: &Paths, hosts: &[(String, Lacks)]) {
     let tree = edited_tree(paths);
     let Ok(site) = site::listed_hosts(&tree).and_then(|listed| site::read(&tree, listed)) else {
         return;
     };
     let mut by_place = BTreeMap::<_, Vec<&str>>::new();
-    for host in hosts {
-        if let Some(pos) = site.first_use_of_values(host) {
+    for (host, lacks) in hosts {
+        let unsupported = match lacks {
+            Lacks::Strict => site.first_unset(host),
+            Lacks::Services | Lacks::Values => site.first_use_of_values(host),
+        };
+        if let Some(pos) = unsupported {
             by_place.entry((pos.file, pos.line)).or_default().push(host);
         }
     }
@@ -125,7 +119,7 @@ fn warn_of_hosts_without_values(paths: &Paths, hosts: &[&str]) {
             folded(hosts)
         ));
     }
-    if !by_place.is_empty() {
+    if by_place.keys().any(|(file, _)| !file.starts_with("values/")) {
         stderr_line(
             "  hint: upgrade it, or keep values and unless= in a file that is imported under the class dsau_values",
         );

@@ -8,14 +8,12 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use super::site;
-use dsau_agent::site_check::Site;
-use dsau_agent::{check_golden_files, check_uncopied_golden_files};
+use super::{lint, site};
 use dsau_base::diag::{Exit, Fail, Out, harmless};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_policy::data::TEMPLATE_SUFFIX;
-use dsau_policy::{self as policy, Explained, Finding, Mention, Program, Severity, SiteNames};
+use dsau_policy::{self as policy, Explained, Mention, Program};
 use dsau_transfer::fsx::{Kind, Local, Select, Source, SourceError};
 use dsau_transfer::sync;
 
@@ -60,23 +58,15 @@ impl PolicyQuery {
         };
         match &self.what {
             QueryKind::Lint => {
-                let paths = Paths::from_env();
-                let site = site_of(programs, &paths);
-                let problems = site.iter().flat_map(Site::check).map(|problem| Finding {
-                    check: "site-error",
-                    severity: Severity::Warning,
-                    what: site::with_hosts(problem),
-                });
-                let findings: Vec<Finding> = problems.chain(findings(programs, &paths, site.as_ref())).collect();
-                for finding in &findings {
+                let (problems, has_failed) = lint::findings(programs, &managed_hosts(&Paths::from_env()));
+                for problem in &problems {
                     say(if self.json {
-                        finding_json(finding)
+                        site::json(problem).to_string()
                     } else {
-                        finding_text(finding, terminal)
+                        site::text(problem, "", terminal)
                     })?;
                 }
-                let clean = findings.iter().all(|finding| finding.severity == Severity::Note);
-                Ok(Exit::Code(u8::from(!clean)))
+                Ok(Exit::Code(u8::from(has_failed)))
             }
             QueryKind::Explain(word) => {
                 let hosts = managed_hosts(&Paths::from_env());
@@ -135,23 +125,6 @@ impl PolicyQuery {
     }
 }
 
-/// The site that a policy is a part of, if this machine has its golden files.
-fn site_of(programs: &[Program], paths: &Paths) -> Option<Site> {
-    let inputs = std::path::absolute(programs.last()?.files.first()?)
-        .ok()?
-        .parent()?
-        .to_path_buf();
-    let inputs = if inputs == paths.inputs() {
-        paths.edited_inputs()
-    } else {
-        inputs
-    };
-    let tree = inputs
-        .parent()
-        .filter(|tree| inputs.ends_with("inputs") && tree.join("master_files").is_dir())?;
-    site::read(tree, site::listed_hosts(tree).unwrap_or_default()).ok()
-}
-
 /// The names and declared aliases of the hosts that this master manages.
 fn managed_hosts(paths: &Paths) -> Vec<String> {
     let hosts = CfrunHosts::read(&paths.cfrun_hosts()).unwrap_or_default().hosts;
@@ -167,30 +140,6 @@ fn gives_class(host: &str, class: &BString) -> bool {
     [short, host]
         .iter()
         .any(|name| policy::canonify(name.as_bytes()) == *class)
-}
-
-/// Valid but probably unintended rules in these programs, and findings in the trees of golden files on this machine.
-pub fn findings(programs: &[Program], paths: &Paths, site: Option<&Site>) -> Vec<Finding> {
-    let hosts = managed_hosts(paths);
-    let names = SiteNames {
-        is_value: &|name| site.is_some_and(|site| site.has_value(name)),
-        is_in_template: &|name| site.is_some_and(|site| site.has_template_name(name)),
-        needs_members: &|group| site.is_some_and(|site| site.needs_members(group)),
-    };
-    let mut findings: Vec<Finding> = programs
-        .iter()
-        .flat_map(|program| policy::lint_in_site(program, &hosts, &names))
-        .collect();
-    for program in programs {
-        findings.extend(check_uncopied_golden_files(program));
-        for (_, from, to) in policy::class_dirs(program) {
-            let dir = Path::new(OsStr::from_bytes(&from));
-            if to == "/" && dir.is_dir() {
-                findings.extend(check_golden_files(dir, program, &hosts).unwrap_or_default());
-            }
-        }
-    }
-    findings
 }
 
 /// The golden files that copies with `classdirs=` keep at a path: those of this master, or of the server of the rule.
@@ -265,37 +214,6 @@ fn class_files(source: &mut dyn Source, from: &Path, rel: &Path) -> Result<Vec<(
         }
     }
     Ok(found)
-}
-
-pub(super) fn finding_text(finding: &Finding, excerpt: bool) -> String {
-    let rendered = policy::format_error(&finding.what, excerpt);
-    let severity = if finding.severity == Severity::Note {
-        "note: "
-    } else {
-        ""
-    };
-    let (first, rest) = match rendered.split_once('\n') {
-        Some((first, rest)) => (first, format!("\n{rest}")),
-        None => (rendered.as_str(), String::new()),
-    };
-    let place = finding.what.pos.to_string();
-    let message = first.strip_prefix(&place).unwrap_or(first).trim_start_matches(": ");
-    format!("{place}: {severity}{message} [{}]{rest}", finding.check)
-}
-
-fn finding_json(finding: &Finding) -> String {
-    let pos = &finding.what.pos;
-    serde_json::json!({
-        "event": "finding",
-        "file": &*pos.file,
-        "line": pos.line,
-        "col": pos.col,
-        "check": finding.check,
-        "tone": if finding.severity == Severity::Note { "note" } else { "warning" },
-        "message": finding.what.message,
-        "hint": finding.what.hint,
-    })
-    .to_string()
 }
 
 fn mention_text(mention: &Mention, about: policy::About, entries: usize) -> String {

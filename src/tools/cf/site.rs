@@ -1,17 +1,14 @@
-//! Reads a site for `cfrun --check`, a push and `--lint`, and prints its errors.
+//! Reads a site for `cfrun --check`, a push and `--lint`, and prints its findings.
 
 use std::io::IsTerminal;
 use std::path::Path;
 
 use super::cfrun::folded;
 use dsau_agent::site_check::{Problem, Site};
-use dsau_base::diag::{Exit, Fail, stderr_line};
+use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::hosts::CfrunHosts;
 use dsau_base::text::counted;
-use dsau_policy::PolicyError;
-
-/// Errors that are printed. The rest is only counted.
-const MAX_PROBLEMS: usize = 20;
+use dsau_policy::{PolicyError, Severity, format_error};
 
 /// The hosts of the `cfrun.hosts` of a site; none without that file.
 pub fn listed_hosts(dir: &Path) -> Result<Vec<String>, Fail> {
@@ -29,50 +26,92 @@ pub fn read(dir: &Path, hosts: Vec<String>) -> Result<Site, Fail> {
         .map_err(|error| Fail::new(Exit::Failed, format!("cannot read {}", dir.display())).because(error))
 }
 
-/// The error, with the hosts in its message.
-pub fn with_hosts(Problem { mut error, hosts }: Problem) -> PolicyError {
-    if !hosts.is_empty() {
-        let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-        error.message = format!("{} (on {})", error.message, folded(&hosts));
-    }
-    error
+/// `FILE:LINE:COL: MESSAGE [CHECK]`, and the hint. `warning` is the label of a warning.
+pub fn text(problem: &Problem, warning: &str, has_excerpt: bool) -> String {
+    let finding = &problem.finding;
+    let label = match finding.severity {
+        Severity::Error => "",
+        Severity::Warning => warning,
+        Severity::Note => "note: ",
+    };
+    let what = PolicyError {
+        message: format!("{label}{} [{}]", message(problem), finding.check),
+        hint: if finding.severity == Severity::Note {
+            finding.what.hint.clone()
+        } else {
+            Some(finding.hint().into())
+        },
+        ..finding.what.clone()
+    };
+    format_error(&what, has_excerpt)
 }
 
-pub fn print(errors: &[PolicyError]) {
-    let has_excerpt = std::io::stderr().is_terminal();
-    for error in errors.iter().take(MAX_PROBLEMS) {
-        let excerpt = error.excerpt.clone().filter(|_| has_excerpt);
-        stderr_line(&dsau_policy::format_error(
-            &PolicyError {
-                excerpt,
-                ..error.clone()
-            },
-            true,
-        ));
+fn message(Problem { finding, hosts }: &Problem) -> String {
+    if hosts.is_empty() {
+        return finding.what.message.clone();
     }
-    if errors.len() > MAX_PROBLEMS {
-        stderr_line(&format!("and {} more", errors.len() - MAX_PROBLEMS));
+    format!(
+        "{} (on {})",
+        finding.what.message,
+        folded(&Vec::from_iter(hosts.iter().map(String::as_str)))
+    )
+}
+
+pub fn json(problem: &Problem) -> serde_json::Value {
+    let (finding, pos) = (&problem.finding, &problem.finding.what.pos);
+    let (severity, tone) = match finding.severity {
+        Severity::Error => ("error", "warning"),
+        Severity::Warning => ("warning", "warning"),
+        Severity::Note => ("note", "note"),
+    };
+    serde_json::json!({
+        "event": "finding",
+        "file": &*pos.file,
+        "line": pos.line,
+        "col": pos.col,
+        "check": finding.check,
+        "severity": severity,
+        "tone": tone,
+        "message": message(problem),
+        "hint": finding.hint(),
+        "hosts": problem.hosts,
+    })
+}
+
+/// To standard error.
+pub fn print(problems: &[Problem]) {
+    for problem in problems {
+        for line in text(problem, "warning: ", std::io::stderr().is_terminal()).lines() {
+            stderr_line(&String::from_utf8_lossy(&harmless(line.as_bytes())));
+        }
     }
 }
 
-/// Warns where the alphabet decides between the golden files of two groups.
-pub fn warn_of_ties(site: &Site) {
-    let ties = Vec::from_iter(site.ties().into_iter().map(with_hosts));
-    for tie in ties.iter().take(MAX_PROBLEMS) {
-        stderr_line(&format!("cfrun: warning: {}", tie.message));
-        tie.hint.iter().for_each(|hint| stderr_line(&format!("  hint: {hint}")));
+pub fn print_errors(errors: &[PolicyError]) {
+    for error in errors {
+        stderr_line(&format_error(error, std::io::stderr().is_terminal()));
     }
 }
 
-/// Prints the errors of a site, and fails with this status if there are any.
-pub fn check(site: &Site, dir: &Path, exit: Exit) -> Result<(), Fail> {
-    let errors: Vec<PolicyError> = site.check().into_iter().map(with_hosts).collect();
+pub fn print_json(mut objects: impl Iterator<Item = serde_json::Value>) -> Result<(), Fail> {
+    let mut out = Out::stdout();
+    let written = objects.try_for_each(|object| out.line(object.to_string()));
+    written.map_err(|error| Fail::new(Exit::Failed, "cannot write").because(error))
+}
+
+/// Fails with this status if there are errors.
+pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail> {
+    let errors = Vec::from_iter(problems.iter().filter(|one| one.finding.severity == Severity::Error));
     if errors.is_empty() {
         return Ok(());
     }
-    print(&errors);
-    Err(Fail::new(
+    let fail = Fail::new(
         exit,
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
-    ))
+    );
+    let how = errors.iter().find(|one| one.can_be_allowed()).map(|Problem { finding, .. }| {
+        let (check, file) = (finding.check, &finding.what.pos.file);
+        format!("if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)")
+    });
+    Err(how.into_iter().fold(fail, Fail::hint))
 }

@@ -10,6 +10,7 @@ use crate::tools::cf::policy_check;
 use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::SystemSources;
 use crate::tools::{InstallDir, Tool};
+use dsau_agent::site_check::Purpose;
 use dsau_base::diag::{Exit, Fail, Out};
 use dsau_base::hosts;
 use dsau_base::rcconf::{RcError, RcFile, UnknownLines};
@@ -173,7 +174,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         (None, None) if options.rename.len() == 2 => wizard.rename(&options.rename[0], &options.rename[1]),
         (None, None) if options.check => {
             let done = wizard.check(options.json).map_err(failed)?;
-            return match policy_check::check(&paths, &[]) {
+            return match policy_check::check(&paths, &[], Purpose::Check, false) {
                 Ok(_) => Ok(done),
                 Err(fail) => {
                     fail.report(TOOL.name);

@@ -1,5 +1,6 @@
 //! One host of a site: its classes, its values, and its policy.
 
+mod mistakes;
 mod sources;
 mod templates;
 mod ties;
@@ -17,10 +18,11 @@ use super::tree::ClassNames;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Values};
 use dsau_policy::facts::VALUES_CLASS;
-use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Program, Rule, canonify};
+use dsau_policy::{ClassExpr, Context, HostClasses, Membership, PolicyError, Pos, Program, Rule, SiteNames, canonify};
 
-pub(super) use sources::{Source, selection};
+pub(super) use sources::{Copied, Source, in_site, selection};
 pub(super) use templates::Renderings;
+pub(super) use verdict::Verdict;
 
 /// Variables that differ from host to host, besides its name.
 const FACTS: &[&str] = &[
@@ -45,6 +47,10 @@ const FACTS: &[&str] = &[
 pub(super) fn own_classes(name: &str) -> [BString; 2] {
     let short = name.split('.').next().filter(|_| name.parse::<IpAddr>().is_err());
     [name, short.unwrap_or(name)].map(|name| canonify(name.to_ascii_lowercase()))
+}
+
+fn has_read(program: &Program, pos: &Pos) -> bool {
+    program.files.iter().any(|file| file.as_os_str() == &*pos.file)
 }
 
 pub(super) struct Host<'s> {
@@ -178,7 +184,7 @@ impl<'s> Host<'s> {
     }
 
     /// That of a name in `values` or `master_files`. `None` if the host does not have the class.
-    fn rank(&self, name: &[u8]) -> Option<Rank> {
+    pub fn rank(&self, name: &[u8]) -> Option<Rank> {
         let class = canonify(name);
         match self.has(class.as_bstr()) {
             _ if name == b"all" => Some(Rank::All),
@@ -259,7 +265,11 @@ impl<'s> Host<'s> {
         }
     }
 
-    fn policy(&self) -> Loaded {
+    pub fn survey_policies(&self) -> [Program; 3] {
+        self.site.survey_policies(&self.key, self.name)
+    }
+
+    pub fn policy(&self) -> Loaded {
         self.site.policy(&self.key, self.name)
     }
 
@@ -291,6 +301,25 @@ impl<'s> Host<'s> {
 
     pub fn prepare(&self) -> Result<Prepared, Vec<PolicyError>> {
         self.prepare_with(Assumed::All)
+    }
+
+    /// The rules in the files that it imports under classes that only it can evaluate.
+    fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
+        let (policy, whole) = (self.policy(), self.site.survey().main().next()?);
+        let program = policy
+            .as_ref()
+            .as_ref()
+            .ok()
+            .filter(|_| !self.site.outline.has_variable_imports())?;
+        let is_undecided =
+            |rule: &&Rule| self.holds(&rule.class) == Membership::Unknown && !has_read(program, &rule.pos);
+        let rules = Vec::from_iter(whole.rules.iter().filter(is_undecided).cloned());
+        (!rules.is_empty()).then(|| Prepared {
+            rules: data::instantiate(program, rules, &prepared.context).rules,
+            context: prepared.context.clone(),
+            errors: Vec::new(),
+            ..*prepared
+        })
     }
 
     fn prepare_with(&self, assumed: Assumed<'_>) -> Result<Prepared, Vec<PolicyError>> {

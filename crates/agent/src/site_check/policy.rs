@@ -13,7 +13,8 @@ use super::Site;
 use crate::BytesPath;
 use dsau_policy::facts::{self, HostFacts};
 use dsau_policy::{
-    CommandOutput, FileFacts, FileKind, Options, Phase, PolicyError, Program, World, load, relative_import,
+    CommandOutput, Context, FileFacts, FileKind, Options, Phase, PolicyError, Program, SiteNames, World, load,
+    relative_import, survey,
 };
 
 /// What a function gets for the output of a command or the content of a file. A rule that has it is not checked any further.
@@ -22,6 +23,8 @@ pub(super) const UNKNOWN: &str = "$(unknown)";
 const REQUIRED: [&str; 4] = ["site", "faculty", "sysadm", "timezone"];
 
 pub(super) type Loaded = Rc<Result<Program, Vec<PolicyError>>>;
+
+type Reader<'r> = &'r dyn Fn(&BStr, Phase, Context, &mut dyn World) -> Result<Program, Vec<PolicyError>>;
 
 /// What decides the policy of a host.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -55,6 +58,24 @@ impl Site {
 
     /// With `is_shortened`, errors may quote lines that the files do not have.
     fn load(&self, key: &PolicyKey, name: &str, is_shortened: bool) -> Result<Program, Vec<PolicyError>> {
+        let read: Reader<'_> = &|file, phase, context, world| load(file, phase, &Options::default(), context, world);
+        self.read_policies(key, name, is_shortened, read)
+            .map(|[_, main, _]| main)
+    }
+
+    /// Those of update.conf, cfagent.conf and cfservd.conf, with the variables of one host and the imports of all.
+    pub(super) fn survey_policies(&self, key: &PolicyKey, name: &str) -> [Program; 3] {
+        let read: Reader<'_> = &|file, phase, context, world| Ok(survey(file, phase, context, world));
+        self.read_policies(key, name, false, read).unwrap_or_default()
+    }
+
+    fn read_policies(
+        &self,
+        key: &PolicyKey,
+        name: &str,
+        is_shortened: bool,
+        read: Reader<'_>,
+    ) -> Result<[Program; 3], Vec<PolicyError>> {
         let host = HostFacts {
             short: name.split('.').next().unwrap_or_default().into(),
             full: name.into(),
@@ -73,15 +94,8 @@ impl Site {
             is_server: false,
             is_shortened: false,
         };
-        let options = Options::default();
-        let update = load(
-            "update.conf".into(),
-            Phase::Update,
-            &options,
-            before.clone(),
-            &mut world,
-        )?;
-        let mut context = update.context;
+        let update = read("update.conf".into(), Phase::Update, before.clone(), &mut world)?;
+        let mut context = update.context.clone();
         for class in context.classes().iter().filter(|class| !before.has(class)) {
             context.undefine(class);
         }
@@ -94,10 +108,10 @@ impl Site {
             }
         }
         world.is_shortened = is_shortened;
-        let main = load("cfagent.conf".into(), Phase::Main, &options, context, &mut world)?;
+        let main = read("cfagent.conf".into(), Phase::Main, context, &mut world)?;
         (world.is_server, world.is_shortened) = (true, false);
-        load("cfservd.conf".into(), Phase::Server, &options, before, &mut world)?;
-        Ok(main)
+        let server = read("cfservd.conf".into(), Phase::Server, before, &mut world)?;
+        Ok([update, main, server])
     }
 }
 
@@ -123,14 +137,14 @@ impl World for Nowhere<'_> {
         let path = Path::new("inputs").join(name.as_path());
         let shown = PathBuf::from(tree.name(path.as_os_str().as_encoded_bytes()));
         // Only the host has such a file, or knows its name.
-        let is_open = name.starts_with(b"/") || name.contains(&b'$') || self.site.outline.has_variable_imports();
+        if name.starts_with(b"/") || name.contains(&b'$') {
+            return Ok((shown, b"control:".into()));
+        }
         let mut shortened = self.site.policies.shortened.borrow_mut();
         if let Some(text) = shortened.get(&path).filter(|_| self.is_shortened) {
             return Ok((shown, text.clone()));
         }
         match std::fs::read(tree.dir.join(&path)) {
-            _ if name.starts_with(b"/") => Ok((shown, Vec::new())),
-            Err(_) if is_open => Ok((shown, Vec::new())),
             Ok(text) if self.is_shortened => {
                 let text = self.site.outline.without_host_lists(text);
                 Ok((shown, shortened.entry(path).or_insert(text).clone()))

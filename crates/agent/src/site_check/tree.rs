@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::allow::{Allowance, allowances};
+use super::encrypted;
 use crate::BytesPath;
 use dsau_base::template::{self, GoldenTemplate, TemplateError};
-use dsau_base::text::{error_text, read_to_limit};
+use dsau_base::text::{error_text, is_typo, read_to_limit};
 use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, member_groups};
-use dsau_policy::{PolicyError, PolicyFiles, Pos, canonify};
+use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
 pub(super) const ENCRYPTED: &[u8] = b".age";
-/// How the binary and the armored form of age begin.
-const AGE_HEADERS: [&[u8]; 2] = [b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----"];
 
 pub(super) struct Tree {
     pub dir: PathBuf,
@@ -41,6 +41,8 @@ pub(super) struct Tree {
     pub needs_staging: Option<(String, &'static str)>,
     /// The classes of all names in `values`, and of all directories of golden files.
     pub directory_classes: HashSet<BString>,
+    pub allowances: Vec<Allowance>,
+    pub empty_secrets: Vec<Finding>,
     class_names: RefCell<HashMap<BString, Rc<ClassNames>>>,
     errors: Vec<PolicyError>,
 }
@@ -87,6 +89,8 @@ impl Tree {
             directory_classes: HashSet::new(),
             class_names: RefCell::default(),
             errors: Vec::new(),
+            allowances: Vec::new(),
+            empty_secrets: Vec::new(),
         };
         let select = Select {
             recurse: u32::MAX,
@@ -138,13 +142,13 @@ impl Tree {
         } else if let Some(name) = path.strip_prefix(b"values/") {
             self.add_values(path, name);
         } else if path.starts_with(b"inputs/") {
-            let text = self.content(path, template::MAX_BYTES).unwrap_or_default();
+            let text = self.text(path, template::MAX_BYTES).unwrap_or_default();
             self.note_members(path, &text, false);
             let is_indexed = |line: &[u8]| !line.trim_start().starts_with(b"#") && line.contains_str("[$");
             self.defined_words.extend(defined_words(&text));
             self.has_variable_index |= text.lines().any(is_indexed);
         } else if path.ends_with(TEMPLATE_SUFFIX) && kind == Kind::File {
-            let text = self.content(path, template::MAX_BYTES);
+            let text = self.text(path, template::MAX_BYTES);
             self.note_members(path, text.as_deref().unwrap_or_default(), true);
             let compiled = text.and_then(|text| {
                 GoldenTemplate::compile(&self.name(path), &text).map_err(|error| self.template_error(path, error))
@@ -168,7 +172,7 @@ impl Tree {
         let shown = self.name(path);
         let layer = match ValueFile::of(name) {
             Some(ValueFile::Toml { .. }) => self
-                .content(path, MAX_VALUE_FILE as u64)
+                .text(path, MAX_VALUE_FILE as u64)
                 .and_then(|text| Layer::parse(&shown, &text)),
             Some(ValueFile::Secret {
                 name,
@@ -225,16 +229,49 @@ impl Tree {
                 .with_hint(Some(hint)));
         }
         let content = self.content(path, 2 * template::MAX_BYTES)?;
-        if AGE_HEADERS
-            .iter()
-            .any(|header| content.trim_start().starts_with(header))
-        {
+        if encrypted::is_encrypted(&content) {
+            if encrypted::is_empty(&content) {
+                let message = "the secret is empty, or has a single byte such as a line end".into();
+                self.empty_secrets
+                    .push(Finding::warning("empty-secret", &self.pos(path, 1), message, None));
+            }
             return Ok(());
         }
         let hint = "encrypt it with 'age -R recipients -o FILE'".to_string();
         Err(self
             .error(path, "the file is not in the format of age".into())
             .with_hint(Some(hint)))
+    }
+
+    /// The content of a file whose comments may allow findings.
+    fn text(&mut self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
+        let content = self.content(path, limit)?;
+        self.allowances.extend(allowances(&self.name(path), &content));
+        Ok(content)
+    }
+
+    /// False only if it is certain that the master has nothing to serve at this path.
+    pub fn may_have(&self, path: &BStr) -> bool {
+        let is_link = |end: usize| {
+            self.entries
+                .get(&path[..end])
+                .is_some_and(|entry| entry.kind == Kind::Link)
+        };
+        self.entries.contains_key(path)
+            || self.entries.contains_key([path, ENCRYPTED].concat().as_bstr())
+            || path.contains(&b'$')
+            || path.find_iter("/").any(is_link)
+    }
+
+    /// That of a rule whose source does not exist.
+    pub fn missing(&self, path: &BStr, rule: &Pos) -> PolicyError {
+        let wanted = self.name(path);
+        let mut paths = self.entries.keys().filter_map(|path| path.to_str().ok());
+        let meant = paths.find(|path| is_typo(&wanted, path) || path.strip_suffix(".cftemplate") == Some(&wanted));
+        let hint = meant.map_or("add the file, or correct the path".into(), |meant| {
+            format!("did you mean '{meant}'?")
+        });
+        PolicyError::new(rule, format!("{wanted} does not exist")).with_hint(Some(hint))
     }
 
     pub fn content(&self, path: &BStr, limit: u64) -> Result<Vec<u8>, PolicyError> {
@@ -257,12 +294,7 @@ impl Tree {
     }
 
     pub fn error(&self, path: &[u8], message: String) -> PolicyError {
-        PolicyError {
-            pos: self.pos(path, 1),
-            message,
-            hint: None,
-            excerpt: None,
-        }
+        PolicyError::new(&self.pos(path, 1), message)
     }
 
     pub fn template_error(&self, path: &[u8], error: TemplateError) -> PolicyError {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::handlebars::{RETRY_WORK, STACK_BYTES, engine, on_large_stack, parts_of, render_error, work};
 use super::typed::{self, Budget, Data};
-use super::{TemplateError, partials};
+use super::{TemplateError, Usage, partials};
 use crate::text::{TextError, TextFormat};
 
 /// Nesting that the stack of any thread holds.
@@ -22,6 +22,7 @@ pub struct GoldenTemplate {
     parts: Vec<usize>,
     format: TextFormat,
     uses: Uses,
+    usage: Usage,
     budget: Budget,
 }
 
@@ -64,7 +65,7 @@ impl GoldenTemplate {
     fn of_parts(file: &str, parts: &[&str], format: TextFormat) -> Result<Self, TemplateError> {
         let mut engine = engine();
         let (budget, mut uses) = (typed::register(&mut engine), Uses::default());
-        let (mut starts, mut lines) = (Vec::new(), 0);
+        let (mut starts, mut lines, mut usage) = (Vec::new(), 0, Usage::default());
         for (index, part) in parts.iter().enumerate() {
             let place = Place {
                 line: lines,
@@ -73,7 +74,10 @@ impl GoldenTemplate {
                 is_condition: false,
                 is_argument: false,
             };
-            let mut adapt = |template: &mut Template| uses.template(template, lines, place);
+            let mut adapt = |template: &mut Template| {
+                usage.add(file, lines, template);
+                uses.template(template, lines, place)
+            };
             partials::register(&mut engine, &index.to_string(), part, STACK_BYTES, &mut adapt)
                 .map_err(|error| super::handlebars::syntax_error(file, lines, &error))?;
             starts.push(lines);
@@ -85,6 +89,7 @@ impl GoldenTemplate {
             parts: starts,
             format,
             uses,
+            usage,
             budget,
         })
     }
@@ -98,6 +103,10 @@ impl GoldenTemplate {
             column,
             what,
         }
+    }
+
+    pub fn usage(&self) -> &Usage {
+        &self.usage
     }
 
     /// Every word that may name a value.

@@ -7,6 +7,7 @@
 //! | `blocks` | splits a handlebars template into parts, and counts how deep it is nested |
 //! | `handlebars` | renders handlebars |
 //! | `golden`, `typed` | the templates of golden files; their data and helpers |
+//! | `usage`, `mistakes` | for checks: the values that a golden template reads; the words that handlebars would ignore |
 //! | `partials` | counts how deep handlebars partials include each other |
 //! | `scan` | splits a template into text and tokens |
 //! | `values` | the values of tokens |
@@ -14,13 +15,17 @@
 mod blocks;
 mod golden;
 mod handlebars;
+mod mistakes;
 mod partials;
 mod scan;
 mod typed;
+mod usage;
 mod values;
 
 pub use golden::GoldenTemplate;
+pub use mistakes::{Mistake, is_helper, mistakes_in_text};
 pub use typed::{Data, decimal};
+pub use usage::{Access, Comparison, Operand, Step, Usage};
 pub use values::{Values, parse_json};
 
 use bstr::ByteSlice;

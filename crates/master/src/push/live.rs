@@ -12,7 +12,7 @@ impl Prepared<'_> {
             Kind::Rollback(to) => self.restore_live(to, request, operator)?,
             Kind::Push | Kind::Rerun => 0,
         };
-        if !(request.is_dry && restores > 0 || operator.check_policy()) {
+        if !(request.is_dry && restores > 0 || operator.check_policy(self.former_values(None, request).as_ref())) {
             return Err(PushError::Policy);
         }
         if !request.is_dry

@@ -10,17 +10,17 @@ mod live;
 mod rollback;
 mod staged;
 
-use std::collections::BTreeMap;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 
 use bstr::BString;
 
 use crate::calls::Run;
-use crate::pushes::{Push, TreeState, git_commit};
+use crate::pushes::{Contents, DRAFT, Push, TreeState, git_commit};
 use crate::rollout::{Batches, Event, Rollout, RolloutError, Stopped};
 use crate::staging::{Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
+use dsau_policy::data::ValueNames;
 use dsau_transfer::fsx::Revision;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,8 +103,9 @@ pub enum Notice<'a> {
 
 /// The administrator, as a push sees them.
 pub trait Operator {
-    /// Whether the policy in the working tree may be pushed.
-    fn check_policy(&mut self) -> bool;
+    /// Whether the policy in the working tree may be pushed. `former` has the values of the revisions that it replaces, unless the tree
+    /// is that of an earlier push.
+    fn check_policy(&mut self, former: Option<&ValueNames>) -> bool;
     /// Those of these golden files that a rule keeps from being readable by every user.
     fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
     /// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule. `None` if the site
@@ -233,6 +234,32 @@ impl<'a> Prepared<'a> {
         log.conclude(number, outcome, is_stopped)?;
         log.prune(&in_use.unwrap_or_default())?;
         ended
+    }
+
+    /// See [`Operator::check_policy`]. A push is the remedy for a lost revision, so one that cannot be read has no values.
+    fn former_values(&self, staging: Option<&Staging<'_>>, request: &Request<'_>) -> Option<ValueNames> {
+        let log = self.master.push_log().ok();
+        let pushes = log.as_ref().and_then(|log| log.pushes().ok()).unwrap_or_default();
+        let (drafts, pushed): (Vec<_>, Vec<_>) = pushes.iter().partition(|push| push.outcome == DRAFT);
+        if matches!(request.kind, Kind::Rollback(to) if drafts.iter().all(|draft| Some(draft.number) != to)) {
+            return None;
+        }
+        let revisions: BTreeSet<u64> = match staging {
+            Some(staging) => request
+                .hosts
+                .iter()
+                .map(|host| staging.targets().revision_of(host).number)
+                .collect(),
+            None => pushed.last().map(|push| push.tree).into_iter().collect(),
+        };
+        let (contents, mut names) = (Contents::of(&self.master.records().join("pushes")), ValueNames::new());
+        for tree in revisions
+            .into_iter()
+            .filter_map(|number| log.as_ref()?.tree(number).ok()?)
+        {
+            tree.add_value_names(&contents, &mut names);
+        }
+        Some(names)
     }
 
     /// Adds this push of a frozen tree to the history; returns its revision.

@@ -91,7 +91,7 @@ impl Prepared<'_> {
     ) -> Result<TreeState, PushError> {
         let read = |dir| TreeState::read(&self.master.tree().join(dir), &TreeState::default()).unwrap_or_default();
         let checked = ["inputs", "values"].map(|dir| (dir, read(dir)));
-        if !operator.check_policy() {
+        if !operator.check_policy(self.former_values(Some(staging), request).as_ref()) {
             return Err(PushError::Policy);
         }
         let frozen = staging.freeze_new()?;

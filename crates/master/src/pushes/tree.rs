@@ -13,6 +13,7 @@ use crate::groups::Inputs;
 use dsau_base::sys::at::file_meta;
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
+use dsau_policy::data::{Layer, ValueFile, ValueNames};
 use dsau_transfer::fsx::{self, Dir, Entry, Kind, Select, Stamp, WORK_FILES};
 use dsau_transfer::state::key_of;
 
@@ -187,6 +188,26 @@ impl TreeState {
     /// The groups and constants of a policy file in `inputs`.
     pub(crate) fn outline(&self, entry: &str, contents: &Contents) -> Outline {
         Outline::read(entry, &mut Inputs::frozen(self, contents))
+    }
+
+    pub(crate) fn add_value_names(&self, contents: &Contents, names: &mut ValueNames) {
+        for (key, object) in self
+            .below("values")
+            .objects
+            .iter()
+            .filter(|(_, object)| object.kind == ObjectKind::File)
+        {
+            let path = path_of(key);
+            let Some(file) = ValueFile::of(&path) else { continue };
+            let layer = match &file {
+                ValueFile::Secret { name, .. } => Layer::secret(key, name, None),
+                _ => Layer::parse(key, &contents.text(&object.digest, MAX_POLICY).unwrap_or_default()),
+            };
+            names
+                .entry(file.class().into())
+                .or_default()
+                .extend(layer.iter().flat_map(Layer::names).map(String::from));
+        }
     }
 
     /// Looks at the tree. Files that have not changed since `before` are not read again.

@@ -1,5 +1,6 @@
 //! The directory `values`: what its names mean, and which of them a host reads.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,6 +13,9 @@ use dsau_base::text::error_text;
 
 /// The members of groups, which the master adds to a revision.
 pub const MEMBERS_FILE: &str = ".members";
+
+/// The names at the top of the values of each class.
+pub type ValueNames = BTreeMap<String, BTreeSet<String>>;
 
 /// What a path below `values` holds.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@ pub const MAX_VALUE_FILE: usize = 4 << 20;
 const MAX_DEPTH: usize = 16;
 
 /// The key that lists the inherited values which a class does not get.
-pub(crate) const UNSET: &str = "dsau_unset";
+pub(super) const UNSET: &str = "dsau_unset";
 
 /// Text that no message may show.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,6 +96,7 @@ pub struct Layer {
     pub(super) table: Table,
     /// The dotted names in [`UNSET`].
     pub(super) unset: Vec<(String, Pos)>,
+    pub(super) empty_tables: Vec<(String, Pos)>,
 }
 
 fn start_of(file: &str) -> Pos {
@@ -147,7 +148,11 @@ impl Layer {
         })?;
         let mut table = parser.table(table.get_ref(), 0)?;
         let unset = table.remove(UNSET).map_or(Ok(Vec::new()), |list| unset_names(&list))?;
-        Ok(Layer { table, unset })
+        Ok(Layer {
+            empty_tables: empty_tables(&table, ""),
+            table,
+            unset,
+        })
     }
 
     /// One secret, whose name is a path through tables. The last line end of its text is dropped.
@@ -177,10 +182,23 @@ impl Layer {
         self.table.keys().map(String::as_str)
     }
 
+    pub fn unsets(&self, name: &str) -> bool {
+        self.unset.iter().any(|(unset, _)| unset == name)
+    }
+
     /// Whether the value of this name is a secret, or contains one.
     pub fn has_secret(&self, name: &str) -> bool {
         self.table.get(name).is_some_and(|node| !node.secrets().is_empty())
     }
+}
+
+fn empty_tables(table: &Table, prefix: &str) -> Vec<(String, Pos)> {
+    let below = |(key, node): (&String, &Node)| match &node.kind {
+        Kind::Table(inner) if inner.is_empty() => vec![(format!("{prefix}{key}"), node.pos.clone())],
+        Kind::Table(inner) => empty_tables(inner, &format!("{prefix}{key}.")),
+        _ => Vec::new(),
+    };
+    table.iter().flat_map(below).collect()
 }
 
 fn unset_names(list: &Node) -> Result<Vec<(String, Pos)>, PolicyError> {

@@ -6,6 +6,7 @@
 //! | `directory` | which files a host reads, and in which order: [`Rank`] |
 //! | `merge` | the values of one host: [`Values`] |
 //! | `unset` | dropping inherited values |
+//! | `catalog`, `audit` | for checks: the keys of all files as one tree; whether they and their uses fit |
 //! | `members` | the members of groups as a value |
 //! | `reference` | what `$(a.b)` stands for |
 //! | `quote` | a value as text within a command, a path or a regular expression |
@@ -13,6 +14,8 @@
 //! | `rules` | a rule once for each element of its lists |
 //! | `template` | what a template of a golden file sees |
 
+mod audit;
+mod catalog;
 mod directory;
 mod layer;
 mod members;
@@ -24,13 +27,14 @@ mod rules;
 mod template;
 mod unset;
 
+pub use audit::Audit;
 pub(crate) use directory::read_layers;
-pub use directory::{MEMBERS_FILE, ValueFile, files_below, values_beside};
+pub use directory::{MEMBERS_FILE, ValueFile, ValueNames, files_below, values_beside};
 pub use layer::{Layer, MAX_VALUE_FILE, Secret};
 pub use members::{Member, member_groups, members_file};
 pub use merge::Values;
 pub use precedence::{Precedence, Rank, Subgroups};
-pub(crate) use reference::top_name;
+pub(crate) use reference::{all_references, top_name};
 pub use rules::{ElementSet, Instances, Origin, instantiate};
 pub use template::{Rendering, TEMPLATE_SUFFIX, TemplateInput};
 

@@ -9,6 +9,7 @@ use super::layer::{Kind, Node};
 use crate::Context;
 use crate::lexer::Cursor;
 use crate::source::did_you_mean;
+use dsau_base::template::Step;
 
 /// A list or table, and the element that it stands for.
 #[derive(Clone)]
@@ -65,6 +66,23 @@ pub(crate) fn top_name(reference: &[u8]) -> &str {
     let name = &reference[2..reference.len() - 1];
     let end = name.find_byteset(b".[").unwrap_or(name.len());
     name[..end].to_str().unwrap_or_default()
+}
+
+/// The references of a text, including those within others.
+pub(crate) fn all_references(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let all = text
+        .find_iter("$")
+        .map(|at| &text[at..at + Cursor::reference_len(&text[at..])]);
+    all.filter(|reference| !reference.is_empty())
+}
+
+/// The parts of the name in a reference. One that has a reference itself may be any element.
+pub(super) fn steps(reference: &[u8]) -> Vec<Step> {
+    let step = |segment: &Segment<'_>| match segment.text {
+        text if text.contains(&b'$') => Step::Element,
+        text => Step::Key(text.to_str_lossy().into()),
+    };
+    segments(&reference[2..reference.len() - 1]).iter().map(step).collect()
 }
 
 /// A text as its literal parts and its references, which are marked.

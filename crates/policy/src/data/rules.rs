@@ -28,6 +28,13 @@ pub struct Origin {
     pub error: Option<PolicyError>,
 }
 
+impl Origin {
+    /// The lists whose elements a template sees, each by the last part of its name.
+    pub fn lists(&self) -> impl Iterator<Item = &str> {
+        self.elements.iter().map(|(name, ..)| name.as_str())
+    }
+}
+
 /// A copy that has a destination for each element of a list, even if the list is empty.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ElementSet {

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::layer::{Kind, Table};
+use super::layer::{Kind, Table, UNSET};
 use super::merge::find;
 use super::{Layer, Precedence, Rank, Values, error};
-use crate::{PolicyError, Pos};
+use crate::{Finding, PolicyError, Pos};
 
 /// The tables of the sorted layers, without what others unset.
 pub(super) fn apply<'l>(
@@ -56,6 +56,34 @@ impl Values {
     /// The names that the classes of the host unset.
     pub fn unset(&self) -> impl Iterator<Item = &(String, Pos)> {
         self.layers.iter().flat_map(|(.., layer)| &layer.unset)
+    }
+
+    /// The empty tables that stand where the host inherits keys. Unlike an empty list, they replace nothing.
+    pub fn ignored_tables(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (at, (.., layer)) in self.layers.iter().enumerate() {
+            for (name, pos) in &layer.empty_tables {
+                let earlier = self.layers[..at].iter().filter(|(rank, ..)| *rank != Rank::Possible);
+                let mut inherited = earlier
+                    .filter_map(|(.., other)| table_at(&other.table, name))
+                    .flat_map(Table::keys);
+                if let Some(key) =
+                    inherited.find(|key| table_at(&self.root, name).is_some_and(|merged| merged.contains_key(*key)))
+                {
+                    let message = format!("the empty table has no effect: tables are merged, so {name}.{key} stays");
+                    let hint = format!("add {UNSET} = [\"{name}\"] at the top of this file");
+                    found.push(Finding::warning("no-effect", pos, message, Some(hint)));
+                }
+            }
+        }
+        found
+    }
+}
+
+fn table_at<'t>(table: &'t Table, name: &str) -> Option<&'t Table> {
+    match &find(table, name)?.1.kind {
+        Kind::Table(table) => Some(table),
+        _ => None,
     }
 }
 

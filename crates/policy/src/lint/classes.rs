@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Lint, Severity};
+use super::{Lint, Severity, members};
 use crate::ast::Value;
 use crate::definers::When;
 use crate::hard::{self, Shape};
-use crate::source::did_you_mean;
-use crate::{ClassExpr, Pos, canonify, names, satisfy, uses};
+use crate::{ClassExpr, Pos, names, satisfy, uses};
+use dsau_base::text::is_typo;
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let mut asked: Vec<(ClassExpr, Pos)> = Vec::new();
@@ -19,7 +19,6 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     asked.extend(schedule(lint));
     never_runs(lint, &asked);
     unknown(lint, &asked);
-    unknown_members(lint);
     too_late(lint);
     unused(lint, &asked);
 }
@@ -75,12 +74,13 @@ fn is_own_word(name: &BStr) -> bool {
 }
 
 /// Whether the policy, the machine or the name of a managed host defines the class.
-fn is_known(lint: &Lint<'_>, name: &BStr) -> bool {
+pub(super) fn is_known(lint: &Lint<'_>, name: &BStr) -> bool {
     let context = &lint.program.context;
     lint.host_classes.contains(name)
         || context.has(name)
         || context.negated().iter().any(|known| known == name)
         || lint.definers.knows(name)
+        || lint.site.defines_class(name)
 }
 
 /// Group members that look like host names: words without operators, other than dots, that name no known class.
@@ -102,41 +102,11 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
     hosts
 }
 
-/// Members of groups that are nearly the name of a managed host; in a group whose hosts get values or are listed, all unknown ones.
-fn unknown_members(lint: &mut Lint<'_>) {
-    if lint.host_classes.is_empty() {
-        return;
-    }
-    let mut found = Vec::new();
-    let groups = lint.program.text.iter().flat_map(|text| &text.assignments);
-    let members = groups
-        .filter(|one| one.groups)
-        .flat_map(|one| one.values.iter().map(move |value| (&one.name, value)));
-    for (group, value) in members {
-        let Value::Word(word, pos) = value else { continue };
-        let name = canonify(word.strip_prefix(b"-").unwrap_or(word));
-        let is_plain = word
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        if is_plain
-            && !is_known(lint, name.as_bstr())
-            && let Some(hint) = near(lint, name.as_bstr()).or_else(|| {
-                let matters = matches!(hard::shape(name.as_bstr()), Shape::Free | Shape::Domain)
-                    && (lint.site.needs_members)(&group.to_string());
-                matters.then(|| format!("it does not count as a member of '{group}' until cfrun.hosts lists it"))
-            })
-        {
-            found.push((pos.clone(), format!("no host or class is named '{word}'"), hint));
-        }
-    }
-    for (pos, message, hint) in found {
-        lint.warn("unknown-class", &pos, message, &hint);
-    }
-}
-
 fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
     let mut places: BTreeMap<&BStr, (&Pos, usize)> = BTreeMap::new();
-    for (class, pos) in asked {
+    let members = members::plain(lint.program).filter(|_| lint.is_closed);
+    let members = BTreeSet::from_iter(members.map(|member| member.pos));
+    for (class, pos) in asked.iter().filter(|(_, pos)| !members.contains(pos)) {
         for name in class.names() {
             places.entry(name).or_insert((pos, 0)).1 += 1;
         }
@@ -161,6 +131,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         let whole = lint.whole && !lint.definers.open;
         let severity = match (&near, is_own_word(name)) {
             (Some(_), _) => Severity::Warning,
+            _ if lint.is_closed => Severity::Warning,
             (None, _) if !whole || hosts.contains(name) => continue,
             (None, true) => Severity::Warning,
             (None, false) => Severity::Note,
@@ -171,7 +142,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             String::new()
         };
         let (message, hint) = match severity {
-            Severity::Warning => (format!("undefined class '{name}'{times}"), near),
+            Severity::Error | Severity::Warning => (format!("undefined class '{name}'{times}"), near),
             Severity::Note => (
                 format!("undefined class '{name}'{times}; a host or a domain may have that name"),
                 None,
@@ -180,7 +151,7 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         found.push((severity, pos, message, hint));
     }
     // A policy that defines no classes gets them from the command line; one note is enough.
-    let guided = lint.definers.by_name.is_empty();
+    let guided = !lint.is_closed && lint.definers.by_name.is_empty();
     let mut told = false;
     for (severity, pos, message, hint) in found {
         if guided && hint.is_none() {
@@ -197,8 +168,8 @@ fn unknown(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
 }
 
 /// The class that was probably meant. Names that differ only in a number are not suggested.
-fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
-    if name.len() < 4 {
+pub(super) fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
+    if name.len() < 4 && !lint.program.is_survey {
         return None;
     }
     let letters = |text: &[u8]| -> Vec<u8> { text.iter().filter(|byte| !byte.is_ascii_digit()).copied().collect() };
@@ -212,9 +183,18 @@ fn near(lint: &Lint<'_>, name: &BStr) -> Option<String> {
                 .next()
                 .is_some_and(|part| part.len() < 2)
         };
-        !numbered && !last(known.as_bytes()) && !last(name) && close(known, name)
+        let is_close = if lint.program.is_survey {
+            is_typo(&name.to_str_lossy(), known)
+        } else {
+            close(known, name)
+        };
+        !numbered && !last(known.as_bytes()) && !last(name) && is_close
     };
-    did_you_mean(name, known.into_iter().filter(alike))
+    let closest = known
+        .into_iter()
+        .filter(alike)
+        .min_by_key(|known| crate::source::distance(known.as_bytes(), name));
+    closest.map(|known| format!("did you mean '{known}'?"))
 }
 
 /// Stricter than the hints for language keywords, because class names are often similar.
@@ -299,9 +279,20 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
         used.extend(class.names().into_iter().map(BString::from));
     }
     used.extend(uses::named_elsewhere(lint.program));
+    // The wizard announces the classes of its examples for rules that are yet to be written.
+    used.extend(
+        lint.definers
+            .announced
+            .iter()
+            .filter(|_| lint.program.is_survey)
+            .map(|(name, _)| name.clone()),
+    );
     let mut found = Vec::new();
     for (name, definers) in &lint.definers.by_name {
-        if used.contains(name) || (lint.site.is_in_template)(&name.to_string()) {
+        if used.contains(name)
+            || lint.site.is_in_template(&name.to_string())
+            || lint.site.needs_members(&name.to_string())
+        {
             continue;
         }
         // Classes in the action sequence and persistent classes count as used.
@@ -318,10 +309,22 @@ fn unused(lint: &mut Lint<'_>, asked: &[(ClassExpr, Pos)]) {
             } else {
                 format!("unused class '{name}' ({})", first.how)
             };
-            found.push((first.pos.clone(), message));
+            let meant = used
+                .iter()
+                .find(|used| lint.program.is_survey && !is_group && is_typo(&name.to_string(), &used.to_string()));
+            found.push((
+                first.pos.clone(),
+                message,
+                meant.map(|meant| format!("did you mean '{meant}'?")),
+            ));
         }
     }
-    for (pos, message) in found {
-        lint.say("unused-class", Severity::Note, &pos, message, None);
+    for (pos, message, hint) in found {
+        let severity = if hint.is_some() {
+            Severity::Warning
+        } else {
+            Severity::Note
+        };
+        lint.say("unused-class", severity, &pos, message, hint);
     }
 }

@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Finding, Severity, host_classes, tokens};
+use super::{Finding, NoSite, SiteNames, host_classes, template_tags, tokens};
+use crate::data::TEMPLATE_SUFFIX;
 use crate::definers::Definers;
 use crate::hard::{self, Shape};
 use crate::outline::PUBLIC_DIRECTORIES;
 use crate::source::did_you_mean;
-use crate::{PolicyError, Pos, Program, Section, canonify, uses};
+use crate::{Pos, Program, Section, canonify, uses};
+use dsau_base::text::is_typo;
 
 /// The directory for every machine.
 const ALL: &str = "all";
@@ -21,7 +23,6 @@ pub struct GoldenFile {
     /// Below the top: `web/etc/motd`.
     pub path: BString,
     pub is_dir: bool,
-    /// Only links at the top are listed.
     pub is_link: bool,
     pub mode: u32,
     /// The beginning of a text; empty for other content.
@@ -34,7 +35,7 @@ impl GoldenFile {
         match self.path.split_once_str("/") {
             Some((class, rest)) => {
                 let rest = rest.strip_suffix(b".age").unwrap_or(rest);
-                let rest = rest.strip_suffix(crate::data::TEMPLATE_SUFFIX).unwrap_or(rest);
+                let rest = rest.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rest);
                 (class.as_bstr(), [b"/", rest].concat().into())
             }
             None => (self.path.as_bstr(), "/".into()),
@@ -45,10 +46,17 @@ impl GoldenFile {
 /// Finds directories that are no class, classes that name no file, files that a rule changes too, tokens without a value, and
 /// files below `/etc` that everybody could write. `dir` is the path of the tree for messages, `hosts` are the managed hosts. The
 /// program must have been read with [`crate::Options::keep_text`].
-pub fn golden_files(program: &Program, dir: &str, files: &[GoldenFile], hosts: &[String]) -> Vec<Finding> {
+pub fn golden_files(
+    program: &Program,
+    dir: &str,
+    files: &[GoldenFile],
+    hosts: &[String],
+    site: &dyn SiteNames,
+) -> Vec<Finding> {
     let definers = Definers::of(program);
     let mut check = Check {
         dir,
+        site,
         findings: Vec::new(),
     };
     check.directories(program, &definers, files, hosts);
@@ -56,6 +64,9 @@ pub fn golden_files(program: &Program, dir: &str, files: &[GoldenFile], hosts: &
     check.rules(program, files);
     for file in files {
         check.content(file);
+        if program.is_survey {
+            check.unrendered(file);
+        }
     }
     check.findings
 }
@@ -76,6 +87,7 @@ pub fn uncopied_golden_files(program: &Program, dir: &str) -> Option<Finding> {
     }
     let mut check = Check {
         dir,
+        site: &NoSite,
         findings: Vec::new(),
     };
     let message = format!("no rule copies the files of {ALL}, so no host gets them");
@@ -105,24 +117,87 @@ fn is_source_of_rule(program: &Program, dir: &str, name: &[u8]) -> bool {
     sources.any(|source| [source.as_slice(), b"/"].concat().contains_str(&top))
 }
 
+/// Finds the files of values whose class no host has. Each class comes with the place of one of its files.
+pub fn value_classes(program: &Program, files: &[(&str, Pos)], hosts: &[String], site: &dyn SiteNames) -> Vec<Finding> {
+    let definers = Definers::of(program);
+    let classes = Classes::new(program, &definers, hosts, site);
+    let finding = |(name, pos): &(&str, Pos)| {
+        let class = Some(canonify(name)).filter(|class| classes.lack(class))?;
+        let message = format!("no host has the class {class}, so none uses this file");
+        Some(Finding::warning(
+            "values-class",
+            pos,
+            message,
+            classes.suggestion(&class),
+        ))
+    };
+    files.iter().filter_map(finding).collect()
+}
+
+/// The classes after which a directory or a file of values can be named.
+struct Classes<'a> {
+    program: &'a Program,
+    site: &'a dyn SiteNames,
+    definers: &'a Definers,
+    known: BTreeSet<BString>,
+    has_hosts: bool,
+    /// A host that is listed by its address may have any name, and a module may define any class.
+    is_complete: bool,
+}
+
+impl<'a> Classes<'a> {
+    fn new(program: &'a Program, definers: &'a Definers, hosts: &[String], site: &'a dyn SiteNames) -> Self {
+        let mut known = host_classes(hosts);
+        known.extend(definers.by_name.keys().cloned().chain([ALL.into()]));
+        let has_hosts = !hosts.is_empty();
+        let is_complete = if program.is_survey {
+            site.is_complete() && !definers.open
+        } else {
+            has_hosts && hosts.iter().all(|host| host.parse::<std::net::IpAddr>().is_err())
+        };
+        Classes {
+            program,
+            site,
+            definers,
+            known,
+            has_hosts,
+            is_complete,
+        }
+    }
+
+    fn lack(&self, class: &BString) -> bool {
+        let is_hard = match hard::shape(class.as_bstr()) {
+            Shape::Free => false,
+            Shape::Domain => !self.has_hosts,
+            Shape::Possible | Shape::Never(_) => true,
+        };
+        let is_known = is_hard
+            || self.known.contains(class)
+            || self.program.context.has(class)
+            || self.site.defines_class(class.as_bstr());
+        !is_known && (self.is_complete || self.suggestion(class).is_some())
+    }
+
+    fn suggestion(&self, class: &BString) -> Option<String> {
+        let meant = self
+            .known
+            .iter()
+            .find(|name| is_typo(&class.to_str_lossy(), &name.to_str_lossy()));
+        let definer = self.definers.by_name.get(meant?).and_then(|all| all.first());
+        let place = definer.map(|definer| format!(" ({}:{})", definer.pos.file, definer.pos.line));
+        Some(format!("did you mean '{}'{}?", meant?, place.unwrap_or_default()))
+    }
+}
+
 struct Check<'a> {
     dir: &'a str,
+    site: &'a dyn SiteNames,
     findings: Vec<Finding>,
 }
 
 impl Check<'_> {
     fn warn(&mut self, check: &'static str, pos: Pos, message: String, hint: Option<String>) {
-        let what = PolicyError {
-            pos,
-            message,
-            hint,
-            excerpt: None,
-        };
-        self.findings.push(Finding {
-            check,
-            severity: Severity::Warning,
-            what,
-        });
+        self.findings.push(Finding::warning(check, &pos, message, hint));
     }
 
     fn pos(&self, path: &BStr, line: u32) -> Pos {
@@ -134,23 +209,22 @@ impl Check<'_> {
     }
 
     fn directories(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile], hosts: &[String]) {
-        let mut known: BTreeSet<BString> = definers.by_name.keys().cloned().collect();
-        known.extend(host_classes(hosts));
-        // A host that is listed by its address may have any name.
-        let is_address = |host: &String| host.parse::<std::net::IpAddr>().is_ok();
-        let names_all_hosts = !hosts.is_empty() && !hosts.iter().any(is_address);
+        let (classes, site) = (Classes::new(program, definers, hosts, self.site), self.site);
+        // Git keeps no empty directory, so a clone would come to another result.
+        let filled = BTreeSet::from_iter(files.iter().filter(|file| !file.is_dir).map(|file| file.parts().0));
+        let is_about_tree = |name: &[u8]| name.starts_with(b".") || name.starts_with(b"README");
         let public = program.context.get(PUBLIC_DIRECTORIES).unwrap_or_default();
         let is_public = |name: &[u8]| public.split_str(":").any(|public| public.trim() == name);
         let is_top = |file: &&GoldenFile| {
-            !file.path.contains(&b'/') && !is_public(&file.path) && !is_source_of_rule(program, self.dir, &file.path)
+            !file.path.contains(&b'/')
+                && filled.contains(file.path.as_bstr())
+                && !is_about_tree(&file.path)
+                && !is_public(&file.path)
+                && !site.is_source(file.path.as_bstr())
+                && !is_source_of_rule(program, self.dir, &file.path)
         };
         for file in files.iter().filter(is_top) {
             let class = canonify(&file.path);
-            let is_hard = match hard::shape(class.as_bstr()) {
-                Shape::Free => false,
-                Shape::Domain => hosts.is_empty(),
-                Shape::Possible | Shape::Never(_) => true,
-            };
             if file.is_link {
                 let message = format!(
                     "{} is a link, and no class directory: no host gets its files",
@@ -172,12 +246,8 @@ impl Check<'_> {
                     message,
                     Some(hint),
                 );
-            } else if file.path != ALL && !known.contains(&class) && !program.context.has(&class) && !is_hard {
-                let names = known.iter().filter_map(|name| name.to_str().ok()).chain([ALL]);
-                let near = did_you_mean(class.as_bstr(), names);
-                if near.is_none() && !names_all_hosts {
-                    continue;
-                }
+            } else if classes.lack(&class) {
+                let near = classes.suggestion(&class);
                 let message = format!("no host has the class {class}, so none gets the files of {}", file.path);
                 self.warn("golden-directory", self.pos(file.path.as_bstr(), 1), message, near);
             }
@@ -199,7 +269,11 @@ impl Check<'_> {
             }
         });
         for (class, pos) in asked {
-            if class.ends_with(b"_changed") && !made.contains(&class) && !definers.by_name.contains_key(&class) {
+            if class.ends_with(b"_changed")
+                && !made.contains(&class)
+                && !definers.by_name.contains_key(&class)
+                && !self.site.defines_class(class.as_bstr())
+            {
                 let near = did_you_mean(class.as_bstr(), made.iter().filter_map(|name| name.to_str().ok()));
                 let message = format!("{class} matches no file in {}, so it is never defined", self.dir);
                 self.warn("golden-class", pos, message, near);
@@ -209,11 +283,10 @@ impl Check<'_> {
 
     /// Rules that change a file which the copy puts back.
     fn rules(&mut self, program: &Program, files: &[GoldenFile]) {
-        let kept: BTreeMap<BString, &GoldenFile> = files
-            .iter()
-            .filter(|file| !file.is_dir)
-            .map(|file| (file.parts().1, file))
-            .collect();
+        let mut kept = BTreeMap::<BString, Vec<&GoldenFile>>::new();
+        for file in files.iter().filter(|file| !file.is_dir) {
+            kept.entry(file.parts().1).or_default().push(file);
+        }
         for rule in &program.rules {
             let path = match rule.section {
                 Section::EditFiles => program.context.expand(rule.promiser.as_bstr()),
@@ -223,7 +296,8 @@ impl Check<'_> {
                 },
                 _ => continue,
             };
-            if let Some(file) = kept.get(&path) {
+            let mut candidates = kept.get(&path).into_iter().flatten();
+            if let Some(file) = candidates.rfind(|file| self.site.overlaps(file.parts().0, &rule.class)) {
                 let message = format!(
                     "{path} is changed here and restored from {}/{}: both happen on every run",
                     self.dir, file.path
@@ -231,6 +305,22 @@ impl Check<'_> {
                 let hint = "make the change in the golden file, or remove the golden file";
                 self.warn("edited-copy", rule.pos.clone(), message, Some(hint.into()));
             }
+        }
+    }
+
+    /// A template without the suffix.
+    fn unrendered(&mut self, file: &GoldenFile) {
+        let is_value = |name: &str| self.site.has_value(name) || name == "fqhost";
+        let tag = template_tags(&file.text).find(|(_, name)| name.split('.').take(1).any(is_value));
+        if let Some((at, name)) = tag.filter(|_| !file.path.ends_with(TEMPLATE_SUFFIX)) {
+            let pos = self.pos(file.path.as_bstr(), file.text[..at].find_iter("\n").count() as u32 + 1);
+            let message = format!("{{{{{name}}}}} is not expanded, because this file is not a template");
+            self.warn(
+                "unexpanded-reference",
+                pos,
+                message,
+                Some("end its name in .cftemplate".into()),
+            );
         }
     }
 
@@ -287,7 +377,7 @@ mod tests {
             });
         }
         let hosts = ["db-1.example.org".to_string()];
-        let found = golden_files(&program, "M", &all, &hosts).into_iter();
+        let found = golden_files(&program, "M", &all, &hosts, &NoSite).into_iter();
         found
             .map(|finding| {
                 format!(

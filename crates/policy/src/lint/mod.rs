@@ -1,9 +1,11 @@
-//! `cfagent -p --lint`: statements that are valid but probably not intended. A new check is a row of [`CHECKS`]. When
+//! `cfagent -p --lint`: statements that are valid but probably not intended. When
 //! unsure, a check stays silent: a false finding costs more than a missed one.
 //!
 //! | file | owns |
 //! |---|---|
 //! | `classes` | undefined and unused classes, rules that never run, classes defined too late |
+//! | `members` | members of groups that are neither hosts nor classes |
+//! | `references` | references in the syntax of a template or a shell |
 //! | `variables` | unset and unused variables |
 //! | `sequence` | rules whose action is not in the action sequence |
 //! | `overrides` | contradicting promises |
@@ -22,8 +24,10 @@ mod accounts;
 mod classes;
 mod dangers;
 mod golden_files;
+mod members;
 mod no_effect;
 mod overrides;
+mod references;
 mod sequence;
 mod settings;
 mod surprises;
@@ -35,81 +39,14 @@ mod variables;
 
 use std::collections::{BTreeSet, HashMap};
 
-use bstr::BString;
+use bstr::{BStr, BString};
 
-pub use golden_files::{GoldenFile, golden_files, uncopied_golden_files};
-pub(super) use sequence::words;
+pub use golden_files::{GoldenFile, golden_files, uncopied_golden_files, value_classes};
+pub(crate) use references::template_tags;
+pub use sequence::words;
 
 use super::definers::Definers;
-use super::{PolicyError, Pos, Program, canonify};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Severity {
-    /// Probably a mistake.
-    Warning,
-    /// Possibly intended.
-    Note,
-}
-
-#[derive(Clone, Debug)]
-pub struct Finding {
-    /// A name from [`CHECKS`].
-    pub check: &'static str,
-    pub severity: Severity,
-    /// Place, message and hint.
-    pub what: PolicyError,
-}
-
-/// Name and description of a check.
-pub type Check = (&'static str, &'static str);
-
-pub static CHECKS: &[Check] = &[
-    ("never-runs", "a predicate that can never be true"),
-    ("unknown-class", "a class that is never defined"),
-    ("class-too-late", "a class that is used before it is defined"),
-    ("unused-class", "a class that is defined but never used"),
-    ("no-turn", "rules whose action is not in the action sequence"),
-    ("unset-variable", "a variable that is used but never set"),
-    (
-        "variable-too-late",
-        "a variable that is passed to a function before it is set",
-    ),
-    ("unused-variable", "a variable that is set but never used"),
-    ("contradiction", "conflicting promises for the same object"),
-    (
-        "edited-copy",
-        "a file that is edited and then overwritten by a copy on every run",
-    ),
-    (
-        "made-and-removed",
-        "an object that one rule creates and another removes",
-    ),
-    ("shadowed-admit", "an admit rule that an earlier one shadows"),
-    ("denied-admit", "an admit rule that a deny rule overrides"),
-    ("open-admit", "sensitive files that any host can read"),
-    ("leading-dot", "a deny rule that older servers ignore"),
-    ("world-writable", "a world-writable mode"),
-    ("command-in-tmp", "a command that any user can replace"),
-    (
-        "recursive-mode",
-        "a rule that sets one mode on everything in a system directory",
-    ),
-    ("clears-system", "a tidy or purge that empties a system directory"),
-    (
-        "unknown-value",
-        "an invalid value for a setting or attribute, or an undefined filter",
-    ),
-    ("chooses-nothing", "a rule that cannot match any file"),
-    (
-        "group-is-host",
-        "a group named after a host that is not one of its members",
-    ),
-    ("split-url", "a variable holding a URL that a rule will split on colons"),
-    ("unfilled-token", "a template token without a value"),
-    ("site-error", "an error of 'cfrun --check' for some host"),
-    ("golden-directory", "a directory of golden files that no host receives"),
-    ("golden-class", "a changed-file class that matches no golden file"),
-];
+use super::{ClassExpr, Finding, Pos, Program, Severity, canonify};
 
 struct Lint<'a> {
     program: &'a Program,
@@ -119,18 +56,62 @@ struct Lint<'a> {
     whole: bool,
     /// Classes that managed hosts have by their names.
     host_classes: BTreeSet<BString>,
-    site: &'a SiteNames<'a>,
+    site: &'a dyn SiteNames,
+    /// All files and all hosts are known, so a name that they lack is a mistake.
+    is_closed: bool,
     findings: Vec<Finding>,
 }
 
-/// What the values and templates of a site say about names.
-pub struct SiteNames<'a> {
+/// What the rest of a site says about names. The defaults are for a policy on its own.
+pub trait SiteNames {
     /// Some host has a value of this name.
-    pub is_value: &'a dyn Fn(&str) -> bool,
-    pub is_in_template: &'a dyn Fn(&str) -> bool,
+    fn has_value(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// Some file of the policy sets this variable.
+    fn sets_variable(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// Some file of the policy, or the name of a host, defines this class.
+    fn defines_class(&self, _name: &BStr) -> bool {
+        false
+    }
+
+    fn is_in_template(&self, _name: &str) -> bool {
+        false
+    }
+
+    fn has_golden_files(&self, _group: &str) -> bool {
+        false
+    }
+
     /// The group has values, or its members are listed somewhere.
-    pub needs_members: &'a dyn Fn(&str) -> bool,
+    fn needs_members(&self, _group: &str) -> bool {
+        false
+    }
+
+    /// Some host copies from this name in `master_files` by a rule of its own.
+    fn is_source(&self, _name: &BStr) -> bool {
+        false
+    }
+
+    /// A host that gets this directory of golden files may have these classes.
+    fn overlaps(&self, _directory: &BStr, _classes: &ClassExpr) -> bool {
+        true
+    }
+
+    /// All hosts are listed by name, and all files of the policy can be read.
+    fn is_complete(&self) -> bool {
+        false
+    }
 }
+
+/// For a policy that is not part of a site.
+pub struct NoSite;
+
+impl SiteNames for NoSite {}
 
 /// The classes that hosts have by their names: `db-1.example.org` has `db_1`, `db_1_example_org`, `example_org` and `org`.
 fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
@@ -150,26 +131,26 @@ fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
 /// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`super::Options::keep_text`].
 /// Findings are in text order.
 pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
-    let never = &|_: &str| false;
-    let site = SiteNames {
-        is_value: never,
-        is_in_template: never,
-        needs_members: never,
-    };
-    lint_in_site(program, hosts, &site)
+    lint_in_site(program, hosts, &NoSite)
 }
 
 /// As [`lint`], where the rest of the site is known.
-pub fn lint_in_site(program: &Program, hosts: &[String], site: &SiteNames<'_>) -> Vec<Finding> {
+pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -> Vec<Finding> {
+    let definers = Definers::of(program);
     let mut lint = Lint {
         program,
-        definers: Definers::of(program),
-        whole: !program.sequence.is_empty() || program.rules.iter().any(|rule| rule.section == super::Section::Admit),
+        is_closed: program.is_survey && site.is_complete() && !definers.open,
+        definers,
+        whole: program.is_survey
+            || !program.sequence.is_empty()
+            || program.rules.iter().any(|rule| rule.section == super::Section::Admit),
         host_classes: host_classes(hosts),
         site,
         findings: Vec::new(),
     };
     classes::check(&mut lint);
+    members::check(&mut lint, hosts);
+    references::check(&mut lint);
     sequence::check(&mut lint);
     variables::check(&mut lint);
     overrides::check(&mut lint);
@@ -196,12 +177,11 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &SiteNames<'_>) -
 
 impl Lint<'_> {
     fn say(&mut self, check: &'static str, severity: Severity, pos: &Pos, message: String, hint: Option<String>) {
-        debug_assert!(CHECKS.iter().any(|(name, _)| *name == check));
         if self.findings.len() >= MAX_FINDINGS {
             return;
         }
         let what = self.program.error_at(pos, message).with_hint(hint);
-        self.findings.push(Finding { check, severity, what });
+        self.findings.push(Finding::new(check, severity, what));
     }
 
     fn warn(&mut self, check: &'static str, pos: &Pos, message: String, hint: &str) {

@@ -6,7 +6,7 @@ use super::{Lint, Severity};
 use crate::Section;
 
 /// The words of the action sequence that run a section. Empty if it needs none.
-pub(crate) fn words(section: Section) -> &'static [&'static str] {
+pub fn words(section: Section) -> &'static [&'static str] {
     match section {
         Section::Copy => &["copy"],
         Section::Files => &["files"],

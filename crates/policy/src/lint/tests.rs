@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tests::{Table, host};
-use crate::{Options, Phase, load};
+use crate::{CHECKS, Options, Phase, load};
 
 fn judge(policy: &str, phase: Phase) -> Vec<Finding> {
     judge_with_hosts(policy, phase, &[])

@@ -42,7 +42,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let methods = program.rules.iter().any(|rule| rule.section == Section::Methods);
     let asked: HashSet<BString> = uses::asked_by_name(program).into_iter().collect();
     let site = lint.site;
-    let is_value = |name: &str| program.context.values().has(name) || (site.is_value)(name);
+    let is_value = |name: &str| program.context.values().has(name) || site.has_value(name) || site.sets_variable(name);
     let known = |reference: &Reference<'_>| {
         let name = reference.name;
         uses::is_special(name)
@@ -57,7 +57,8 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
             || name.iter().all(u8::is_ascii_digit)
             || reference
                 .scope
-                .is_some_and(|scope| scope != "main" && scope != "update")
+                .is_some_and(|scope| !lint.is_closed && scope != "main" && scope != "update")
+            || program.is_survey && unknown::may_be_in_environment(&name.to_str_lossy(), &program.context)
             || (methods && reference.scope.is_some())
     };
     let whole = lint.whole && !modules;
@@ -157,8 +158,16 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     }
     let Some(text) = &lint.program.text else { return };
     let mut used: BTreeSet<BString> = uses::asked_by_name(lint.program).into_iter().collect();
-    // The master reads it.
-    used.insert(crate::outline::PUBLIC_DIRECTORIES.into());
+    // The master reads these.
+    used.extend(
+        [
+            crate::outline::PUBLIC_DIRECTORIES,
+            "FleetAlertCommand",
+            "FleetAlertMail",
+            "ExcludeWorkFiles",
+        ]
+        .map(BString::from),
+    );
     for source in &text.sources {
         used.extend(mentioned(&source.bytes));
     }
@@ -173,7 +182,7 @@ fn unused(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
     let own: Vec<(&BString, &Pos)> = set
         .iter()
         .filter(|(name, _)| {
-            !uses::is_special(name) && !used.contains(*name) && !(lint.site.is_in_template)(&name.to_str_lossy())
+            !uses::is_special(name) && !used.contains(*name) && !lint.site.is_in_template(&name.to_str_lossy())
         })
         .collect();
     for (name, pos) in own {

@@ -43,6 +43,16 @@ impl Outline {
         all.filter(|(_, applies)| *applies != Membership::No)
     }
 
+    /// Whether the source of some copy has the name of the host in it.
+    pub fn has_source_by_host(&self) -> bool {
+        let mut copies = self.rules.iter().filter(|rule| rule.section == Section::Copy);
+        copies.any(|rule| {
+            crate::uses::references(&rule.promiser)
+                .iter()
+                .any(|used| used.name == "host" || used.name == "fqhost")
+        })
+    }
+
     /// A text with the variables that are the same on all hosts.
     pub fn expand(&self, text: &BStr) -> BString {
         self.constants.expand(text)

@@ -14,6 +14,7 @@ use super::revisions::{self, Revisions};
 use super::select::{self, Selection};
 use super::{Options, hosts_file, interrupt, output_dir, own_host, permitted, refuse_on_client, role, trusted};
 use crate::tools::cf::policy_check;
+use dsau_agent::site_check::Purpose;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
@@ -216,7 +217,7 @@ impl<'a> Call<'a> {
                 role::master(&self.paths)?;
                 return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
-            return operator::check_policy(&self.paths, given, &names).map(|_| None);
+            return operator::check_policy(&self.paths, given, &names, Purpose::Check).map(|_| None);
         };
         let usual = (given.file.is_some() && staging.is_some()).then(|| self.usual_hosts(&names));
         let usual = usual.transpose()?;

@@ -6,22 +6,24 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::tools::cf::site;
-use dsau_agent::site_check::Site;
+use dsau_agent::site_check::{Purpose, Site};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::text::{counted, did_you_mean, same_host};
+use dsau_policy::Severity;
 
 #[derive(clap::Args)]
 pub struct CheckOptions {
     /// Check the policy, values and templates in DIR for each of its hosts; with -o, write their files. Needs no master
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["preview", "retry", "batch", "history", "rollback", "no_check", "no_freeze", "json", "file"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["preview", "retry", "batch", "history", "rollback", "no_check", "no_freeze", "file"])]
     pub check: Option<PathBuf>,
     /// With --check: print this value, or the golden file of this absolute path, for each host, and what it overrides
-    #[arg(long, value_name = "NAME", requires = "check", conflicts_with = "output_dir")]
+    #[arg(long, value_name = "NAME", requires = "check", conflicts_with_all = ["output_dir", "json"])]
     explain: Option<String>,
 }
 
-/// `named` are the hosts whose files or values are wanted; none means all.
-pub fn run(dir: &Path, options: &CheckOptions, named: &[String], output: Option<&Path>) -> Result<Exit, Fail> {
+/// All hosts are checked; those that are named select the files or values to print.
+pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
+    let named = &options.hosts;
     if !dir.join("inputs/cfagent.conf").exists() {
         let fail = Fail::new(Exit::Failed, format!("{} has no inputs/cfagent.conf", dir.display()));
         return Err(fail.hint("name the directory that has inputs and master_files"));
@@ -41,11 +43,18 @@ pub fn run(dir: &Path, options: &CheckOptions, named: &[String], output: Option<
     }
     let count = listed.len();
     let site = site::read(dir, listed)?;
-    if let Some(name) = &options.explain {
+    if let Some(name) = &options.site.explain {
         return explain(&site, name, &hosts);
     }
-    site::check(&site, dir, Exit::Failed)?;
-    if let Some(output) = output {
+    let mut problems = site.findings(Purpose::Check);
+    problems.retain(|one| options.verbose || options.debug || one.finding.severity != Severity::Note);
+    if options.json {
+        site::print_json(problems.iter().map(site::json))?;
+    } else {
+        site::print(&problems);
+    }
+    site::conclude(&problems, dir, Exit::Failed)?;
+    if let Some(output) = &options.output_dir {
         let written = write_files(&site, &hosts, output);
         written
             .map_err(|error| Fail::new(Exit::Failed, format!("cannot write to {}", output.display())).because(error))?;
@@ -85,7 +94,7 @@ fn explain(site: &Site, name: &str, hosts: &[String]) -> Result<Exit, Fail> {
     let (mut out, mut is_found) = (Out::stdout(), false);
     for host in hosts {
         let values = site.explain(name, host).map_err(|errors| {
-            site::print(&errors);
+            site::print_errors(&errors);
             Fail::new(Exit::Failed, format!("the values of {host} have errors"))
         })?;
         for (path, text, source) in values {

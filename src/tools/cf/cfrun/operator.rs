@@ -7,7 +7,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{Options, ask_yes_no, folded};
 use crate::tools::cf::policy_check;
-use dsau_agent::site_check::Site;
+use dsau_agent::site_check::{Purpose, Site};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
@@ -15,6 +15,7 @@ use dsau_master::fleet::NewestReports;
 use dsau_master::push::{Doubt, Move, Notice, Operator, PushError, Request};
 use dsau_master::pushes::git_repository;
 use dsau_master::staging::{RollbackError, StagingError};
+use dsau_policy::data::ValueNames;
 
 /// Files or warnings that a push prints.
 const MAX_LISTED: usize = 10;
@@ -32,11 +33,17 @@ pub struct Terminal<'a> {
 }
 
 /// Returns the site of a master, as it was checked for these hosts.
-pub fn check_policy(paths: &Paths, options: &Options, hosts: &[&str]) -> Result<Option<Site>, Fail> {
+pub fn check_policy(
+    paths: &Paths,
+    options: &Options,
+    hosts: &[&str],
+    purpose: Purpose<'_>,
+) -> Result<Option<Site>, Fail> {
     if options.no_check {
         return Ok(None);
     }
-    policy_check::check(paths, hosts).map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
+    policy_check::check(paths, hosts, purpose, options.json)
+        .map_err(|fail| fail.hint("nothing was pushed; --no-check pushes anyway"))
 }
 
 pub fn unrecorded(error: &io::Error) {
@@ -141,8 +148,9 @@ impl<'a> Terminal<'a> {
 }
 
 impl Operator for Terminal<'_> {
-    fn check_policy(&mut self) -> bool {
-        (self.site, self.refusal) = match check_policy(self.paths, self.options, self.request.managed) {
+    fn check_policy(&mut self, former: Option<&ValueNames>) -> bool {
+        let purpose = former.map_or(Purpose::Rollback, Purpose::Push);
+        (self.site, self.refusal) = match check_policy(self.paths, self.options, self.request.managed, purpose) {
             Ok(site) => (site, None),
             Err(fail) => (None, Some(fail)),
         };

@@ -1,5 +1,7 @@
 //! The files of the site that the copy rules of a host take.
 
+use std::collections::{BTreeSet, HashMap, HashSet};
+
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::site_check::tree::{ENCRYPTED, Tree};
@@ -21,7 +23,35 @@ pub struct Source<'r> {
     pub membership: Membership,
 }
 
+/// What the hosts that have been judged copy by rules without `classdirs`.
+#[derive(Default)]
+pub struct Copied {
+    /// The names at the top of `master_files`.
+    pub tops: HashSet<BString>,
+    /// The templates that are rendered, each with the lists that repeat it.
+    pub templates: HashMap<BString, BTreeSet<String>>,
+}
+
 impl Host<'_> {
+    pub(super) fn note_copied(&self, source: &Source<'_>, context: &Context) {
+        if source.is_class_directory {
+            return;
+        }
+        let mut copied = self.site.copied.borrow_mut();
+        let below = source.path.strip_prefix(b"master_files/");
+        copied
+            .tops
+            .extend(below.and_then(|path| path.split_str("/").next()).map(BString::from));
+        for path in self.templates_of(source, context) {
+            let lists = source.origin().into_iter().flat_map(Origin::lists);
+            copied
+                .templates
+                .entry(path)
+                .or_default()
+                .extend(lists.map(String::from));
+        }
+    }
+
     /// In the order of the rules; class directories with the least specific one first.
     pub fn sources<'r>(&self, prepared: &'r Prepared) -> Vec<Source<'r>> {
         let (context, mut all) = (&prepared.context, Vec::new());
@@ -110,7 +140,7 @@ pub fn selection(rule: &Rule, context: &Context) -> impl Fn(&BStr) -> bool + use
 }
 
 /// The path below the top of the site, of a path on the master.
-fn in_site(path: &[u8]) -> Option<BString> {
+pub fn in_site(path: &[u8]) -> Option<BString> {
     let path = [path, b"/"].concat();
     let start = path.find("/master_files/").map(|at| at + 1);
     let start = start.or_else(|| Some(path.find("/cfengine_master/")? + "/cfengine_master/".len()))?;

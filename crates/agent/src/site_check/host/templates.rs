@@ -4,11 +4,9 @@ use std::collections::HashMap;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use crate::site_check::tree::ENCRYPTED;
 use dsau_base::template::{Data, GoldenTemplate};
 use dsau_policy::data::{Origin, Rendering, TemplateInput};
-use dsau_policy::{Outline, PolicyError, Rule};
-use dsau_transfer::fsx::Kind;
+use dsau_policy::{Outline, PolicyError, Rule, SiteNames};
 
 use super::{Host, Prepared, Source};
 
@@ -33,27 +31,10 @@ impl<'s> Host<'s> {
     /// `Ok(None)` for a link or a secret, which only the host resolves.
     pub(super) fn template(&self, path: &BStr, rule: &Rule) -> Result<Option<&'s GoldenTemplate>, PolicyError> {
         let tree = &self.site.tree;
-        let encrypted = BString::from([path, ENCRYPTED].concat());
-        let is_behind_link = || {
-            path.find_iter("/").any(|end| {
-                tree.entries
-                    .get(&path[..end])
-                    .is_some_and(|entry| entry.kind == Kind::Link)
-            })
-        };
         match tree.templates.get(path) {
             Some(template) => template.as_ref().map(Some).map_err(Clone::clone),
-            None if tree.entries.contains_key(path)
-                || tree.entries.contains_key(&encrypted)
-                || path.contains(&b'$')
-                || is_behind_link() =>
-            {
-                Ok(None)
-            }
-            None => Err(PolicyError {
-                pos: rule.pos.clone(),
-                ..tree.error(path, format!("{} does not exist", tree.name(path)))
-            }),
+            None if tree.may_have(path) => Ok(None),
+            None => Err(tree.missing(path, &rule.pos)),
         }
     }
 

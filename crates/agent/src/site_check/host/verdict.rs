@@ -2,14 +2,38 @@
 
 use bstr::{BString, ByteSlice};
 
-use crate::site_check::Verdict;
+use crate::site_check::findings::{possible_error, site_error};
 use crate::site_check::policy::UNKNOWN;
 use crate::site_check::tree::{ENCRYPTED, Tree};
 use dsau_base::template::GoldenTemplate;
 use dsau_base::text::did_you_mean;
-use dsau_policy::{Membership, PolicyError, Pos, Rule};
+use dsau_policy::{Finding, Membership, PolicyError, Pos, Rule, Severity, SiteNames};
 
 use super::{Assumed, FACTS, Host, Prepared};
+
+/// A rule or template, and the name of a check of it.
+pub type Subject = (Pos, &'static str);
+
+/// What holds for all hosts that have the same classes and files.
+#[derive(Default)]
+pub struct Verdict {
+    /// The policy or the values cannot be read.
+    pub is_broken: bool,
+    pub findings: Vec<Finding>,
+    /// Findings under classes that only the host can evaluate. They count unless the subject has passed for some host.
+    pub doubts: Vec<(Subject, Finding)>,
+    pub passed: Vec<Subject>,
+}
+
+impl Verdict {
+    pub(super) fn add(&mut self, subject: Subject, membership: Membership, finding: Option<Finding>) {
+        match (membership, finding) {
+            (Membership::Yes, finding) => self.findings.extend(finding),
+            (_, Some(finding)) => self.doubts.push((subject, finding)),
+            (_, None) => self.passed.push(subject),
+        }
+    }
+}
 
 impl Host<'_> {
     /// Each rule and template, whether the host has it, and its error.
@@ -24,6 +48,7 @@ impl Host<'_> {
         };
         let mut all = Vec::from_iter(rules.map(examined));
         for source in self.sources(prepared) {
+            self.note_copied(&source, &prepared.context);
             for path in self.templates_of(&source, &prepared.context) {
                 let error = self.template_error(path.as_bstr(), &source, prepared);
                 all.push((self.site.tree.pos(&path, 1), source.membership, error));
@@ -36,13 +61,26 @@ impl Host<'_> {
         let mut verdict = Verdict::default();
         let prepared = match self.prepare() {
             Ok(prepared) => prepared,
-            Err(errors) => return Verdict { errors, ..verdict },
+            Err(errors) => {
+                return Verdict {
+                    is_broken: true,
+                    findings: errors.into_iter().map(site_error).collect(),
+                    ..verdict
+                };
+            }
         };
         let mut examined = self.examine(&prepared);
-        if self.site.outline.is_strict() {
-            verdict.errors = self.ties(&prepared);
-        }
-        verdict.errors.extend(prepared.errors);
+        // The agent of a strict site refuses a tie.
+        let tie = |what| {
+            if self.site.outline.is_strict() {
+                site_error(what)
+            } else {
+                Finding::new("ambiguous-file", Severity::Warning, what)
+            }
+        };
+        verdict.findings.extend(self.ties(&prepared).into_iter().map(tie));
+        verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
+        verdict.findings.extend(prepared.context.values().ignored_tables());
         // An error is none if the values of one class that the host may have remove it.
         for class in self.possible_classes() {
             if examined.iter().any(|(.., error)| error.is_some())
@@ -56,11 +94,14 @@ impl Host<'_> {
             }
         }
         for (subject, membership, error) in examined {
-            match (membership, error) {
-                (Membership::Yes, error) => verdict.errors.extend(error),
-                (_, Some(error)) => verdict.doubts.push((subject, error)),
-                (_, None) => verdict.passed.push(subject),
+            verdict.add((subject, "site-error"), membership, error.map(site_error));
+        }
+        self.find_mistakes(&prepared, &mut verdict);
+        if let Some(undecided) = self.prepare_undecided(&prepared) {
+            for (subject, membership, error) in self.examine(&undecided) {
+                verdict.add((subject, "possible-error"), membership, error.map(possible_error));
             }
+            self.find_mistakes(&undecided, &mut verdict);
         }
         verdict
     }
@@ -119,18 +160,21 @@ impl Host<'_> {
         did_you_mean(name.as_bytes(), self.site.tree.value_names.iter().map(String::as_str))
     }
 
-    /// Whether only the host knows a variable: it comes from the machine, its environment, a module, or a line under such a class.
+    /// As [`Host::is_undecided`], and a name in capitals may come from the environment.
     pub(super) fn is_unknown(&self, name: &str, prepared: &Prepared) -> bool {
+        let is_environment = !name.is_empty() && !name.contains(|c: char| c.is_ascii_lowercase());
+        self.is_undecided(name, prepared)
+            || is_environment && prepared.context.get(name).is_none() && !prepared.context.has(name)
+    }
+
+    /// Whether only the host knows a variable: it comes from the machine, a module, or a line under such a class.
+    pub(super) fn is_undecided(&self, name: &str, prepared: &Prepared) -> bool {
         let is_unknown = |text: BString| prepared.context.expand(text.as_bstr()).contains_str(UNKNOWN);
-        FACTS.contains(&name)
-            || prepared.context.get(name).map_or_else(
-                || {
-                    let is_environment = !name.is_empty() && !name.contains(|c: char| c.is_ascii_lowercase());
-                    let is_open = is_environment || prepared.has_modules && !self.site.has_value(name);
-                    is_open && !prepared.context.has(name) || self.site.outline.may_set(name, &self.classes)
-                },
-                is_unknown,
-            )
+        let may_be_set = || {
+            prepared.has_modules && !self.site.has_value(name) && !prepared.context.has(name)
+                || self.site.outline.may_set(name, &self.classes)
+        };
+        FACTS.contains(&name) || prepared.context.get(name).map_or_else(may_be_set, is_unknown)
     }
 
     pub fn first_use_of_values(&self) -> Option<Pos> {

@@ -1,0 +1,224 @@
+//! The findings of a site as one list. Only this file decides which of them stop a push.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+
+use super::Site;
+use super::allow::Allowance;
+use super::host::{Host, Verdict, own_classes};
+use dsau_policy::data::ValueNames;
+use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
+
+/// Checks that can report the same cause at the same place. The first one that does is shown.
+const OVERLAPPING: [&str; 9] = [
+    "removed-value",
+    "site-error",
+    "helper-arguments",
+    "unknown-helper",
+    "jinja-syntax",
+    "missing-source",
+    "unset-variable",
+    "unknown-name",
+    "possible-error",
+];
+
+/// Why a site is checked.
+#[derive(Clone, Copy)]
+pub enum Purpose<'a> {
+    /// The site may be a clone, and its hosts may lack the master.
+    Check,
+    /// With the values of the revisions that it replaces.
+    Push(&'a ValueNames),
+    /// It has been pushed before, so a likely mistake must not block the way back.
+    Rollback,
+}
+
+/// A finding, and the hosts that it concerns. None: the site as a whole.
+pub struct Problem {
+    pub finding: Finding,
+    pub hosts: Vec<String>,
+}
+
+impl Problem {
+    /// False for an error that an agent or the master would report too.
+    pub fn can_be_allowed(&self) -> bool {
+        self.finding.check != "site-error"
+    }
+}
+
+pub(super) fn site_error(error: PolicyError) -> Finding {
+    Finding::new("site-error", Severity::Error, error)
+}
+
+pub(super) fn possible_error(error: PolicyError) -> Finding {
+    Finding::new("possible-error", Severity::Warning, error)
+}
+
+/// Equal findings of several hosts are one.
+#[derive(Default)]
+struct Problems(BTreeMap<(Pos, &'static str, String), Problem>);
+
+impl Problems {
+    fn add(&mut self, findings: impl IntoIterator<Item = Finding>, hosts: &[&String]) {
+        for finding in findings {
+            let key = (finding.what.pos.clone(), finding.check, finding.what.message.clone());
+            let problem = self.0.entry(key).or_insert(Problem {
+                finding,
+                hosts: Vec::new(),
+            });
+            problem.hosts.extend(hosts.iter().map(|host| (*host).clone()));
+        }
+    }
+}
+
+impl Site {
+    /// Errors first, and otherwise in the order of their places.
+    pub fn findings(&self, purpose: Purpose<'_>) -> Vec<Problem> {
+        let mut all = Problems::default();
+        all.add(
+            self.tree
+                .errors()
+                .into_iter()
+                .chain(self.undecided_strict())
+                .map(site_error),
+            &[],
+        );
+        all.add(self.tree.empty_secrets.clone(), &[]);
+        all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
+        // What a broken file defines would seem to be missing everywhere.
+        if self.judge_hosts(&mut all) {
+            match purpose {
+                Purpose::Check => self.judge_unlisted_master(&mut all),
+                Purpose::Push(former) => self.find_removed_values(former, &mut all),
+                Purpose::Rollback => {}
+            }
+            all.add(self.common_findings(purpose), &[]);
+        }
+        let mut all = Vec::from_iter(all.0.into_values());
+        all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
+        let mut all = without_repeats(all);
+        let is_strict = self.outline.is_strict() && !matches!(purpose, Purpose::Rollback);
+        for Problem { finding, hosts } in &mut all {
+            if is_strict && finding.severity == Severity::Warning {
+                finding.severity = Severity::Error;
+            }
+            hosts.sort();
+            hosts.dedup();
+        }
+        all.sort_by_key(|one| one.finding.severity);
+        all
+    }
+
+    /// Whether a comment allows the findings of a check at this place.
+    pub fn allows(&self, check: &str, pos: &Pos) -> bool {
+        self.tree
+            .allowances
+            .iter()
+            .any(|allowance| allowance.covers(check, pos))
+    }
+
+    fn undecided_strict(&self) -> Option<PolicyError> {
+        let pos = self.outline.undecided_strict()?;
+        let pos = Pos {
+            file: format!("inputs/{}", pos.file).into(),
+            ..*pos
+        };
+        let hint = "set it to on or off under 'control: any::' in cf.main";
+        Some(
+            PolicyError::new(&pos, format!("{STRICT_SITE} must be the same for all hosts"))
+                .with_hint(Some(hint.into())),
+        )
+    }
+
+    /// Returns whether all hosts can read their policy and values.
+    fn judge_hosts(&self, all: &mut Problems) -> bool {
+        let mut verdicts: HashMap<_, (Verdict, Vec<&String>)> = HashMap::new();
+        for name in &self.hosts {
+            let host = Host::new(self, name, false);
+            let (_, names) = verdicts.entry(host.key()).or_insert_with(|| (host.judge(), Vec::new()));
+            names.push(name);
+        }
+        let passed = BTreeSet::from_iter(verdicts.values().flat_map(|(verdict, _)| &verdict.passed));
+        for (verdict, names) in verdicts.values() {
+            let doubts = verdict.doubts.iter().filter(|(subject, _)| !passed.contains(subject));
+            all.add(
+                verdict
+                    .findings
+                    .iter()
+                    .chain(doubts.map(|(_, finding)| finding))
+                    .cloned(),
+                names,
+            );
+        }
+        verdicts.values().all(|(verdict, _)| !verdict.is_broken)
+    }
+
+    /// A master is usually its own client, but `policyhost` may also be the name of a cluster package.
+    fn judge_unlisted_master(&self, all: &mut Problems) {
+        let is_unlisted = |name: &String| {
+            name.parse::<IpAddr>().is_err() && !own_classes(name).iter().any(|class| self.host_classes.contains(class))
+        };
+        let Some(master) = self.outline.constant("policyhost").filter(is_unlisted) else {
+            return;
+        };
+        let findings = Host::new(self, &master, true).judge().findings.into_iter();
+        let softened = |finding: Finding| match finding.severity {
+            Severity::Error => possible_error(finding.what),
+            _ => finding,
+        };
+        all.add(findings.map(softened), &[&master]);
+    }
+
+    fn find_removed_values(&self, former: &ValueNames, all: &mut Problems) {
+        let layers = &self.tree.layers;
+        let is_kept = |class: &String, name: &str| {
+            layers
+                .get(class)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .any(|layer| layer.names().any(|own| own == name))
+        };
+        let is_changed = |name: &&str| {
+            former
+                .iter()
+                .any(|(class, names)| names.contains(*name) && !is_kept(class, name))
+                || layers.values().flatten().flatten().any(|layer| layer.unsets(name))
+        };
+        let mut references = Vec::from_iter(self.survey().main().flat_map(Program::referenced_names));
+        let mut changed = BTreeSet::from_iter(references.iter().map(|(name, ..)| *name));
+        changed.retain(is_changed);
+        references.retain(|(name, ..)| changed.contains(name));
+        for name in self.hosts.iter().filter(|_| !references.is_empty()) {
+            all.add(
+                Host::new(self, name, false).removed_values(former, &references),
+                &[name],
+            );
+        }
+    }
+}
+
+/// Keeps one of the [`OVERLAPPING`] checks for each place. A plain error takes the hint of the check that knows its cause.
+fn without_repeats(mut all: Vec<Problem>) -> Vec<Problem> {
+    let rank = |one: &Problem| {
+        Some((
+            one.finding.severity,
+            OVERLAPPING.iter().position(|check| *check == one.finding.check)?,
+            one.hosts.is_empty(),
+        ))
+    };
+    all.sort_by_cached_key(|one| (one.finding.what.pos.clone(), rank(one)));
+    all.dedup_by(|later, first| {
+        let is_repeat =
+            later.finding.what.pos == first.finding.what.pos && rank(first).is_some() && rank(later) != rank(first);
+        if is_repeat
+            && !first.can_be_allowed()
+            && later.finding.check != "unset-variable"
+            && later.finding.check != "possible-error"
+        {
+            first.finding.what.hint = later.finding.what.hint.take().or(first.finding.what.hint.take());
+        }
+        is_repeat
+    });
+    all
+}

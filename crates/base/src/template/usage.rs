@@ -1,0 +1,241 @@
+//! What a golden template asks of its data, in all its branches and without rendering it.
+
+use handlebars::template::{BlockParam, HelperTemplate, Parameter, TemplateElement};
+use handlebars::{JsonRender, Path, PathSeg, Template};
+
+use super::mistakes::{self, Mistake};
+use crate::text::Pos;
+
+/// Alternatives of nested `default`s that are followed.
+const MAX_ALTERNATIVES: usize = 8;
+
+/// A part of the name of a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    Key(String),
+    /// Any element of a list or table.
+    Element,
+}
+
+/// What an argument may stand for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Operand {
+    /// From the top of the data, also within a loop.
+    Name(Vec<Step>),
+    Literal {
+        text: String,
+        is_number: bool,
+    },
+}
+
+/// How much of a value is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Single,
+    /// Its elements, in their order.
+    Ordered,
+    /// Everything below it.
+    Whole,
+}
+
+#[derive(Debug)]
+pub struct Comparison {
+    pub helper: String,
+    pub operands: [Vec<Operand>; 2],
+    pub pos: Pos,
+}
+
+#[derive(Debug, Default)]
+pub struct Usage {
+    pub references: Vec<(Vec<Step>, Access, Pos)>,
+    pub comparisons: Vec<Comparison>,
+    pub mistakes: Vec<Mistake>,
+}
+
+/// A block that changes what names mean.
+#[derive(Default)]
+struct Scope {
+    this: Vec<Operand>,
+    /// Those of `as |element key|`.
+    names: Vec<String>,
+}
+
+struct Walk<'u> {
+    usage: &'u mut Usage,
+    scopes: Vec<Scope>,
+    /// The lines above this part of the template.
+    lines: usize,
+    pos: Pos,
+}
+
+impl Usage {
+    /// Adds a part of a template as it is written.
+    pub(super) fn add(&mut self, file: &str, lines: usize, part: &Template) {
+        let pos = Pos {
+            file: file.into(),
+            line: 1,
+            col: 1,
+        };
+        let scopes = vec![Scope {
+            this: vec![Operand::Name(Vec::new())],
+            names: Vec::new(),
+        }];
+        Walk {
+            usage: self,
+            scopes,
+            lines,
+            pos,
+        }
+        .template(part);
+    }
+}
+
+fn below(operands: &[Operand], steps: &[Step]) -> Vec<Operand> {
+    let extended = |operand: &Operand| match operand {
+        Operand::Name(path) => Some(Operand::Name([path, steps].concat())),
+        Operand::Literal { .. } => None,
+    };
+    operands.iter().filter_map(extended).take(MAX_ALTERNATIVES).collect()
+}
+
+impl Walk<'_> {
+    fn template(&mut self, template: &Template) {
+        for (index, element) in template.elements.iter().enumerate() {
+            if let Some(at) = template.mapping.get(index) {
+                (self.pos.line, self.pos.col) = ((self.lines + at.0) as u32, at.1 as u32);
+            }
+            match element {
+                TemplateElement::Expression(tag)
+                | TemplateElement::HtmlExpression(tag)
+                | TemplateElement::HelperBlock(tag) => drop(self.call(tag)),
+                TemplateElement::PartialExpression(tag)
+                | TemplateElement::PartialBlock(tag)
+                | TemplateElement::DecoratorExpression(tag)
+                | TemplateElement::DecoratorBlock(tag) => {
+                    // What the names of a partial mean depends on its caller.
+                    self.refer(&[Operand::Name(Vec::new())], Access::Whole);
+                    self.within(Scope::default(), tag.template.as_ref());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn within(&mut self, scope: Scope, body: Option<&Template>) {
+        self.scopes.push(scope);
+        body.into_iter().for_each(|body| self.template(body));
+        self.scopes.pop();
+    }
+
+    fn refer(&mut self, operands: &[Operand], access: Access) {
+        for operand in operands {
+            if let Operand::Name(path) = operand {
+                self.usage.references.push((path.clone(), access, self.pos.clone()));
+            }
+        }
+    }
+
+    fn call(&mut self, call: &HelperTemplate) -> Vec<Operand> {
+        if !call.block && call.params.is_empty() && call.hash.is_empty() {
+            return self.parameter(&call.name);
+        }
+        let helper = call.name.as_name().unwrap_or_default();
+        self.usage.mistakes.extend(mistakes::in_call(call, &self.pos));
+        let mut arguments = Vec::from_iter(call.params.iter().map(|parameter| self.parameter(parameter))).into_iter();
+        let [first, second] = [(); 2].map(|()| arguments.next().unwrap_or_default());
+        let result = match (helper, second.as_slice()) {
+            ("each" | "first" | "join", _) => {
+                self.refer(&first, Access::Ordered);
+                below(&first, &[Step::Element])
+            }
+            ("lookup", [Operand::Literal { text, .. }]) => below(&first, &[Step::Key(text.clone())]),
+            ("lookup", _) => below(&first, &[Step::Element]),
+            ("default" | "with", _) => [first, second].concat(),
+            ("json", _) => {
+                self.refer(&first, Access::Whole);
+                Vec::new()
+            }
+            ("eq" | "ne" | "gt" | "gte" | "lt" | "lte", _) => {
+                let (helper, operands, pos) = (helper.into(), [first, second], self.pos.clone());
+                self.usage.comparisons.push(Comparison { helper, operands, pos });
+                Vec::new()
+            }
+            _ => Vec::new(),
+        };
+        self.refer(&result, Access::Single);
+        if matches!(helper, "each" | "with") {
+            let names = match &call.block_param {
+                Some(BlockParam::Single(element)) => vec![element],
+                Some(BlockParam::Pair((element, key))) => vec![element, key],
+                _ => Vec::new(),
+            };
+            let names = names
+                .into_iter()
+                .filter_map(Parameter::as_name)
+                .map(String::from)
+                .collect();
+            self.within(
+                Scope {
+                    this: result.clone(),
+                    names,
+                },
+                call.template.as_ref(),
+            );
+        } else {
+            call.template.iter().for_each(|body| self.template(body));
+        }
+        call.inverse.iter().for_each(|body| self.template(body));
+        result
+    }
+
+    fn parameter(&mut self, parameter: &Parameter) -> Vec<Operand> {
+        match parameter {
+            Parameter::Path(Path::Relative((segments, written))) => {
+                let operands = self.resolve(segments, written);
+                self.refer(&operands, Access::Single);
+                operands
+            }
+            Parameter::Path(Path::Local((_, name, _))) => {
+                self.usage.mistakes.extend(mistakes::in_loop_variable(name, &self.pos));
+                Vec::new()
+            }
+            Parameter::Literal(value) => vec![Operand::Literal {
+                text: value.render(),
+                is_number: value.is_number(),
+            }],
+            Parameter::Subexpression(inner) => match inner.element.as_ref() {
+                TemplateElement::Expression(call) => self.call(call),
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        }
+    }
+
+    fn resolve(&self, segments: &[PathSeg], written: &str) -> Vec<Operand> {
+        let steps = Vec::from_iter(segments.iter().filter_map(|segment| match segment {
+            PathSeg::Named(name) => Some(Step::Key(name.clone())),
+            _ => None,
+        }));
+        if written.starts_with("@root") {
+            return vec![Operand::Name(steps)];
+        }
+        for scope in self.scopes.iter().rev() {
+            match scope
+                .names
+                .iter()
+                .position(|name| matches!(steps.first(), Some(Step::Key(key)) if key == name))
+            {
+                Some(0) => return below(&scope.this, &steps[1..]),
+                Some(_) => return Vec::new(),
+                None => {}
+            }
+        }
+        let scope = self
+            .scopes
+            .iter()
+            .rev()
+            .nth(written.matches("../").count())
+            .or(self.scopes.last());
+        scope.map(|scope| below(&scope.this, &steps)).unwrap_or_default()
+    }
+}

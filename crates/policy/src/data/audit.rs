@@ -1,0 +1,276 @@
+//! Compares the values of a whole site with what its rules and templates ask for. This finds what no rendering shows: a name in a
+//! condition may be absent, and a key that nobody reads is valid.
+
+mod comparisons;
+
+use std::collections::BTreeSet;
+
+use bstr::ByteSlice;
+use serde_json::Value;
+
+use super::Layer;
+use super::catalog::{ELEMENT, Key, Missing, resolve};
+use super::layer::Kind;
+use super::reference::{all_references, steps, top_name};
+use crate::lint::template_tags;
+use crate::uses::{self, Reader};
+use crate::{Finding, Outline, Pos, Program, hard};
+use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
+use dsau_base::text::{did_you_mean, is_typo};
+
+/// Elements of a table with which each other one is compared.
+const MAX_COMPARED: usize = 1000;
+
+pub struct Audit<'l> {
+    layers: Vec<&'l Layer>,
+    root: Key<'l>,
+    outline: &'l Outline,
+    /// The classes and variables of the site.
+    other_names: BTreeSet<String>,
+}
+
+impl<'l> Audit<'l> {
+    pub fn new(layers: Vec<&'l Layer>, outline: &'l Outline, mut classes: BTreeSet<String>) -> Self {
+        let mut root = Key::default();
+        layers.iter().for_each(|layer| root.add_table(&layer.table));
+        classes.extend(outline.variable_names().map(ToString::to_string));
+        Audit {
+            layers,
+            root,
+            outline,
+            other_names: classes,
+        }
+    }
+
+    /// The check of each host finds the references of a policy that have no value.
+    pub fn policy(&self, program: &Program) -> Vec<Finding> {
+        let mut found = Vec::new();
+        uses::texts(program, &mut |used| {
+            for mut path in all_references(used.text).map(steps) {
+                let keys = resolve(&[&self.root], &path).unwrap_or_default();
+                found.extend(
+                    keys.iter()
+                        .filter(|_| used.reader != Reader::Agent)
+                        .find_map(|key| key_order(key, used.pos)),
+                );
+                // A table stands for its keys.
+                path.push(Step::Element);
+                drop(resolve(&[&self.root], &path));
+            }
+        });
+        found
+    }
+
+    /// `lists` are those by which a rule repeats the template, see [`super::Origin::lists`].
+    pub fn template(&self, usage: &Usage, lists: &BTreeSet<String>) -> Vec<Finding> {
+        let mut start = vec![&self.root];
+        if !lists.is_empty() {
+            for (word, key) in self.root.descendants() {
+                start.extend(key.children.values().filter(|_| lists.contains(word)));
+                start.extend(
+                    lists
+                        .iter()
+                        .any(|list| key.children.contains_key(list.as_str()))
+                        .then_some(key),
+                );
+            }
+        }
+        let mut found = Vec::new();
+        for (path, access, pos) in &usage.references {
+            match (resolve(&start, path), access) {
+                (Err(missing), _) => found.extend(self.unknown_name(&missing, pos)),
+                (Ok(keys), Access::Ordered) => found.extend(keys.iter().find_map(|key| key_order(key, pos))),
+                (Ok(keys), Access::Whole) => keys.iter().for_each(|key| key.is_wholly_used.set(true)),
+                (Ok(_), Access::Single) => {}
+            }
+        }
+        for comparison in &usage.comparisons {
+            let sides = comparison
+                .operands
+                .each_ref()
+                .map(|side| side.iter().flat_map(|operand| self.samples(&start, operand)).collect());
+            found.extend(comparisons::check(comparison, &sides));
+        }
+        found
+    }
+
+    /// What an operand is on the hosts, as far as the site tells.
+    fn samples(&self, start: &[&Key<'l>], operand: &Operand) -> Vec<comparisons::Sample> {
+        let sample = |text: String, is_quantity: bool| comparisons::Sample { text, is_quantity };
+        let of_key = |key: &Key<'_>| {
+            let is_version = ["version", "release"].iter().any(|word| key.name.contains(word));
+            Vec::from_iter(key.nodes.iter().filter_map(|node| match node.kind {
+                Kind::Single(Value::Number(_)) | Kind::Decimal(_) => Some(sample(node.shown(), !is_version)),
+                Kind::Single(_) => Some(sample(node.shown(), false)),
+                _ => None,
+            }))
+        };
+        match operand {
+            Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
+            Operand::Name(path) => match resolve(start, path) {
+                Ok(keys) => keys.into_iter().flat_map(of_key).collect(),
+                Err(missing) => Vec::from_iter(self.outline.constant(&missing.word).map(|text| sample(text, false))),
+            },
+        }
+    }
+
+    fn is_other_name(&self, word: &str) -> bool {
+        self.other_names.contains(word) || uses::is_special(word.as_bytes()) || Outline::is_hard_class(word.into())
+    }
+
+    /// Whether the first part of a dotted name is a value, a variable or the name of the host.
+    pub fn is_name(&self, name: &str) -> bool {
+        let top = name.split('.').next().unwrap_or_default();
+        self.root.children.contains_key(top) || self.outline.assigns(top) || ["host", "fqhost", "domain"].contains(&top)
+    }
+
+    /// A name that nothing sets may be optional, so it is a mistake only if the site has one that was probably meant.
+    fn unknown_name(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<Finding> {
+        let word = missing.word.as_str();
+        if missing.is_first && self.is_other_name(word) {
+            return None;
+        }
+        // These two are also common names of optional fields.
+        if is_helper(word) && !["default", "json"].contains(&word) {
+            let message = format!("the helper '{word}' is taken for the name of a value");
+            return Some(Finding::warning("helper-arguments", pos, message, None));
+        }
+        let suggest = |key: &Key<'_>| Some(format!("did you mean '{}' ({})?", key.name, key.nodes.first()?.place()));
+        let mut siblings = missing.tables.iter().flat_map(|table| &table.children);
+        let mut hint = siblings
+            .find(|(name, _)| is_typo(word, name))
+            .and_then(|(_, key)| suggest(key));
+        let others = || {
+            self.other_names
+                .iter()
+                .map(String::as_str)
+                .chain(hard::well_known().map(|name| -> &str { name }))
+        };
+        if missing.is_first {
+            let stem = word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '_');
+            let class = || others().find(|name| is_typo(word, name) || is_typo(stem, name) && name.len() > 4);
+            let moved = || self.root.descendants().into_iter().find(|(name, _)| *name == word);
+            hint = hint
+                .or_else(|| Some(format!("did you mean '{}'?", class()?)))
+                .or_else(|| suggest(moved()?.1));
+        } else if self.root.children.contains_key(word)
+            || self.other_names.contains(word)
+            || Outline::is_hard_class(word.into())
+        {
+            // Rendering reports a name of the host in a loop, but only while it is true.
+            hint = hint.or(Some(format!("in a loop, write @root.{word} for the name of the host")));
+        }
+        let hint = hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()));
+        let message = format!("nothing sets '{word}'");
+        Some(match hint {
+            Some(_) => Finding::warning("unknown-name", pos, message, hint),
+            None => Finding::note("unknown-name", pos, message),
+        })
+    }
+
+    /// The findings in the files of values. Call it after all policies and templates.
+    pub fn values(&self) -> Vec<Finding> {
+        let (keys, mut found) = (self.root.descendants(), Vec::new());
+        unused(&self.root, &mut found);
+        for (_, key) in &keys {
+            found.extend(misspelled_elements(key));
+            for node in &key.nodes {
+                if let Kind::Single(Value::String(text)) = &node.kind
+                    && let Some(reference) = self.reference_in(text.as_bytes())
+                {
+                    let message = format!("{reference} in {} is not expanded: a value is text", key.name);
+                    let hint = "write it out, or combine the values in the template or rule";
+                    found.push(Finding::warning(
+                        "unexpanded-reference",
+                        &node.pos,
+                        message,
+                        Some(hint.into()),
+                    ));
+                }
+            }
+        }
+        for (name, pos) in self.layers.iter().flat_map(|layer| &layer.unset) {
+            let inherited = keys
+                .iter()
+                .filter(|(_, key)| key.nodes.iter().any(|node| node.pos.file != pos.file));
+            let names = inherited.map(|(_, key)| key.name.as_str());
+            if !names.clone().any(|known| known == name) {
+                let message = format!("{name} is unset, but no other file sets it");
+                found.push(Finding::warning(
+                    "no-effect",
+                    pos,
+                    message,
+                    did_you_mean(name.as_bytes(), names),
+                ));
+            }
+        }
+        found
+    }
+
+    fn reference_in(&self, text: &[u8]) -> Option<String> {
+        let tag = template_tags(text).next().map(|(_, name)| format!("{{{{{name}}}}}"));
+        // nginx and others have a `${host}` of their own.
+        let is_ours = |reference: &&[u8]| self.is_name(top_name(reference)) && *reference != b"${host}";
+        tag.or_else(|| Some(all_references(text).find(is_ours)?.to_str_lossy().into()))
+    }
+}
+
+fn unused(table: &Key<'_>, found: &mut Vec<Finding>) {
+    for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
+        if key.is_used.get() || *word == ELEMENT {
+            unused(key, found);
+            continue;
+        }
+        let asked = table.asked.borrow();
+        let meant = asked
+            .iter()
+            .map(String::as_str)
+            .chain([super::layer::UNSET])
+            .find(|asked| is_typo(word, asked));
+        for node in &key.nodes {
+            let message = format!("no rule or template uses {}", key.name);
+            found.push(match meant {
+                Some(meant) => Finding::warning(
+                    "unused-value",
+                    &node.pos,
+                    message,
+                    Some(format!("did you mean '{meant}'?")),
+                ),
+                None => Finding::note("unused-value", &node.pos, message),
+            });
+        }
+    }
+}
+
+/// The elements that seem to override some fields of one in another file, but have a slightly different name.
+fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
+    let finding = |(word, key): (&&str, &Key<'_>)| {
+        let [node] = key.nodes[..] else { return None };
+        let (_, meant) = table.children.iter().take(MAX_COMPARED).find(|(name, other)| {
+            (1..other.children.len()).contains(&key.children.len())
+                && key.children.keys().all(|field| other.children.contains_key(field))
+                && other.nodes.iter().all(|other| other.pos.file != node.pos.file)
+                && is_typo(word, name)
+        })?;
+        let message = format!("{} overrides nothing, and adds an element", key.name);
+        Some(Finding::warning(
+            "unknown-name",
+            &node.pos,
+            message,
+            Some(format!("did you mean '{}'?", meant.name)),
+        ))
+    };
+    table.children.iter().filter_map(finding).collect()
+}
+
+/// Keys such as `20` and `100-deny` are probably meant to be in the order of their numbers.
+fn key_order(table: &Key<'_>, pos: &Pos) -> Option<Finding> {
+    let number = |word: &str| word.split(['-', '_', ' ']).next()?.parse::<u64>().ok();
+    let numbered = Vec::from_iter(table.children.keys().filter(|word| number(word).is_some()));
+    let pair = numbered.windows(2).find(|pair| number(pair[0]) > number(pair[1]))?;
+    let message = format!(
+        "the keys of {} are sorted as text, so {} comes before {}",
+        table.name, pair[0], pair[1]
+    );
+    Some(Finding::warning("key-order", pos, message, None))
+}

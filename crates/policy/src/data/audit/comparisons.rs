@@ -1,0 +1,76 @@
+//! Comparisons in templates that do not ask what they seem to.
+
+use std::collections::BTreeSet;
+
+use crate::Finding;
+use dsau_base::template::{Comparison, Operand};
+use dsau_base::text::{is_typo, versions};
+
+/// Values of one operand that are paired with those of the other.
+const MAX_PAIRED: usize = 100;
+
+/// A value that an operand has.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Sample {
+    pub text: String,
+    /// It is written as a number, and its name is not that of a version.
+    pub is_quantity: bool,
+}
+
+pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
+    if matches!(comparison.helper.as_str(), "eq" | "ne") {
+        (0..2).find_map(|side| misspelled_literal(comparison, side, &sides[1 - side]))
+    } else {
+        text_order(comparison, sides)
+    }
+}
+
+/// Short words and those with a short suffix, such as `zone_a`, are often alike on purpose.
+fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sample>) -> Option<Finding> {
+    let [Operand::Literal { text, .. }] = comparison.operands[side].as_slice() else {
+        return None;
+    };
+    let is_word = text
+        .rsplit(|c: char| !c.is_alphabetic())
+        .next()
+        .is_some_and(|last| last.len() > 3);
+    if !is_word || values.iter().any(|value| value.text == *text) {
+        return None;
+    }
+    let meant = values.iter().find(|value| is_typo(text, &value.text))?;
+    let (message, hint) = (
+        format!("no host has the value '{text}' here"),
+        format!("did you mean '{}'?", meant.text),
+    );
+    Some(Finding::warning("unknown-name", &comparison.pos, message, Some(hint)))
+}
+
+fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
+    let number = |sample: &Sample| sample.text.trim().parse::<serde_json::Number>().ok()?.as_f64();
+    let is_text = |sample: &&Sample| {
+        let is_date = sample
+            .text
+            .get(..10)
+            .is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok());
+        number(sample).is_none() && !is_date && versions::compare(&sample.text, "0").is_some()
+    };
+    let is_ambiguous = |(one, other): &(&Sample, &Sample)| {
+        let as_numbers = number(one).zip(number(other)).map(|(one, other)| one.total_cmp(&other));
+        let orders = as_numbers.zip(versions::compare(&one.text, &other.text));
+        !(one.is_quantity && other.is_quantity) && orders.is_some_and(|(numbers, versions)| numbers != versions)
+    };
+    let message = if let Some(sample) = sides.iter().flatten().find(is_text) {
+        format!("'{helper}' orders {} as text, where 10 comes before 9", sample.text)
+    } else {
+        let [left, right] = sides.each_ref().map(|side| side.iter().take(MAX_PAIRED));
+        let (one, other) = left
+            .flat_map(|one| right.clone().map(move |other| (one, other)))
+            .find(is_ambiguous)?;
+        format!(
+            "'{helper}' orders {} and {} as decimal numbers, not as versions",
+            one.text, other.text
+        )
+    };
+    let hint = format!("use version_{helper} for versions; write other numbers without quotes or units");
+    Some(Finding::warning("text-order", pos, message, Some(hint)))
+}

@@ -1,0 +1,128 @@
+//! What `cfrun --check`, a push and `--lint` report. A new check is a row of [`CHECKS`] and an entry in cfcheck(7).
+
+use dsau_base::template::Mistake;
+
+use crate::{PolicyError, Pos};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// It stops a push.
+    Error,
+    /// Probably a mistake.
+    Warning,
+    /// Possibly intended.
+    Note,
+}
+
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// A name from [`CHECKS`].
+    pub check: &'static str,
+    pub severity: Severity,
+    /// Place, message and hint.
+    pub what: PolicyError,
+}
+
+impl Finding {
+    pub fn new(check: &'static str, severity: Severity, what: PolicyError) -> Finding {
+        debug_assert!(CHECKS.iter().any(|(name, _)| *name == check));
+        Finding { check, severity, what }
+    }
+
+    pub fn warning(check: &'static str, pos: &Pos, message: String, hint: Option<String>) -> Finding {
+        Finding::new(check, Severity::Warning, PolicyError::new(pos, message).with_hint(hint))
+    }
+
+    pub fn note(check: &'static str, pos: &Pos, message: String) -> Finding {
+        Finding::new(check, Severity::Note, PolicyError::new(pos, message))
+    }
+
+    /// Its own suggestion, or else that of its check.
+    pub fn hint(&self) -> &str {
+        let general = || {
+            CHECKS
+                .iter()
+                .find(|(name, _)| *name == self.check)
+                .map(|(_, hint)| *hint)
+        };
+        self.what.hint.as_deref().or_else(general).unwrap_or_default()
+    }
+}
+
+impl From<Mistake> for Finding {
+    fn from((check, what): Mistake) -> Finding {
+        Finding::new(check, Severity::Warning, what)
+    }
+}
+
+/// The name of a check, which never changes, and the suggestion for findings that have none of their own.
+pub type Check = (&'static str, &'static str);
+
+pub static CHECKS: &[Check] = &[
+    ("never-runs", "correct the class expression"),
+    (
+        "unknown-class",
+        "define it in classes:, list the host in cfrun.hosts, or name a class of -D in AddInstallable",
+    ),
+    ("class-too-late", "define the class earlier"),
+    ("unused-class", "remove the class, or use it"),
+    ("no-turn", "add the action to actionsequence"),
+    ("unset-variable", "set it in values/ or in control:"),
+    ("variable-too-late", "set the variable earlier"),
+    ("unused-variable", "remove the variable, or use it"),
+    ("contradiction", "merge the rules"),
+    ("edited-copy", "edit the source of the copy"),
+    ("made-and-removed", "remove one of the rules"),
+    ("shadowed-admit", "put the more specific path first"),
+    ("denied-admit", "remove one of the rules"),
+    ("open-admit", "name the hosts"),
+    ("leading-dot", "write '*.' before the domain"),
+    ("world-writable", "remove the permission with o-w"),
+    ("command-in-tmp", "move the program"),
+    ("recursive-mode", "use a symbolic mode"),
+    ("clears-system", "narrow the rule"),
+    ("unknown-value", "cfagent.conf(5) lists the valid words"),
+    ("chooses-nothing", "add a pattern"),
+    ("group-is-host", "rename the group"),
+    ("split-url", "escape the colons"),
+    ("unfilled-token", "replace the token by its value"),
+    (
+        "site-error",
+        "see cfagent.conf(5) for rules, and cfvalues(5) for values and templates",
+    ),
+    (
+        "possible-error",
+        "see cfagent.conf(5) for rules, and cfvalues(5) for values and templates",
+    ),
+    (
+        "golden-directory",
+        "name it after a group or a listed host, move its files below master_files/all, or remove it",
+    ),
+    (
+        "golden-class",
+        "the class is the path with '_' for other characters, as in etc_motd_changed",
+    ),
+    ("ambiguous-file", "remove one of the files"),
+    ("missing-source", "add the file, or correct the path"),
+    ("unused-file", "import the file, or remove it"),
+    ("removed-value", "use the new name, or restore the value"),
+    ("values-class", "name it after a group or a listed host, or remove it"),
+    ("unused-value", "remove the value, or use it"),
+    ("no-effect", "remove the line"),
+    (
+        "empty-secret",
+        "restore the file; a command that fails in a pipe leaves age with no input",
+    ),
+    ("unexpanded-reference", "write the text out"),
+    ("unknown-name", "give it a default in values/all.toml"),
+    ("unknown-helper", "cfvalues(5) lists the helpers"),
+    (
+        "helper-arguments",
+        "put an inner helper in parentheses, as in (and (eq a b) (not c))",
+    ),
+    ("jinja-syntax", "cfvalues(5) has the syntax of templates"),
+    ("template-braces", "cfvalues(5) shows how to write braces"),
+    ("text-order", "compare versions with version_gte and the like"),
+    ("key-order", "pad the numbers with zeros, or use a list"),
+    ("unknown-check", "cfcheck(7) lists the names"),
+];

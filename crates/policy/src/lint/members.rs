@@ -1,0 +1,86 @@
+//! Members of groups that are neither hosts nor classes.
+
+use std::collections::BTreeSet;
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::Lint;
+use super::classes::{is_known, near};
+use crate::ast::Value;
+use crate::hard::{self, Shape};
+use crate::{Pos, Program, canonify, uses};
+
+pub(super) struct Member<'p> {
+    group: &'p BString,
+    name: &'p BStr,
+    pub pos: &'p Pos,
+}
+
+/// The members that could be host names.
+pub(super) fn plain(program: &Program) -> impl Iterator<Item = Member<'_>> {
+    let groups = program
+        .text
+        .iter()
+        .flat_map(|text| &text.assignments)
+        .filter(|one| one.groups);
+    let words = groups.flat_map(|group| {
+        group.values.iter().filter_map(move |value| match value {
+            Value::Word(word, pos)
+                if word
+                    .iter()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-_.,".contains(byte)) =>
+            {
+                Some((&group.name, word, pos))
+            }
+            _ => None,
+        })
+    });
+    words.flat_map(|(group, word, pos)| {
+        let names = word
+            .split_str(",")
+            .map(|name| name.trim_with(|c| c == '-' || c == '.').as_bstr());
+        names
+            .filter(|name| !name.is_empty())
+            .map(move |name| Member { group, name, pos })
+    })
+}
+
+/// A group none of whose members exists, and that has no files or values, is taken to wait for its hosts.
+pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
+    if hosts.is_empty() {
+        return;
+    }
+    let without_domain = BTreeSet::from_iter(hosts.iter().filter(|host| !host.contains('.')).map(String::as_bytes));
+    let is_class = |name: &[u8]| {
+        let class = canonify(name);
+        is_known(lint, class.as_bstr())
+            || lint.host_classes.contains(class.to_ascii_lowercase().as_bstr())
+            || matches!(hard::shape(class.as_bstr()), Shape::Possible | Shape::Never(_))
+    };
+    let exists = |member: &Member<'_>| {
+        let parts = || member.name.split_str(".");
+        is_class(member.name) || parts().all(is_class) || parts().take(1).any(|short| without_domain.contains(short))
+    };
+    let (known, unknown): (Vec<_>, Vec<_>) = plain(lint.program).partition(exists);
+    let populated = BTreeSet::from_iter(known.iter().map(|member| member.group));
+    let mut asked = BTreeSet::new();
+    if lint.is_closed && !unknown.is_empty() {
+        uses::predicates(lint.program, &mut |class, _, _| {
+            asked.extend(class.names().into_iter().map(BString::from))
+        });
+    }
+    for Member { group, name, pos } in unknown.into_iter().take(super::MAX_FINDINGS) {
+        let has_content = (lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string())
+            || lint.is_closed && lint.site.has_golden_files(&group.to_string());
+        let matters = has_content || asked.contains(group) && populated.contains(group);
+        let unlisted = || matters.then(|| format!("list it in cfrun.hosts, or remove it from '{group}'"));
+        if let Some(hint) = near(lint, canonify(name).as_bstr()).or_else(unlisted) {
+            lint.warn(
+                "unknown-class",
+                pos,
+                format!("no host or class is named '{name}'"),
+                &hint,
+            );
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The findings of `--lint`: those of the policy as this machine reads it, and those of the site that it is a part of.
+
+use std::path::{Path, PathBuf};
+
+use bstr::ByteSlice;
+
+use super::site;
+use dsau_agent::site_check::{Problem, Purpose, Site};
+use dsau_agent::{check_golden_files, check_uncopied_golden_files};
+use dsau_base::sys::Paths;
+use dsau_policy::{self as policy, Finding, NoSite, Pos, Program, Severity, SiteNames};
+
+/// Also returns whether they are a failure: an error of the site, or a warning about what this machine reads.
+pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<Problem>, bool) {
+    let problem = |finding| Problem {
+        finding,
+        hosts: Vec::new(),
+    };
+    let Some((tree, site)) = site_of(programs) else {
+        let findings = own_findings(programs, hosts, &NoSite);
+        let has_failed = findings.iter().any(|finding| finding.severity != Severity::Note);
+        return (findings.into_iter().map(problem).collect(), has_failed);
+    };
+    let mut all = site.findings(Purpose::Check);
+    let mut has_failed = all.iter().any(|one| one.finding.severity == Severity::Error);
+    for finding in own_findings(programs, hosts, &site) {
+        let path = std::path::absolute(&*finding.what.pos.file).unwrap_or_default();
+        let path = path.strip_prefix(&tree).unwrap_or(&path);
+        let pos = Pos {
+            file: path.to_string_lossy().into(),
+            ..finding.what.pos
+        };
+        if site.allows(finding.check, &pos) {
+            continue;
+        }
+        has_failed |= finding.severity != Severity::Note;
+        let is_same = |one: &&mut Problem| {
+            one.finding.what.pos == pos && (one.finding.check == finding.check || !one.can_be_allowed())
+        };
+        if let Some(same) = all.iter_mut().find(is_same) {
+            same.finding.what.pos = finding.what.pos;
+        } else if finding.severity != Severity::Note || !site.has_policy_file(path) {
+            // The site knows better what is unused.
+            all.push(problem(finding));
+        }
+    }
+    (all, has_failed)
+}
+
+/// The site that a policy is a part of, if this machine has its golden files.
+fn site_of(programs: &[Program]) -> Option<(PathBuf, Site)> {
+    let (paths, file) = (
+        Paths::from_env(),
+        std::path::absolute(programs.last()?.files.first()?).ok()?,
+    );
+    let inputs = file
+        .parent()
+        .filter(|inputs| *inputs != paths.inputs())
+        .map_or_else(|| paths.edited_inputs(), Path::to_path_buf);
+    let tree = inputs
+        .parent()
+        .filter(|tree| inputs.ends_with("inputs") && tree.join("master_files").is_dir())?;
+    Some((
+        tree.into(),
+        site::read(tree, site::listed_hosts(tree).unwrap_or_default()).ok()?,
+    ))
+}
+
+fn own_findings(programs: &[Program], hosts: &[String], site: &dyn SiteNames) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(
+        programs
+            .iter()
+            .flat_map(|program| policy::lint_in_site(program, hosts, site)),
+    );
+    for program in programs {
+        findings.extend(check_uncopied_golden_files(program));
+        for (_, from, to) in policy::class_dirs(program) {
+            let dir = from.to_path_lossy();
+            if to == "/" && dir.is_dir() {
+                findings.extend(check_golden_files(&dir, program, hosts, site).unwrap_or_default());
+            }
+        }
+    }
+    findings
+}

@@ -1,0 +1,181 @@
+//! Each likely mistake is an error on a strict site and a warning elsewhere, and a comment allows it.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::example::{Example, findings_of};
+
+const RULES: &str = "inputs/cf.web";
+const MAIN: &str = "inputs/cf.site";
+const TEMPLATE: &str = "master_files/web/etc/x.cftemplate";
+const VALUES: &str = "values/web2.toml";
+const SHARED: &str = "values/servers.toml";
+
+type Files = &'static [(&'static str, &'static str)];
+
+/// The finding is in the first file.
+#[rustfmt::skip]
+const MISTAKES: &[(&str, Files)] = &[
+    ("unknown-class", &[(RULES, "directories: mirror:: /srv/x")]),
+    ("unknown-class", &[(MAIN, "classes: any:: canary = ( web1,wbe2 )")]),
+    ("unknown-class", &[(MAIN, "classes: any:: web = ( web-3 )")]),
+    ("golden-directory", &[("master_files/miror/etc/x", "")]),
+    ("values-class", &[("values/miror.toml", "port = 1")]),
+    ("no-turn", &[(MAIN, "control: db:: actionsequence = ( required ) required: web:: /srv")]),
+    ("unset-variable", &[(RULES, "shellcommands: \"/bin/rm -r /srv/$(cache_dir)\"")]),
+    ("unset-variable", &[(RULES, "control: dir = ( /srv/$(app.cache) ) shellcommands: \"/bin/rm -r $(dir)\"")]),
+    ("unset-variable", &[(RULES, "editfiles: { /etc/x AppendIfNoSuchLine \"$(cache_dir)\" }")]),
+    ("unset-variable", &[(MAIN, "shellcommands: servers.Hr02:: \"/bin/echo $(balance)\"")]),
+    ("possible-error", &[("inputs/cf.x", "files: /x mdoe=644"), (MAIN, "import: alpine:: cf.x")]),
+    ("possible-error", &[("inputs/cf.x", "directories: /$(mail.rot)"), (MAIN, "import: alpine:: cf.x")]),
+    ("possible-error", &[("master_files/all/x.cftemplate", "{{zone}}"), (SHARED, "zone = 1")]),
+    ("missing-source", &[(RULES, "copy: $(masterdir)/keys/$(host) dest=/x server=$(policyhost)"), ("keys/web1", "")]),
+    ("unexpanded-reference", &[(RULES, "shellcommands: \"/bin/rm -r /srv/$port\"")]),
+    ("unexpanded-reference", &[(RULES, "directories: \"/srv/{{ port }}\"")]),
+    ("unexpanded-reference", &[(TEMPLATE, "$(mail.relay)")]),
+    ("unexpanded-reference", &[("master_files/web/etc/x.j2", "{{ port }}")]),
+    ("unexpanded-reference", &[(VALUES, "mail.root = ['{{ admin }}']")]),
+    ("unexpanded-reference", &[(VALUES, "mail.relay = 'smtp.$(domain)'")]),
+    ("unused-value", &[(VALUES, "prot = 1")]),
+    ("unused-value", &[(VALUES, "vhosts.shop.max_bdoy = '1m'")]),
+    ("no-effect", &[(VALUES, "admins = {}")]),
+    ("no-effect", &[(VALUES, "dsau_unset = ['admins.opps']")]),
+    ("helper-arguments", &[(TEMPLATE, "{{#if port eq 80}}{{/if}}")]),
+    ("helper-arguments", &[(TEMPLATE, "{{#if gzip}}{{else if not port}}{{/if}}")]),
+    ("helper-arguments", &[(TEMPLATE, "{{#if (or not gzip port)}}{{/if}}")]),
+    ("helper-arguments", &[(TEMPLATE, "{{join packages sep=','}}")]),
+    ("helper-arguments", &[(TEMPLATE, "{{if gzip}}")]),
+    ("helper-arguments", &[(TEMPLATE, "{{version_gt port 1.10}}")]),
+    ("unknown-helper", &[(TEMPLATE, "{{#if gzip}}{{jion packages}}{{/if}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#each vhosts as |site|}}{{#if site.max_bdy}}{{/if}}{{/each}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#each vhosts}}{{#if gzip}}{{/if}}{{/each}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#if relay}}{{/if}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#if wbe}}{{/if}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#if (eq metrics.upgrade_check 'huorly')}}{{/if}}")]),
+    ("jinja-syntax", &[(TEMPLATE, "{%- for x in y %}")]),
+    ("jinja-syntax", &[(TEMPLATE, "{# a\nb #}")]),
+    ("template-braces", &[(TEMPLATE, r"CORP\{{port}}")]),
+    ("template-braces", &[(TEMPLATE, "${{{port}}}")]),
+    ("text-order", &[(TEMPLATE, "{{gt a b}}"), (SHARED, "a = '10.2.1'\nb = 9")]),
+    ("text-order", &[(TEMPLATE, "{{gt a '9.6'}}"), (SHARED, "a = '9.10'")]),
+    ("key-order", &[(TEMPLATE, "{{join a}}"), (SHARED, "a = { 20-x = 1, 100-y = 2 }")]),
+    ("unknown-check", &[(RULES, "# dsau: allow unknown-clas")]),
+];
+
+#[rustfmt::skip]
+const INTENDED: &[Files] = &[
+    &[(MAIN, "classes: any:: web = ( WEB1 web2.example.com, lb.debian master -master )"), (MAIN, "classes: web = ( -lb )")],
+    &[(RULES, "control: AddInstallable = ( upgrade ) directories: upgrade|postgresql_runs:: /srv/x")],
+    &[(RULES, "control: dir = ( /a ) web1:: dir = ( /b ) directories: any:: $(dir)")],
+    &[(RULES, "shellcommands: \"/bin/echo $(dollar)(hostname) $(date +%F) $HOME ${PATH} $(ipv4[eth0])\"")],
+    &[(RULES, "editfiles: { /etc/redis/redis.conf AppendIfNoSuchLine \"proxy_set_header Host $host;\" }")],
+    &[(MAIN, "import: web2:: cf.$(host) /etc/cf.local"), ("inputs/cf.web2", "classes: own = ( any )"), (RULES, "directories: own:: /x")],
+    &[(MAIN, "import: debian:: cf.a alpine:: cf.b"), ("inputs/cf.a", "links: /x -> /a"), ("inputs/cf.b", "links: /x -> /b")],
+    &[("master_files/README.md", ""), ("master_files/.gitkeep", "")],
+    &[(TEMPLATE, "%{%Y-%m-%d}t ${#list[@]} {#FSNAME} $(date) ${port} \\{{port}} a:\\{{ .Value }} {{! {% if %} }}")],
+    &[(TEMPLATE, "{{{{raw}}}}{% if x %}{{ a | b }}{{{{/raw}}}} {{join packages '|'}}")],
+    &[(TEMPLATE, "{{#if maintenance}}{{/if}}{{default timeout 30}}{{#each vhosts}}{{default this.port 80}}{{../port}}{{/each}}")],
+    &[(TEMPLATE, "{{gt a 0.25}}{{gt port '1024'}}{{gt b '2026-01-01'}}"), (SHARED, "a = 0.5\nb = 2026-02-01")],
+    &[(VALUES, "dsau_unset = ['admins']\nadmins = {}\nmail.relay = '{{ $labels.job }} ${HOME}'")],
+    &[(RULES, "directories:\n # dsau: allow unknown-class, world-writable: why\n later::\n  /x mode=777")],
+    &[(TEMPLATE, "{% if x %}{{! dsau: allow jinja-syntax}}\r")],
+];
+
+fn summary(findings: &[Value], member: &str) -> String {
+    let all = BTreeSet::from_iter(findings.iter().map(|finding| finding[member].as_str().unwrap()));
+    Vec::from_iter(all).join(" ")
+}
+
+#[test]
+fn mistakes_are_errors_only_on_a_strict_site() {
+    testkit::needs!("age");
+    let (strict, other) = (Example::new(), Example::new());
+    other.sh("sed -i /StrictSite/d inputs/cf.main; echo 'control: any:: actionsequence = ( users )' >>inputs/cf.main");
+    for (check, files) in MISTAKES {
+        for (site, status, severity) in [(&strict, 1, "error"), (&other, 0, "warning")] {
+            let (code, found) = site.with(files, || site.check(&[]));
+            let got = (code, summary(&found, "check"), summary(&found, "severity"));
+            assert_eq!(
+                got,
+                (status, check.to_string(), severity.into()),
+                "{files:?}: {found:#?}"
+            );
+            assert!(
+                files[0].0.starts_with(&summary(&found, "file")) && found[0]["hint"] != "",
+                "{found:#?}"
+            );
+        }
+        let allow = format!("# dsau: allow {check} in {}", files[0].0.split('/').next().unwrap());
+        let allowed = strict.with(&[files, &[(MAIN, allow.as_str())][..]].concat(), || strict.check(&[]));
+        assert_eq!(allowed, (0, Vec::new()), "{files:?}");
+    }
+}
+
+#[test]
+fn intended_forms_have_no_finding() {
+    testkit::needs!("age");
+    let site = Example::new();
+    for files in INTENDED {
+        assert_eq!(site.with(files, || site.check(&[])), (0, Vec::new()), "{files:?}");
+    }
+    site.sh("chmod -R a+w .");
+    assert_eq!(site.check(&[]), (0, Vec::new()), "a clone with the umask 0");
+}
+
+#[test]
+fn comment_allows_only_its_check_and_place() {
+    testkit::needs!("age");
+    let site = Example::new();
+    for text in [
+        "{{! dsau: allow jinja-syntax }}\n{% if x %}\n{% endif %}",
+        "\n{{! dsau: allow key-order }}\n{% if x %}",
+        "\n{{! dsau: allow site-error }}\n{{absent}}",
+    ] {
+        let (status, found) = site.with(&[(TEMPLATE, text)], || site.check(&[]));
+        assert!(
+            status == 1 && found.len() == 1 && found[0]["line"] == 3,
+            "{text}: {found:#?}"
+        );
+    }
+}
+
+#[test]
+fn empty_secret_is_found_without_the_key() {
+    testkit::needs!("age");
+    let site = Example::new();
+    for (command, expected) in [
+        ("true | age", "empty-secret"),
+        ("echo | age -a", "empty-secret"),
+        ("echo x | age -a", ""),
+    ] {
+        site.sh(&format!("{command} -R recipients >master_files/web/etc/key.age"));
+        assert_eq!(summary(&site.check(&[]).1, "check"), expected, "{command}");
+    }
+}
+
+#[test]
+fn lint_has_the_findings_of_the_check() {
+    testkit::needs!("age");
+    let (site, client) = (Example::new(), support::agent::Client::new());
+    let names = |(status, found): (i32, Vec<Value>)| {
+        (
+            status,
+            found.len(),
+            summary(&found, "check"),
+            summary(&found, "message"),
+        )
+    };
+    let lint = || {
+        findings_of(
+            client
+                .command(&["--lint", "--json"])
+                .env("CFINPUTS", site.path("inputs")),
+        )
+    };
+    for (_, files) in MISTAKES {
+        site.with(files, || {
+            assert_eq!(names(lint()), names(site.check(&["-v"])), "{files:?}")
+        });
+    }
+}
