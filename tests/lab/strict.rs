@@ -288,3 +288,27 @@ fn findings_stop_a_push_but_no_stored_revision() {
         "{% if x %}\n"
     );
 }
+
+#[test]
+fn push_compares_the_values_with_the_previous_revision() {
+    let Some(site) = Site::new(STRICT) else { return };
+    let all = "values() { mkdir -p ../../values; tr ' ' '\\n' <<<\"$2\" >../../values/$1.toml; }; values all";
+    site.push(&format!(
+        "{all} 'dir=1 tls=true size=1'; values client1 size=2; rules 'directories: client1:: /srv/$(dir)'
+        put etc/app.cftemplate '{{{{#if tls}}}}{{{{size}}}}{{{{/if}}}}'"
+    ));
+    site.fails(
+        &format!("{all} 'tls=true size=1'; values alpine dir=1"),
+        "[removed-value]",
+    );
+    site.fails(&format!("{all} 'dir=1 https=true size=1'"), "did you mean 'tls'");
+    site.fails(
+        &format!("{all} 'dir=1 tls=true limit=1'; sed -i s/size/limit/ etc/app*"),
+        "values/client1.toml:1",
+    );
+    assert_eq!(site.client("cat /etc/app"), "2\n");
+    site.push(&format!(
+        "{all} 'tls=true limit=1'; values client1 limit=3; values debian dir=2"
+    ));
+    assert_eq!(site.client("test -d /srv/2; cat /etc/app"), "3\n");
+}

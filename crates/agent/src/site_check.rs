@@ -55,6 +55,8 @@ pub struct Site {
     policies: Policies,
     renderings: RefCell<host::Renderings>,
     survey: OnceCell<survey::Survey>,
+    /// The hosts that have the same verdict.
+    kinds: OnceCell<Vec<Vec<String>>>,
     copied: RefCell<host::Copied>,
 }
 
@@ -92,6 +94,7 @@ impl Site {
             known_names,
             has_all_names,
             survey: OnceCell::new(),
+            kinds: OnceCell::new(),
             copied: RefCell::default(),
             names_matter: false,
             policies: Policies::default(),
@@ -124,6 +127,24 @@ impl Site {
             .classes_by_name(name, self.aliases.get(name).map_or(&[], Vec::as_slice))
     }
 
+    fn kinds(&self) -> &[Vec<String>] {
+        self.kinds.get_or_init(|| {
+            let mut by_key = HashMap::<_, Vec<String>>::new();
+            for name in &self.hosts {
+                by_key
+                    .entry(Host::new(self, name, false).key())
+                    .or_default()
+                    .push(name.clone());
+            }
+            Vec::from_iter(BTreeSet::from_iter(by_key.into_values()))
+        })
+    }
+
+    /// One host of each kind.
+    fn representatives(&self) -> impl Iterator<Item = Host<'_>> {
+        self.kinds().iter().map(|names| Host::new(self, &names[0], false))
+    }
+
     /// Each value of a host at or below a name: its name, its text, and where it comes from. A name that begins with a slash is
     /// a path on the host, and the text is its golden file.
     pub fn explain(&self, name: &str, host: &str) -> Result<Vec<(String, String, String)>, Vec<PolicyError>> {
@@ -146,11 +167,7 @@ impl Site {
 
     /// The rules that no `actionsequence` names for some host, and that run on a strict site: `FILE:LINE: SECTION: PROMISER`.
     pub fn rules_of_unnamed_sections(&self) -> Vec<String> {
-        let mut seen = HashSet::new();
-        let hosts = self.hosts.iter().map(|name| Host::new(self, name, false));
-        let rules = hosts
-            .filter(|host| seen.insert(host.key()))
-            .flat_map(|host| host.rules_of_unnamed_sections());
+        let rules = self.representatives().flat_map(|host| host.rules_of_unnamed_sections());
         let line = |rule: Rule| {
             let text = format!(
                 "{}:{}: {}: {}",

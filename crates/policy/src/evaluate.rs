@@ -171,6 +171,10 @@ impl<'a> Evaluation<'a> {
 
     fn import(&mut self, class: ClassExpr, name: BString, pos: Pos) {
         self.note_early_use(&name, &pos, false);
+        // Such a name means something only with the variables of a host that has the class.
+        if self.program.is_survey && name.contains(&b'$') && !self.program.context.holds(&class) {
+            return;
+        }
         let name = self.program.context.expand(name.as_ref());
         if let Some(text) = &mut self.program.text {
             text.imports.push((class.clone(), pos.clone()));

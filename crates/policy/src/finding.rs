@@ -104,7 +104,7 @@ pub static CHECKS: &[Check] = &[
     ),
     ("ambiguous-file", "remove one of the files"),
     ("missing-source", "add the file, or correct the path"),
-    ("unused-file", "import the file, or remove it"),
+    ("unused-file", "use the file, or remove it"),
     ("removed-value", "use the new name, or restore the value"),
     ("values-class", "name it after a group or a listed host, or remove it"),
     ("unused-value", "remove the value, or use it"),
@@ -123,6 +123,11 @@ pub static CHECKS: &[Check] = &[
     ("jinja-syntax", "cfvalues(5) has the syntax of templates"),
     ("template-braces", "cfvalues(5) shows how to write braces"),
     ("text-order", "compare versions with version_gte and the like"),
-    ("key-order", "pad the numbers with zeros, or use a list"),
+    (
+        "key-order",
+        "if the order matters, pad the numbers with zeros or use a list; otherwise allow this finding",
+    ),
+    ("special-variable", "write $(dollar) for a literal '$'"),
+    ("merge-conflict", "resolve the conflict"),
     ("unknown-check", "cfcheck(7) lists the names"),
 ];

@@ -1,5 +1,6 @@
 //! What remains of a client after its removal, so that the administrator can decide about it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -38,8 +39,14 @@ pub(super) fn report(paths: &Paths, name: &str, reached: bool) -> Vec<String> {
     if files.len() > MAX_LISTED {
         lines.push(format!("    and {} more", files.len() - MAX_LISTED));
     }
-    let dirs = own_dirs.iter().filter(|dir| dir.is_dir());
-    let mut here: Vec<String> = dirs.map(|dir| format!("  {}", dir.display())).collect();
+    let values = BTreeSet::from([short, name])
+        .into_iter()
+        .flat_map(|class| [format!("values/{class}.toml"), format!("values/{class}")]);
+    let own = own_dirs.into_iter().chain(values.map(|path| paths.master().join(path)));
+    let mut here: Vec<String> = own
+        .filter(|path| path.exists())
+        .map(|path| format!("  {}", path.display()))
+        .collect();
     here.extend(mentions(&paths.master().join("inputs"), short));
     if !here.is_empty() {
         lines.push("Left on the master:".into());

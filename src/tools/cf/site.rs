@@ -109,7 +109,8 @@ pub fn conclude(problems: &[Problem], dir: &Path, exit: Exit) -> Result<(), Fail
         exit,
         format!("the site in {} has {}", dir.display(), counted(errors.len(), "error")),
     );
-    let how = errors.iter().find(|one| one.can_be_allowed()).map(|Problem { finding, .. }| {
+    // An agent refuses an unknown name whatever the comments say.
+    let how = errors.iter().find(|one| one.can_be_allowed() && one.finding.check != "unset-variable").map(|Problem { finding, .. }| {
         let (check, file) = (finding.check, &finding.what.pos.file);
         format!("if a finding is intended, a comment in the policy allows it, such as '# dsau: allow {check} in {file}'; see cfcheck(7)")
     });

@@ -60,6 +60,25 @@ const MISTAKES: &[(&str, Files)] = &[
     ("text-order", &[(TEMPLATE, "{{gt a b}}"), (SHARED, "a = '10.2.1'\nb = 9")]),
     ("text-order", &[(TEMPLATE, "{{gt a '9.6'}}"), (SHARED, "a = '9.10'")]),
     ("key-order", &[(TEMPLATE, "{{join a}}"), (SHARED, "a = { 20-x = 1, 100-y = 2 }")]),
+    ("unused-value", &[(VALUES, "size_limit = 1")]),
+    ("unused-value", &[(VALUES, "mail_relay = ''")]),
+    ("unused-value", &[("values/web.toml", "backlog = 1")]),
+    ("unused-value", &[(VALUES, "admins.ops.status = 'locked'")]),
+    ("unused-value", &[(SHARED, "allow_from = 1"), (TEMPLATE, "{{#if allow}}{{/if}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#if (eq host 'web1.example.com')}}{{/if}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#if (eq metrics.upgrade_check hourly)}}{{/if}}")]),
+    ("unknown-name", &[(TEMPLATE, "{{#each vhosts}}{{#if item.name}}{{/if}}{{/each}}")]),
+    ("contradiction", &[(MAIN, "files: web:: /x mode=700 action=fixall web1:: /x mode=755 action=fixplain")]),
+    ("contradiction", &[(RULES, "users: web1:: ops state=locked")]),
+    ("contradiction", &[(RULES, "users: web1:: second uid=70001")]),
+    ("made-and-removed", &[(RULES, "disable: web1:: /etc/aliases")]),
+    ("never-runs", &[(RULES, "directories: databases:: /x")]),
+    ("special-variable", &[(RULES, "shellcommands: \"/usr/bin/dpkg-query -f '${Version}' -W x\"")]),
+    ("unexpanded-reference", &[("templates/x.j2", "{{port}}"), (RULES, "copy: $(masterdir)/templates/x.j2 dest=/x server=m")]),
+    ("unexpanded-reference", &[("master_files/web/etc/x", "{{#each members.web}}{{/each}}")]),
+    ("unexpanded-reference", &[(RULES, "directories: \"/srv/{{ app }}\"")]),
+    ("values-class", &[("values/web1", "port = 1")]),
+    ("merge-conflict", &[(TEMPLATE, "<<<<<<< HEAD\n=======\n>>>>>>> other")]),
     ("unknown-check", &[(RULES, "# dsau: allow unknown-clas")]),
 ];
 
@@ -72,6 +91,9 @@ const INTENDED: &[Files] = &[
     &[(RULES, "editfiles: { /etc/redis/redis.conf AppendIfNoSuchLine \"proxy_set_header Host $host;\" }")],
     &[(MAIN, "import: web2:: cf.$(host) /etc/cf.local"), ("inputs/cf.web2", "classes: own = ( any )"), (RULES, "directories: own:: /x")],
     &[(MAIN, "import: debian:: cf.a alpine:: cf.b"), ("inputs/cf.a", "links: /x -> /a"), ("inputs/cf.b", "links: /x -> /b")],
+    &[(MAIN, "directories: web1:: /x mode=700 web2:: /x mode=755")],
+    &[(TEMPLATE, "{{#if port6}}{{/if}}{{! dsau: allow unknown-name }}")],
+    &[(TEMPLATE, "{{join open_ports}}"), (SHARED, "open_ports = { 80 = 1, 443 = 2 }")],
     &[("master_files/README.md", ""), ("master_files/.gitkeep", "")],
     &[(TEMPLATE, "%{%Y-%m-%d}t ${#list[@]} {#FSNAME} $(date) ${port} \\{{port}} a:\\{{ .Value }} {{! {% if %} }}")],
     &[(TEMPLATE, "{{{{raw}}}}{% if x %}{{ a | b }}{{{{/raw}}}} {{join packages '|'}}")],
@@ -82,6 +104,13 @@ const INTENDED: &[Files] = &[
     &[(TEMPLATE, "{% if x %}{{! dsau: allow jinja-syntax}}\r")],
 ];
 
+/// The example without `StrictSite`.
+fn lenient() -> Example {
+    let site = Example::new();
+    site.sh("sed -i /StrictSite/d inputs/cf.main; echo 'control: any:: actionsequence = ( users )' >>inputs/cf.main");
+    site
+}
+
 fn summary(findings: &[Value], member: &str) -> String {
     let all = BTreeSet::from_iter(findings.iter().map(|finding| finding[member].as_str().unwrap()));
     Vec::from_iter(all).join(" ")
@@ -90,8 +119,7 @@ fn summary(findings: &[Value], member: &str) -> String {
 #[test]
 fn mistakes_are_errors_only_on_a_strict_site() {
     testkit::needs!("age");
-    let (strict, other) = (Example::new(), Example::new());
-    other.sh("sed -i /StrictSite/d inputs/cf.main; echo 'control: any:: actionsequence = ( users )' >>inputs/cf.main");
+    let (strict, other) = (Example::new(), lenient());
     for (check, files) in MISTAKES {
         for (site, status, severity) in [(&strict, 1, "error"), (&other, 0, "warning")] {
             let (code, found) = site.with(files, || site.check(&[]));
@@ -177,5 +205,23 @@ fn lint_has_the_findings_of_the_check() {
         site.with(files, || {
             assert_eq!(names(lint()), names(site.check(&["-v"])), "{files:?}")
         });
+    }
+}
+
+#[test]
+fn some_findings_have_their_own_severity() {
+    testkit::needs!("age");
+    let site = lenient();
+    let tie = [("master_files/web/x", "a"), ("master_files/shop/x", "b")];
+    for (files, check, severity) in [
+        (&tie[..], "ambiguous-file", "warning"),
+        (&[("inputs/cf.new", "control:")], "unused-file", "note"),
+        (&[(TEMPLATE, "{{#if backlgo}}{{/if}}")], "unknown-name", "error"),
+    ] {
+        let (_, found) = site.with(files, || site.check(&["-v"]));
+        assert_eq!(
+            [summary(&found, "check"), summary(&found, "severity")],
+            [check, severity]
+        );
     }
 }

@@ -1,16 +1,16 @@
 //! The findings of a site as one list. Only this file decides which of them stop a push.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::Site;
 use super::allow::Allowance;
-use super::host::{Host, Verdict, own_classes};
-use dsau_policy::data::ValueNames;
+use super::host::{Host, own_classes};
+use dsau_policy::data::{TEMPLATE_SUFFIX, ValueNames};
 use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
 
 /// Checks that can report the same cause at the same place. The first one that does is shown.
-const OVERLAPPING: [&str; 9] = [
+const OVERLAPPING: &[&str] = &[
     "removed-value",
     "site-error",
     "helper-arguments",
@@ -20,6 +20,9 @@ const OVERLAPPING: [&str; 9] = [
     "unset-variable",
     "unknown-name",
     "possible-error",
+    "contradiction",
+    "edited-copy",
+    "made-and-removed",
 ];
 
 /// Why a site is checked.
@@ -59,14 +62,14 @@ pub(super) fn possible_error(error: PolicyError) -> Finding {
 struct Problems(BTreeMap<(Pos, &'static str, String), Problem>);
 
 impl Problems {
-    fn add(&mut self, findings: impl IntoIterator<Item = Finding>, hosts: &[&String]) {
+    fn add(&mut self, findings: impl IntoIterator<Item = Finding>, hosts: &[String]) {
         for finding in findings {
             let key = (finding.what.pos.clone(), finding.check, finding.what.message.clone());
             let problem = self.0.entry(key).or_insert(Problem {
                 finding,
                 hosts: Vec::new(),
             });
-            problem.hosts.extend(hosts.iter().map(|host| (*host).clone()));
+            problem.hosts.extend_from_slice(hosts);
         }
     }
 }
@@ -132,14 +135,9 @@ impl Site {
 
     /// Returns whether all hosts can read their policy and values.
     fn judge_hosts(&self, all: &mut Problems) -> bool {
-        let mut verdicts: HashMap<_, (Verdict, Vec<&String>)> = HashMap::new();
-        for name in &self.hosts {
-            let host = Host::new(self, name, false);
-            let (_, names) = verdicts.entry(host.key()).or_insert_with(|| (host.judge(), Vec::new()));
-            names.push(name);
-        }
-        let passed = BTreeSet::from_iter(verdicts.values().flat_map(|(verdict, _)| &verdict.passed));
-        for (verdict, names) in verdicts.values() {
+        let verdicts = Vec::from_iter(self.representatives().map(|host| host.judge()).zip(self.kinds()));
+        let passed = BTreeSet::from_iter(verdicts.iter().flat_map(|(verdict, _)| &verdict.passed));
+        for (verdict, names) in &verdicts {
             let doubts = verdict.doubts.iter().filter(|(subject, _)| !passed.contains(subject));
             all.add(
                 verdict
@@ -150,7 +148,7 @@ impl Site {
                 names,
             );
         }
-        verdicts.values().all(|(verdict, _)| !verdict.is_broken)
+        verdicts.iter().all(|(verdict, _)| !verdict.is_broken)
     }
 
     /// A master is usually its own client, but `policyhost` may also be the name of a cluster package.
@@ -166,25 +164,13 @@ impl Site {
             Severity::Error => possible_error(finding.what),
             _ => finding,
         };
-        all.add(findings.map(softened), &[&master]);
+        all.add(findings.map(softened), &[master]);
     }
 
     fn find_removed_values(&self, former: &ValueNames, all: &mut Problems) {
-        let layers = &self.tree.layers;
-        let is_kept = |class: &String, name: &str| {
-            layers
-                .get(class)
-                .into_iter()
-                .flatten()
-                .flatten()
-                .any(|layer| layer.names().any(|own| own == name))
-        };
-        let is_changed = |name: &&str| {
-            former
-                .iter()
-                .any(|(class, names)| names.contains(*name) && !is_kept(class, name))
-                || layers.values().flatten().flatten().any(|layer| layer.unsets(name))
-        };
+        let lost = BTreeSet::from_iter(self.tree.lost_values(former).map(|(_, name)| name));
+        let layers = || self.tree.layers.values().flatten().flatten();
+        let is_changed = |name: &&str| lost.contains(name) || layers().any(|layer| layer.unsets(name));
         let mut references = Vec::from_iter(self.survey().main().flat_map(Program::referenced_names));
         let mut changed = BTreeSet::from_iter(references.iter().map(|(name, ..)| *name));
         changed.retain(is_changed);
@@ -192,13 +178,13 @@ impl Site {
         for name in self.hosts.iter().filter(|_| !references.is_empty()) {
             all.add(
                 Host::new(self, name, false).removed_values(former, &references),
-                &[name],
+                std::slice::from_ref(name),
             );
         }
     }
 }
 
-/// Keeps one of the [`OVERLAPPING`] checks for each place. A plain error takes the hint of the check that knows its cause.
+/// Keeps one of the [`OVERLAPPING`] checks for each place. The error of a template takes the hint of the check that knows its cause.
 fn without_repeats(mut all: Vec<Problem>) -> Vec<Problem> {
     let rank = |one: &Problem| {
         Some((
@@ -211,11 +197,7 @@ fn without_repeats(mut all: Vec<Problem>) -> Vec<Problem> {
     all.dedup_by(|later, first| {
         let is_repeat =
             later.finding.what.pos == first.finding.what.pos && rank(first).is_some() && rank(later) != rank(first);
-        if is_repeat
-            && !first.can_be_allowed()
-            && later.finding.check != "unset-variable"
-            && later.finding.check != "possible-error"
-        {
+        if is_repeat && !first.can_be_allowed() && first.finding.what.pos.file.as_bytes().ends_with(TEMPLATE_SUFFIX) {
             first.finding.what.hint = later.finding.what.hint.take().or(first.finding.what.hint.take());
         }
         is_repeat

@@ -168,7 +168,7 @@ impl<'s> Host<'s> {
     }
 
     /// Any class that is neither a group nor the name of a host may come from the machine, a rule or a module.
-    fn has(&self, class: &BStr) -> Membership {
+    pub fn has(&self, class: &BStr) -> Membership {
         match self.classes.has(class) {
             Membership::No if self.classes.group(class).is_none() && !self.site.host_classes.contains(class) => {
                 Membership::Unknown

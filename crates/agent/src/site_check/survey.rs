@@ -1,5 +1,6 @@
 //! The findings that concern no single host. They come from all files of the policy, all templates and all values together.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
@@ -12,8 +13,8 @@ use super::{Purpose, Site};
 use crate::BytesPath;
 use crate::golden_files::golden_file;
 use dsau_base::{template, text};
-use dsau_policy::data::{Audit, ValueFile};
-use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Section, SiteNames};
+use dsau_policy::data::{Audit, Changes, TEMPLATE_SUFFIX, ValueFile};
+use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Rule, Section, Severity, SiteNames};
 use dsau_transfer::fsx::Kind;
 
 const GOLDEN: &str = "master_files";
@@ -50,8 +51,7 @@ impl Site {
                 self.known_names.first().map_or("localhost", String::as_str),
                 true,
             ));
-            for name in self.hosts.iter().filter(|_| self.outline.has_variable_imports()) {
-                let host = Host::new(self, name, true);
+            for host in self.representatives() {
                 let is_new = |file: &PathBuf| !survey.files.contains(file) && self.tree.dir.join(file).exists();
                 if host.policy().iter().any(|program| program.files.iter().any(is_new)) {
                     survey.add(&host);
@@ -68,7 +68,7 @@ impl Site {
 
     /// The hosts must have been judged, which shows what they copy.
     pub(super) fn common_findings(&self, purpose: Purpose<'_>) -> Vec<Finding> {
-        let (survey, mut found) = (self.survey(), self.audit_values());
+        let (survey, mut found) = (self.survey(), self.audit_values(purpose));
         for program in survey.policies.iter().flatten() {
             found.extend(program.warnings.iter().cloned().map(possible_error));
             found.extend(policy::lint_in_site(program, &self.known_names, self));
@@ -84,19 +84,9 @@ impl Site {
                 self,
             ));
             found.extend(self.golden_files(main, purpose));
+            found.extend(self.unreachable_rules(main));
         }
-        for (name, path, _) in Tree::below(&self.tree.entries, b"inputs").filter(|(.., entry)| entry.kind == Kind::File)
-        {
-            if (name.starts_with(b"cf.") && name != "cf.preconf" || name.ends_with(b".cf"))
-                && !self.has_policy_file(path.as_path())
-            {
-                found.push(Finding::note(
-                    "unused-file",
-                    &self.tree.pos(path, 1),
-                    "nothing imports this file".into(),
-                ));
-            }
-        }
+        found.extend(self.stray_files());
         found
     }
 
@@ -132,23 +122,29 @@ impl Site {
         found
     }
 
-    fn audit_values(&self) -> Vec<Finding> {
+    fn audit_values(&self, purpose: Purpose<'_>) -> Vec<Finding> {
         let (tree, survey, copied) = (&self.tree, self.survey(), self.copied.borrow());
         let layers = tree.layers.values().flatten().flatten().map(|layer| &**layer);
         let classes = survey.classes.iter().chain(&self.host_classes).map(ToString::to_string);
-        let audit = Audit::new(layers.collect(), &self.outline, classes.collect());
+        let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
         let mut found = Vec::from_iter(survey.main().flat_map(|main| audit.policy(main)));
         for (path, compiled) in &tree.templates {
             let lists = copied.templates.get(path);
-            let of_names = compiled
-                .as_ref()
-                .map(|template| audit.template(template.usage(), lists.unwrap_or(&BTreeSet::new())));
+            let of_names = compiled.as_ref().map(|template| {
+                let mut found = audit.template(template.usage(), lists.unwrap_or(&BTreeSet::new()));
+                if self.renderings.borrow().contains_key(path) {
+                    found
+                        .iter_mut()
+                        .for_each(|finding| self.raise_misspelled_condition(template, finding));
+                }
+                found
+            });
             let top = path
                 .strip_prefix(b"master_files/")
                 .and_then(|path| path.split_str("/").next());
             // A template that is copied as it is may have any content.
             if lists.is_none()
-                && top.is_none_or(|top| copied.tops.contains(top) && !self.is_class_directory(top.as_bstr()))
+                && top.is_none_or(|top| self.is_source(top.as_bstr()) && !self.is_class_directory(top.as_bstr()))
             {
                 continue;
             }
@@ -164,13 +160,100 @@ impl Site {
                     .chain(of_names.unwrap_or_default()),
             );
         }
+        let mut changes = Changes::default();
+        if let Purpose::Push(former) = purpose {
+            changes.former.extend(former.values().flatten().map(String::as_str));
+            let lost = tree
+                .lost_values(former)
+                .filter(|(class, _)| tree.layers.contains_key(*class));
+            changes.lost.extend(lost.map(|(_, name)| name));
+        }
         // The members of groups are in no file.
         found.extend(
             audit
-                .values()
+                .values(&changes)
                 .into_iter()
                 .filter(|finding| finding.what.pos.file.starts_with("values/")),
         );
+        found
+    }
+
+    /// A condition that is close to the name of a value fails the check on every site.
+    fn raise_misspelled_condition(&self, template: &template::GoldenTemplate, finding: &mut Finding) {
+        let what = &mut finding.what;
+        let is_its = |(name, line): &(&str, usize)| {
+            *line == what.pos.line as usize && what.message == Audit::unset_message(name)
+        };
+        let name = template
+            .conditions()
+            .find(is_its)
+            .filter(|(name, _)| !self.outline.asks_for((*name).into()) && !self.has_value(name));
+        if let Some(hint) = name.and_then(|(name, _)| self.tree.similar_value(name)) {
+            what.hint.get_or_insert(hint);
+            finding.severity = Severity::Error;
+        }
+    }
+
+    /// The rules under several classes, each of which has hosts, but no host all of them.
+    fn unreachable_rules(&self, main: &Program) -> Vec<Finding> {
+        let (mut seen, hosts) = (HashSet::new(), LazyCell::new(|| Vec::from_iter(self.representatives())));
+        let is_unreachable = |class: &ClassExpr| {
+            let has_hosts = |name: &&BStr| hosts.iter().any(|host| host.has(name) == Membership::Yes);
+            let is_conjunction = class.names().len() > 1 && class.text().find_byteset(b"!|").is_none();
+            is_conjunction
+                && hosts.iter().all(|host| host.holds(class) == Membership::No)
+                && class.names().iter().all(has_hosts)
+        };
+        let rules = main
+            .rules
+            .iter()
+            .filter(|rule| seen.insert((rule.class.text(), &rule.pos.file)) && is_unreachable(&rule.class));
+        let hint = "'a.b' means both classes and 'a|b' either; the class of the import counts too";
+        let finding = |rule: &Rule| {
+            Finding::warning(
+                "never-runs",
+                &rule.pos,
+                format!("no host has '{}'", rule.class.text()),
+                Some(hint.into()),
+            )
+        };
+        rules.map(finding).collect()
+    }
+
+    /// The files that are there in vain, or are copied with text that was not meant for the hosts.
+    fn stray_files(&self) -> Vec<Finding> {
+        let (tree, copied, mut found) = (&self.tree, self.copied.borrow(), Vec::new());
+        for (path, entry) in tree.entries.iter().filter(|(_, entry)| entry.kind == Kind::File) {
+            let (top, name) = path.split_once_str("/").unwrap_or_default();
+            let is_policy =
+                top == b"inputs" && (name.starts_with(b"cf.") && name != b"cf.preconf" || name.ends_with(b".cf"));
+            let is_hidden =
+                top == GOLDEN.as_bytes() && tree.templates.contains_key([path, TEMPLATE_SUFFIX].concat().as_bstr());
+            if is_policy && !self.has_policy_file(path.as_path()) {
+                found.push(Finding::note(
+                    "unused-file",
+                    &tree.pos(path, 1),
+                    "nothing imports this file".into(),
+                ));
+            } else if is_hidden {
+                found.push(Finding::note(
+                    "unused-file",
+                    &tree.pos(path, 1),
+                    "the template of this name takes its place".into(),
+                ));
+            } else if top == b"values" && self.is_class_directory(name.as_bstr()) {
+                let hint = Some("end its name in .toml".into());
+                found.push(Finding::warning(
+                    "values-class",
+                    &tree.pos(path, 1),
+                    "no host reads this file".into(),
+                    hint,
+                ));
+            } else if copied.sources.contains(path) {
+                let file = golden_file(&tree.dir, path.as_bstr(), entry);
+                found.extend(file.and_then(|file| policy::stray_text(&tree.name(path), &file.text, self)));
+            }
+        }
         found
     }
 
@@ -208,12 +291,16 @@ impl SiteNames for Site {
     }
 
     fn is_source(&self, name: &BStr) -> bool {
-        self.copied.borrow().tops.contains(name)
+        let is_below = |path: &BString| path.split_str("/").take(2).eq([GOLDEN.as_bytes(), name.as_bytes()]);
+        let start = bstr::concat([GOLDEN.as_bytes(), b"/", name]);
+        let copied = self.copied.borrow();
+        let following = copied.sources.range(BString::from(start.as_slice())..);
+        following.take_while(|path| path.starts_with(&start)).any(is_below)
     }
 
     fn overlaps(&self, directory: &BStr, classes: &ClassExpr) -> bool {
         let has_both = |host: Host<'_>| host.rank(directory).is_some() && host.holds(classes) != Membership::No;
-        self.hosts.is_empty() || self.hosts.iter().map(|name| Host::new(self, name, false)).any(has_both)
+        self.hosts.is_empty() || self.representatives().any(has_both)
     }
 
     fn is_complete(&self) -> bool {

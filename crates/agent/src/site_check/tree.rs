@@ -14,8 +14,8 @@ use super::allow::{Allowance, allowances};
 use super::encrypted;
 use crate::BytesPath;
 use dsau_base::template::{self, GoldenTemplate, TemplateError};
-use dsau_base::text::{error_text, is_typo, read_to_limit};
-use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, member_groups};
+use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
+use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, ValueNames, member_groups};
 use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
@@ -213,6 +213,25 @@ impl Tree {
         self.layers.entry(class).or_default().push(layer.map(Arc::new));
     }
 
+    /// The values that a class had and no longer has, each with that class.
+    pub fn lost_values<'f>(&self, former: &'f ValueNames) -> impl Iterator<Item = (&'f str, &'f str)> {
+        former.iter().flat_map(|(class, names)| {
+            let layers = self.layers.get(class).into_iter().flatten().flatten();
+            let kept = HashSet::<String>::from_iter(layers.flat_map(|layer| layer.dotted_names()));
+            names
+                .iter()
+                .filter(move |name| !kept.contains(*name))
+                .map(|name| (class.as_str(), name.as_str()))
+        })
+    }
+
+    /// Short names, and those in capitals, are similar to too many.
+    pub fn similar_value(&self, name: &str) -> Option<String> {
+        let names = self.value_names.iter().map(String::as_str);
+        did_you_mean(name.as_bytes(), names)
+            .filter(|_| name.len() > 4 && name.contains(|c: char| c.is_ascii_lowercase()))
+    }
+
     fn note_members(&mut self, path: &BStr, text: &[u8], is_template: bool) {
         for group in member_groups(text, is_template) {
             self.member_groups.entry(group).or_insert_with(|| path.into());
@@ -304,10 +323,10 @@ impl Tree {
                     col: u32::try_from(column).unwrap_or(1),
                     ..self.pos(path, line)
                 };
-                PolicyError {
-                    pos,
-                    ..self.error(path, what)
-                }
+                let hint =
+                    r"write a condition as (eq a b) and a literal {{ as \{{, and close each block; see cfvalues(5)";
+                let hint = what.starts_with("invalid handlebars syntax").then(|| hint.into());
+                PolicyError::new(&pos, what).with_hint(hint)
             }
             other => self.error(path, other.to_string()),
         }

@@ -82,10 +82,6 @@ impl Data {
         self.values.insert(name.into(), value);
     }
 
-    pub fn has(&self, name: &str) -> bool {
-        self.values.contains_key(name)
-    }
-
     /// See [`Data::set_unknown`].
     pub fn is_unknown(&self, name: &str) -> bool {
         self.unknown.contains(name)

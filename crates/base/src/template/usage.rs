@@ -15,6 +15,8 @@ pub enum Step {
     Key(String),
     /// Any element of a list or table.
     Element,
+    /// The template says that a field is meant, by `this.` or by the name of the element.
+    This,
 }
 
 /// What an argument may stand for.
@@ -212,7 +214,7 @@ impl Walk<'_> {
     }
 
     fn resolve(&self, segments: &[PathSeg], written: &str) -> Vec<Operand> {
-        let steps = Vec::from_iter(segments.iter().filter_map(|segment| match segment {
+        let mut steps = Vec::from_iter(segments.iter().filter_map(|segment| match segment {
             PathSeg::Named(name) => Some(Step::Key(name.clone())),
             _ => None,
         }));
@@ -225,10 +227,13 @@ impl Walk<'_> {
                 .iter()
                 .position(|name| matches!(steps.first(), Some(Step::Key(key)) if key == name))
             {
-                Some(0) => return below(&scope.this, &steps[1..]),
+                Some(0) => return below(&scope.this, &[&[Step::This], &steps[1..]].concat()),
                 Some(_) => return Vec::new(),
                 None => {}
             }
+        }
+        if written.starts_with("this.") || written.starts_with("./") {
+            steps.insert(0, Step::This);
         }
         let scope = self
             .scopes

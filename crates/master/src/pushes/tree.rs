@@ -206,7 +206,7 @@ impl TreeState {
             names
                 .entry(file.class().into())
                 .or_default()
-                .extend(layer.iter().flat_map(Layer::names).map(String::from));
+                .extend(layer.iter().flat_map(Layer::dotted_names));
         }
     }
 

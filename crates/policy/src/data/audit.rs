@@ -2,7 +2,9 @@
 //! condition may be absent, and a key that nobody reads is valid.
 
 mod comparisons;
+mod unused;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use bstr::ByteSlice;
@@ -15,11 +17,10 @@ use super::reference::{all_references, steps, top_name};
 use crate::lint::template_tags;
 use crate::uses::{self, Reader};
 use crate::{Finding, Outline, Pos, Program, hard};
+use dsau_base::hosts::short_name;
 use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
 use dsau_base::text::{did_you_mean, is_typo};
-
-/// Elements of a table with which each other one is compared.
-const MAX_COMPARED: usize = 1000;
+pub use unused::Changes;
 
 pub struct Audit<'l> {
     layers: Vec<&'l Layer>,
@@ -27,10 +28,18 @@ pub struct Audit<'l> {
     outline: &'l Outline,
     /// The classes and variables of the site.
     other_names: BTreeSet<String>,
+    hosts: &'l [String],
+    /// The dotted names that templates ask for in vain.
+    missing: RefCell<BTreeSet<String>>,
 }
 
 impl<'l> Audit<'l> {
-    pub fn new(layers: Vec<&'l Layer>, outline: &'l Outline, mut classes: BTreeSet<String>) -> Self {
+    pub fn new(
+        layers: Vec<&'l Layer>,
+        outline: &'l Outline,
+        mut classes: BTreeSet<String>,
+        hosts: &'l [String],
+    ) -> Self {
         let mut root = Key::default();
         layers.iter().for_each(|layer| root.add_table(&layer.table));
         classes.extend(outline.variable_names().map(ToString::to_string));
@@ -39,6 +48,8 @@ impl<'l> Audit<'l> {
             root,
             outline,
             other_names: classes,
+            hosts,
+            missing: RefCell::default(),
         }
     }
 
@@ -109,6 +120,9 @@ impl<'l> Audit<'l> {
             Operand::Literal { text, is_number } => vec![sample(text.clone(), *is_number)],
             Operand::Name(path) => match resolve(start, path) {
                 Ok(keys) => keys.into_iter().flat_map(of_key).collect(),
+                Err(missing) if missing.is_first && missing.word == "host" => {
+                    Vec::from_iter(self.hosts.iter().map(|host| sample(short_name(host).into(), false)))
+                }
                 Err(missing) => Vec::from_iter(self.outline.constant(&missing.word).map(|text| sample(text, false))),
             },
         }
@@ -124,12 +138,21 @@ impl<'l> Audit<'l> {
         self.root.children.contains_key(top) || self.outline.assigns(top) || ["host", "fqhost", "domain"].contains(&top)
     }
 
+    pub fn unset_message(word: &str) -> String {
+        format!("nothing sets '{word}'")
+    }
+
     /// A name that nothing sets may be optional, so it is a mistake only if the site has one that was probably meant.
     fn unknown_name(&self, missing: &Missing<'_, 'l>, pos: &Pos) -> Option<Finding> {
         let word = missing.word.as_str();
         if missing.is_first && self.is_other_name(word) {
             return None;
         }
+        let names = missing
+            .tables
+            .iter()
+            .map(|table| format!("{}.{word}", table.name).trim_start_matches('.').to_string());
+        self.missing.borrow_mut().extend(names);
         // These two are also common names of optional fields.
         if is_helper(word) && !["default", "json"].contains(&word) {
             let message = format!("the helper '{word}' is taken for the name of a value");
@@ -153,15 +176,27 @@ impl<'l> Audit<'l> {
             hint = hint
                 .or_else(|| Some(format!("did you mean '{}'?", class()?)))
                 .or_else(|| suggest(moved()?.1));
-        } else if self.root.children.contains_key(word)
-            || self.other_names.contains(word)
-            || Outline::is_hard_class(word.into())
+        } else if missing.is_bare_field && word == "item" {
+            hint = Some("in a loop, write the field alone, or begin it with {{#each list as |item|}}".into());
+        } else if missing.tables.iter().any(|table| table.name == "members") {
+            hint = hint.or_else(|| {
+                Some(format!(
+                    "did you mean '{}'?",
+                    others().find(|name| is_typo(word, name))?
+                ))
+            });
+        } else if missing.is_bare_field
+            && (self.root.children.contains_key(word)
+                || self.other_names.contains(word)
+                || Outline::is_hard_class(word.into()))
         {
             // Rendering reports a name of the host in a loop, but only while it is true.
-            hint = hint.or(Some(format!("in a loop, write @root.{word} for the name of the host")));
+            hint = hint.or(Some(format!(
+                "in a loop, write @root.{word} for the name of the host, or this.{word} for a field"
+            )));
         }
         let hint = hint.or_else(|| is_typo(word, "this").then(|| "did you mean 'this'?".into()));
-        let message = format!("nothing sets '{word}'");
+        let message = Audit::unset_message(word);
         Some(match hint {
             Some(_) => Finding::warning("unknown-name", pos, message, hint),
             None => Finding::note("unknown-name", pos, message),
@@ -169,11 +204,13 @@ impl<'l> Audit<'l> {
     }
 
     /// The findings in the files of values. Call it after all policies and templates.
-    pub fn values(&self) -> Vec<Finding> {
-        let (keys, mut found) = (self.root.descendants(), Vec::new());
-        unused(&self.root, &mut found);
+    pub fn values(&self, changes: &Changes<'_>) -> Vec<Finding> {
+        let (keys, mut found) = (
+            self.root.descendants(),
+            unused::find(&self.root, &self.missing.borrow(), changes),
+        );
         for (_, key) in &keys {
-            found.extend(misspelled_elements(key));
+            found.extend(unused::misspelled_elements(key));
             for node in &key.nodes {
                 if let Kind::Single(Value::String(text)) = &node.kind
                     && let Some(reference) = self.reference_in(text.as_bytes())
@@ -196,11 +233,16 @@ impl<'l> Audit<'l> {
             let names = inherited.map(|(_, key)| key.name.as_str());
             if !names.clone().any(|known| known == name) {
                 let message = format!("{name} is unset, but no other file sets it");
+                let is_in_list = keys
+                    .iter()
+                    .any(|(word, key)| *word == ELEMENT && name.starts_with(&format!("{}.", key.name)));
+                let hint = is_in_list.then(|| "an element of a list cannot be unset; set the whole list".into());
+                let similar = names.filter(|known| !name.starts_with(&format!("{known}.")));
                 found.push(Finding::warning(
                     "no-effect",
                     pos,
                     message,
-                    did_you_mean(name.as_bytes(), names),
+                    hint.or_else(|| did_you_mean(name.as_bytes(), similar)),
                 ));
             }
         }
@@ -215,56 +257,11 @@ impl<'l> Audit<'l> {
     }
 }
 
-fn unused(table: &Key<'_>, found: &mut Vec<Finding>) {
-    for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
-        if key.is_used.get() || *word == ELEMENT {
-            unused(key, found);
-            continue;
-        }
-        let asked = table.asked.borrow();
-        let meant = asked
-            .iter()
-            .map(String::as_str)
-            .chain([super::layer::UNSET])
-            .find(|asked| is_typo(word, asked));
-        for node in &key.nodes {
-            let message = format!("no rule or template uses {}", key.name);
-            found.push(match meant {
-                Some(meant) => Finding::warning(
-                    "unused-value",
-                    &node.pos,
-                    message,
-                    Some(format!("did you mean '{meant}'?")),
-                ),
-                None => Finding::note("unused-value", &node.pos, message),
-            });
-        }
-    }
-}
-
-/// The elements that seem to override some fields of one in another file, but have a slightly different name.
-fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
-    let finding = |(word, key): (&&str, &Key<'_>)| {
-        let [node] = key.nodes[..] else { return None };
-        let (_, meant) = table.children.iter().take(MAX_COMPARED).find(|(name, other)| {
-            (1..other.children.len()).contains(&key.children.len())
-                && key.children.keys().all(|field| other.children.contains_key(field))
-                && other.nodes.iter().all(|other| other.pos.file != node.pos.file)
-                && is_typo(word, name)
-        })?;
-        let message = format!("{} overrides nothing, and adds an element", key.name);
-        Some(Finding::warning(
-            "unknown-name",
-            &node.pos,
-            message,
-            Some(format!("did you mean '{}'?", meant.name)),
-        ))
-    };
-    table.children.iter().filter_map(finding).collect()
-}
-
-/// Keys such as `20` and `100-deny` are probably meant to be in the order of their numbers.
+/// Keys such as `20` and `100-deny` are probably meant to be in the order of their numbers, unless they are ports.
 fn key_order(table: &Key<'_>, pos: &Pos) -> Option<Finding> {
+    if table.name.split(['.', '_', '-']).any(|word| word == "ports") {
+        return None;
+    }
     let number = |word: &str| word.split(['-', '_', ' ']).next()?.parse::<u64>().ok();
     let numbered = Vec::from_iter(table.children.keys().filter(|word| number(word).is_some()));
     let pair = numbered.windows(2).find(|pair| number(pair[0]) > number(pair[1]))?;

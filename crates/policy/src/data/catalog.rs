@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::layer::{Kind, Node, Table};
+use super::layer::{Kind, Layer, Node, Table};
 use dsau_base::template::Step;
 use dsau_base::text::is_typo;
 
@@ -27,6 +27,8 @@ pub(super) struct Key<'l> {
 pub(super) struct Missing<'k, 'l> {
     pub word: String,
     pub is_first: bool,
+    /// It stands alone in a loop.
+    pub is_bare_field: bool,
     /// Where it was looked for.
     pub tables: Vec<&'k Key<'l>>,
 }
@@ -66,16 +68,30 @@ impl<'l> Key<'l> {
     }
 }
 
+impl Layer {
+    /// Those of its keys at all levels.
+    pub fn dotted_names(&self) -> Vec<String> {
+        let mut root = Key::default();
+        root.add_table(&self.table);
+        root.descendants()
+            .into_iter()
+            .map(|(_, key)| key.name.clone())
+            .collect()
+    }
+}
+
 /// The keys that a name may stand for, which count as used from now on. `start` are the tables in which it may begin.
 pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Vec<&'k Key<'l>>, Missing<'k, 'l>> {
     let elements = |keys: &[&'k Key<'l>]| Vec::from_iter(keys.iter().flat_map(|key| key.children.values()));
     let mut keys = start.to_vec();
     for (at, step) in path.iter().enumerate() {
         keys = match step {
+            Step::This => keys,
             Step::Element => elements(&keys),
             Step::Key(word) => {
                 // A repeated rule names the field of an element as `list.field`.
-                if at > 0 && keys.iter().all(|key| key.child(word).is_none()) {
+                if path[..at].iter().any(|step| *step != Step::This) && keys.iter().all(|key| key.child(word).is_none())
+                {
                     keys.extend(elements(&keys).into_iter().filter(|key| !key.children.is_empty()));
                 }
                 for key in &keys {
@@ -88,6 +104,7 @@ pub(super) fn resolve<'k, 'l>(start: &[&'k Key<'l>], path: &[Step]) -> Result<Ve
                     return Err(Missing {
                         word: word.clone(),
                         is_first: at == 0,
+                        is_bare_field: path[..at].ends_with(&[Step::Element]),
                         tables: keys,
                     });
                 }

@@ -14,7 +14,7 @@ use dsau_base::text::error_text;
 /// The members of groups, which the master adds to a revision.
 pub const MEMBERS_FILE: &str = ".members";
 
-/// The names at the top of the values of each class.
+/// The [`Layer::dotted_names`] of each class.
 pub type ValueNames = BTreeMap<String, BTreeSet<String>>;
 
 /// What a path below `values` holds.

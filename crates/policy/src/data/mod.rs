@@ -27,7 +27,7 @@ mod rules;
 mod template;
 mod unset;
 
-pub use audit::Audit;
+pub use audit::{Audit, Changes};
 pub(crate) use directory::read_layers;
 pub use directory::{MEMBERS_FILE, ValueFile, ValueNames, files_below, values_beside};
 pub use layer::{Layer, MAX_VALUE_FILE, Secret};

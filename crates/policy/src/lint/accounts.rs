@@ -21,7 +21,23 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
         }
     }
+    let mut by_uid = BTreeMap::new();
     for (name, rules) in &accounts {
+        let present = rules
+            .iter()
+            .find(|one| one.rule.class.is_any() && !one.is("state", "absent"));
+        if let Some(account) = present.filter(|_| lint.program.is_survey)
+            && let Some(uid) = account.value("uid").filter(|uid| !uid.contains(&b'$'))
+            && let Some(other) = by_uid.insert(uid.clone(), name)
+        {
+            let message = format!("the users {other} and {name} both have uid={uid}");
+            lint.warn(
+                "contradiction",
+                &account.rule.pos,
+                message,
+                "give each account an ID of its own",
+            );
+        }
         for (at, second) in rules.iter().enumerate().take(MAX_RULES) {
             for first in &rules[..at] {
                 compare(lint, name, first, second);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Finding, NoSite, SiteNames, host_classes, template_tags, tokens};
+use super::{Finding, NoSite, SiteNames, host_classes, stray_text, tokens};
 use crate::data::TEMPLATE_SUFFIX;
 use crate::definers::Definers;
 use crate::hard::{self, Shape};
@@ -65,7 +65,9 @@ pub fn golden_files(
     for file in files {
         check.content(file);
         if program.is_survey {
-            check.unrendered(file);
+            check
+                .findings
+                .extend(stray_text(&format!("{dir}/{}", file.path), &file.text, site));
         }
     }
     check.findings
@@ -179,13 +181,17 @@ impl<'a> Classes<'a> {
     }
 
     fn suggestion(&self, class: &BString) -> Option<String> {
-        let meant = self
-            .known
-            .iter()
-            .find(|name| is_typo(&class.to_str_lossy(), &name.to_str_lossy()));
-        let definer = self.definers.by_name.get(meant?).and_then(|all| all.first());
+        let known = self.known.iter().filter_map(|name| name.to_str().ok());
+        let meant = known
+            .chain(
+                hard::well_known()
+                    .map(|name| -> &str { name })
+                    .filter(|name| name.len() > 4),
+            )
+            .find(|name| is_typo(&class.to_str_lossy(), name))?;
+        let definer = self.definers.by_name.get(BStr::new(meant)).and_then(|all| all.first());
         let place = definer.map(|definer| format!(" ({}:{})", definer.pos.file, definer.pos.line));
-        Some(format!("did you mean '{}'{}?", meant?, place.unwrap_or_default()))
+        Some(format!("did you mean '{meant}'{}?", place.unwrap_or_default()))
     }
 }
 
@@ -290,6 +296,14 @@ impl Check<'_> {
         for rule in &program.rules {
             let path = match rule.section {
                 Section::EditFiles => program.context.expand(rule.promiser.as_bstr()),
+                Section::Disable
+                    if program.is_survey
+                        && ["action", "type", "size"]
+                            .iter()
+                            .all(|name| rule.attrs.get(name).is_none()) =>
+                {
+                    program.context.expand(rule.promiser.as_bstr())
+                }
                 Section::Copy if rule.attrs.get("classdirs").is_none() => match rule.attrs.get("destination") {
                     Some(attr) => program.context.expand(attr.value.as_bstr()),
                     None => continue,
@@ -303,24 +317,13 @@ impl Check<'_> {
                     self.dir, file.path
                 );
                 let hint = "make the change in the golden file, or remove the golden file";
-                self.warn("edited-copy", rule.pos.clone(), message, Some(hint.into()));
+                let check = if rule.section == Section::Disable {
+                    "made-and-removed"
+                } else {
+                    "edited-copy"
+                };
+                self.warn(check, rule.pos.clone(), message, Some(hint.into()));
             }
-        }
-    }
-
-    /// A template without the suffix.
-    fn unrendered(&mut self, file: &GoldenFile) {
-        let is_value = |name: &str| self.site.has_value(name) || name == "fqhost";
-        let tag = template_tags(&file.text).find(|(_, name)| name.split('.').take(1).any(is_value));
-        if let Some((at, name)) = tag.filter(|_| !file.path.ends_with(TEMPLATE_SUFFIX)) {
-            let pos = self.pos(file.path.as_bstr(), file.text[..at].find_iter("\n").count() as u32 + 1);
-            let message = format!("{{{{{name}}}}} is not expanded, because this file is not a template");
-            self.warn(
-                "unexpanded-reference",
-                pos,
-                message,
-                Some("end its name in .cftemplate".into()),
-            );
         }
     }
 

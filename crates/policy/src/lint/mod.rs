@@ -42,11 +42,12 @@ use std::collections::{BTreeSet, HashMap};
 use bstr::{BStr, BString};
 
 pub use golden_files::{GoldenFile, golden_files, uncopied_golden_files, value_classes};
+pub use references::stray_text;
 pub(crate) use references::template_tags;
 pub use sequence::words;
 
 use super::definers::Definers;
-use super::{ClassExpr, Finding, Pos, Program, Severity, canonify};
+use super::{ClassExpr, Context, Finding, Pos, Program, Rule, Severity, canonify};
 
 struct Lint<'a> {
     program: &'a Program,
@@ -136,18 +137,7 @@ pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
 
 /// As [`lint`], where the rest of the site is known.
 pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -> Vec<Finding> {
-    let definers = Definers::of(program);
-    let mut lint = Lint {
-        program,
-        is_closed: program.is_survey && site.is_complete() && !definers.open,
-        definers,
-        whole: program.is_survey
-            || !program.sequence.is_empty()
-            || program.rules.iter().any(|rule| rule.section == super::Section::Admit),
-        host_classes: host_classes(hosts),
-        site,
-        findings: Vec::new(),
-    };
+    let mut lint = Lint::new(program, hosts, site);
     classes::check(&mut lint);
     members::check(&mut lint, hosts);
     references::check(&mut lint);
@@ -155,6 +145,9 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     variables::check(&mut lint);
     overrides::check(&mut lint);
     accounts::check(&mut lint);
+    // `contradictions` knows which classes meet on a host.
+    lint.findings
+        .retain(|one| !(program.is_survey && one.check == "contradiction" && one.severity == Severity::Note));
     access::check(&mut lint);
     no_effect::check(&mut lint);
     dangers::check(&mut lint);
@@ -175,7 +168,43 @@ pub fn lint_in_site(program: &Program, hosts: &[String], site: &dyn SiteNames) -
     findings
 }
 
-impl Lint<'_> {
+/// The contradictions among rules that all apply to one host, and that have its values.
+pub fn contradictions<'r>(rules: impl Iterator<Item = &'r Rule>, context: &Context) -> Vec<Finding> {
+    let any = ClassExpr::any();
+    let rules = rules
+        .map(|rule| Rule {
+            class: any.clone(),
+            ..rule.clone()
+        })
+        .collect();
+    let program = Program {
+        rules,
+        context: context.clone(),
+        is_survey: true,
+        ..Program::default()
+    };
+    let mut lint = Lint::new(&program, &[], &NoSite);
+    overrides::check(&mut lint);
+    accounts::check(&mut lint);
+    lint.findings
+}
+
+impl<'a> Lint<'a> {
+    fn new(program: &'a Program, hosts: &[String], site: &'a dyn SiteNames) -> Self {
+        let definers = Definers::of(program);
+        Lint {
+            program,
+            is_closed: program.is_survey && site.is_complete() && !definers.open,
+            definers,
+            whole: program.is_survey
+                || !program.sequence.is_empty()
+                || program.rules.iter().any(|rule| rule.section == super::Section::Admit),
+            host_classes: host_classes(hosts),
+            site,
+            findings: Vec::new(),
+        }
+    }
+
     fn say(&mut self, check: &'static str, severity: Severity, pos: &Pos, message: String, hint: Option<String>) {
         if self.findings.len() >= MAX_FINDINGS {
             return;

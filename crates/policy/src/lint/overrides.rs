@@ -197,7 +197,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
         group: value("group"),
         copied: None,
         linked: None,
-        reach: reach(rule),
+        reach: reach(rule, lint.program.is_survey),
     };
     let plain = |object: BString| {
         let object = object.strip_suffix(b"/.").map_or(object.clone(), BString::from);
@@ -220,6 +220,8 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
                     .map(|object| (plain(object), state())),
             );
         }
+        // With this setting the first copy of a file wins.
+        Section::Copy if context.is_set("SingleCopy") => {}
         Section::Copy => {
             let dest = rule.attrs.get("destination").map(|attr| attr.value.as_bstr());
             let server = value("server").map(|(text, _)| text).unwrap_or_default();
@@ -261,12 +263,15 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
 }
 
 /// The attributes that select the objects of a rule.
-fn reach(rule: &Rule) -> BString {
+fn reach(rule: &Rule, is_survey: bool) -> BString {
     let mut reach = BString::default();
     let mut recurse = false;
     for attr in &rule.attrs.0 {
         match attr.name {
             "recurse" => recurse = attr.value != "0",
+            "action" if is_survey && rule.attrs.get("recurse").is_none() && attr.value.starts_with(b"fix") => {
+                reach.extend(b"action=fix ")
+            }
             "include" | "exclude" | "ignore" | "filter" | "pattern" | "action" | "links" | "type" => {
                 reach.extend_from_slice(format!("{}={} ", attr.name, attr.value).as_bytes());
             }

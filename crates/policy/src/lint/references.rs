@@ -1,10 +1,13 @@
-//! References to values and variables in the syntax of a template or a shell, which the agent does not expand.
+//! References in a syntax that is not expanded where they stand, and other text that was not meant to reach a host.
 
 use bstr::ByteSlice;
 
-use super::Lint;
+use super::{Lint, SiteNames};
+use crate::data::TEMPLATE_SUFFIX;
 use crate::unknown::shell_sets;
-use crate::uses::{self, Reader};
+use crate::uses::{self, Reader, Used};
+use crate::{Finding, Pos, names};
+use dsau_base::template::is_helper;
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     if !lint.program.is_survey {
@@ -12,9 +15,12 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
     let is_name =
         |name: &str| lint.site.has_value(name) || lint.site.sets_variable(name) || ["host", "fqhost"].contains(&name);
-    let mut found = Vec::new();
+    let (mut found, mut special) = (Vec::new(), Vec::new());
     uses::texts(lint.program, &mut |used| {
-        for (_, name) in template_tags(used.text).filter(|(_, name)| name.split('.').take(1).any(is_name)) {
+        special.extend(special_variable(&used, &is_name));
+        for (_, name) in template_tags(used.text).filter(|(_, name)| {
+            used.reader != Reader::Other || is_of_ansible(name) || name.split('.').take(1).any(is_name)
+        }) {
             found.push((used.pos, format!("{{{{{name}}}}}"), name));
         }
         for at in used.text.find_iter("$").filter(|_| used.reader != Reader::Other) {
@@ -25,6 +31,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
         }
     });
+    lint.findings.extend(special);
     for (pos, written, name) in found {
         lint.warn(
             "unexpanded-reference",
@@ -33,6 +40,70 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             &format!("write $({name})"),
         );
     }
+}
+
+/// Special variables ignore case, so the agent replaces the `${VERSION}` of a shell.
+fn special_variable(used: &Used<'_>, is_name: &dyn Fn(&str) -> bool) -> Option<Finding> {
+    let written = uses::references(used.text).into_iter().find_map(|reference| {
+        let (name, own) = (reference.name, names::own(reference.name)?);
+        let is_foreign = used.reader != Reader::Agent && reference.written.starts_with(b"${") && name != own;
+        (is_foreign && names::FACTS.contains(&own) && !is_name(&name.to_str_lossy())).then_some(reference.written)
+    })?;
+    let message = format!("the agent replaces {written}, because its special variables ignore case");
+    let hint = format!(
+        "write $(dollar){} to keep it as text, or else the name in lower case",
+        &written[1..]
+    );
+    Some(Finding::warning("special-variable", used.pos, message, Some(hint)))
+}
+
+fn is_of_ansible(name: &str) -> bool {
+    name.split('.').next() == Some("item") || name.starts_with("ansible_") || name.starts_with("inventory_")
+}
+
+/// Finds the marks of a merge in a file that hosts get, and tags in one that is not a template.
+pub fn stray_text(file: &str, text: &[u8], site: &dyn SiteNames) -> Option<Finding> {
+    let pos = |at: usize| Pos {
+        file: file.into(),
+        line: text[..at].find_iter("\n").count() as u32 + 1,
+        col: 1,
+    };
+    let conflict = text
+        .find_iter("<<<<<<< ")
+        .find(|at| matches!(text[..*at], [] | [.., b'\n']));
+    if let Some(at) = conflict.filter(|at| text[*at..].contains_str("\n>>>>>>> ")) {
+        return Some(Finding::warning(
+            "merge-conflict",
+            &pos(at),
+            "the file has the markers of a merge conflict".into(),
+            None,
+        ));
+    }
+    let names_value = |at: &usize| {
+        let mut rest = &text[at + 2..];
+        loop {
+            rest = rest.trim_start_with(|c| " #(".contains(c));
+            let name = leading_name(rest, b"_-");
+            if !is_helper(name) {
+                return site.has_value(name)
+                    || name == "fqhost"
+                    || name == "inventory_hostname"
+                    || rest.starts_with(b"members.");
+            }
+            rest = &rest[name.len()..];
+        }
+    };
+    let at = text
+        .find_iter("{{")
+        .find(names_value)
+        .filter(|_| !file.as_bytes().ends_with(TEMPLATE_SUFFIX))?;
+    let message = "this tag is not expanded, because the file is not a template".into();
+    Some(Finding::warning(
+        "unexpanded-reference",
+        &pos(at),
+        message,
+        Some("end its name in .cftemplate".into()),
+    ))
 }
 
 fn leading_name<'t>(text: &'t [u8], punctuation: &[u8]) -> &'t str {

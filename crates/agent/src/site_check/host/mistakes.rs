@@ -6,8 +6,9 @@ use super::{Assumed, FACTS, Host, Prepared, Verdict, has_read, in_site};
 use crate::site_check::policy::UNKNOWN;
 use dsau_policy::data::{Rank, ValueNames};
 use dsau_policy::{
-    ClassExpr, Finding, Membership, PolicyError, Pos, Program, Rule, Section, Severity, SiteNames, UnknownReference,
-    actions_of, is_time_class, may_be_in_environment, unknown_references, variables_in,
+    ClassExpr, Finding, Membership, Outline, PolicyError, Pos, Program, Rule, Section, Severity, SiteNames,
+    UnknownReference, actions_of, canonify, contradictions, is_time_class, may_be_in_environment, unknown_references,
+    variables_in,
 };
 
 /// How the names of the measurements of a host begin.
@@ -17,6 +18,12 @@ impl Host<'_> {
     pub(super) fn find_mistakes(&self, prepared: &Prepared, verdict: &mut Verdict) {
         let Ok(program) = &*self.policy() else { return };
         let is_sound = |rule: &&Rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none());
+        let certain = prepared
+            .rules
+            .iter()
+            .filter(is_sound)
+            .filter(|rule| self.holds(&rule.class) == Membership::Yes);
+        verdict.findings.extend(contradictions(certain, &prepared.context));
         for rule in prepared.rules.iter().filter(is_sound) {
             let (membership, subject) = (self.holds_at_times(&rule.class), |check| (rule.pos.clone(), check));
             verdict.add(subject("unset-variable"), membership, self.unset_name(rule, prepared));
@@ -120,10 +127,23 @@ impl Host<'_> {
             return Vec::new();
         };
         let outline = &self.site.outline;
+        // The hosts are taken to run the system of this machine.
+        let mut likely = self.possible_classes();
+        likely
+            .retain(|class| program.context.has(canonify(class)) || !Outline::is_hard_class(canonify(class).as_bstr()));
+        let likely = likely
+            .iter()
+            .map(|class| Assumed::One(class.as_bstr()))
+            .chain([Assumed::None]);
+        let likely = Vec::from_iter(likely.filter_map(|assumed| self.values(assumed).ok()));
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
             let applies =
                 self.holds(class) != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
-            if !applies || values.has(name) || outline.may_set(name, &self.classes) {
+            let is_kept = match self.holds_at_times(class) {
+                Membership::Yes => likely.iter().any(|values| values.has(name)),
+                _ => values.has(name),
+            };
+            if !applies || is_kept || outline.may_set(name, &self.classes) {
                 return None;
             }
             let is_own = |class: &str| {

@@ -1,6 +1,6 @@
 //! The files of the site that the copy rules of a host take.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BStr, BString, ByteSlice};
 
@@ -26,8 +26,8 @@ pub struct Source<'r> {
 /// What the hosts that have been judged copy by rules without `classdirs`.
 #[derive(Default)]
 pub struct Copied {
-    /// The names at the top of `master_files`.
-    pub tops: HashSet<BString>,
+    /// See [`Source::path`].
+    pub sources: BTreeSet<BString>,
     /// The templates that are rendered, each with the lists that repeat it.
     pub templates: HashMap<BString, BTreeSet<String>>,
 }
@@ -38,10 +38,7 @@ impl Host<'_> {
             return;
         }
         let mut copied = self.site.copied.borrow_mut();
-        let below = source.path.strip_prefix(b"master_files/");
-        copied
-            .tops
-            .extend(below.and_then(|path| path.split_str("/").next()).map(BString::from));
+        copied.sources.insert(source.path.clone());
         for path in self.templates_of(source, context) {
             let lists = source.origin().into_iter().flat_map(Origin::lists);
             copied

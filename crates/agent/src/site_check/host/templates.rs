@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BStr, BString};
 
 use dsau_base::template::{Data, GoldenTemplate};
 use dsau_policy::data::{Origin, Rendering, TemplateInput};
-use dsau_policy::{Outline, PolicyError, Rule, SiteNames};
+use dsau_policy::{PolicyError, Rule, SiteNames};
 
 use super::{Host, Prepared, Source};
 
@@ -69,9 +69,7 @@ impl<'s> Host<'s> {
             .or_default()
             .entry(data)
             .or_insert_with_key(|data| {
-                let Err(error) = template.render(data) else {
-                    return self.misspelled_condition(path, template, data);
-                };
+                let error = template.render(data).err()?;
                 let error = tree.template_error(path, error);
                 let name = error
                     .message
@@ -89,27 +87,5 @@ impl<'s> Host<'s> {
                 Some(error.with_hint(hint))
             });
         error.clone()
-    }
-
-    /// A condition without a value is false, so a misspelled one would go unnoticed.
-    fn misspelled_condition(&self, path: &BStr, template: &GoldenTemplate, data: &Data) -> Option<PolicyError> {
-        template.conditions().find_map(|(name, line)| {
-            let site = self.site;
-            let is_class = site.groups.contains(name)
-                || site.host_classes.contains(name.as_bytes().as_bstr())
-                || Outline::is_hard_class(name.into());
-            let is_known = data.has(name)
-                || is_class
-                || site.has_value(name)
-                || site.outline.asks_for(name.into())
-                || site.outline.assigns(name);
-            let hint = self.similar_value(name).filter(|_| !is_known)?;
-            let error = site.tree.error(path, format!("no host has a value for {{{{{name}}}}}"));
-            Some(PolicyError {
-                pos: site.tree.pos(path, line),
-                hint: Some(hint),
-                ..error
-            })
-        })
     }
 }

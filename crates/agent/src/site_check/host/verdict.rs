@@ -124,7 +124,7 @@ impl Host<'_> {
             .find(|unknown| {
                 let is_meant = !unknown.may_be_foreign
                     || self.site.has_value(&unknown.name)
-                    || self.similar_value(&unknown.name).is_some();
+                    || self.site.tree.similar_value(&unknown.name).is_some();
                 unknown.is_direct
                     && is_meant
                     && !self.is_unknown(&unknown.name, prepared)
@@ -136,13 +136,6 @@ impl Host<'_> {
             hint: self.hint_for(&unknown.name).or(Some(unknown.hint())),
             excerpt: None,
         })
-    }
-
-    /// Short names, and those in capitals, are similar to too many.
-    pub(super) fn similar_value(&self, name: &str) -> Option<String> {
-        let names = self.site.tree.value_names.iter().map(String::as_str);
-        did_you_mean(name.as_bytes(), names)
-            .filter(|_| name.len() > 4 && name.contains(|c: char| c.is_ascii_lowercase()))
     }
 
     pub(super) fn hint_for(&self, name: &str) -> Option<String> {

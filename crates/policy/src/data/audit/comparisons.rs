@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Finding;
-use dsau_base::template::{Comparison, Operand};
+use dsau_base::template::{Comparison, Operand, Step};
 use dsau_base::text::{is_typo, versions};
 
 /// Values of one operand that are paired with those of the other.
@@ -19,7 +19,9 @@ pub(super) struct Sample {
 
 pub(super) fn check(comparison: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
     if matches!(comparison.helper.as_str(), "eq" | "ne") {
-        (0..2).find_map(|side| misspelled_literal(comparison, side, &sides[1 - side]))
+        (0..2).find_map(|side| {
+            misspelled_literal(comparison, side, &sides[1 - side]).or_else(|| missing_quotes(comparison, side, sides))
+        })
     } else {
         text_order(comparison, sides)
     }
@@ -31,18 +33,40 @@ fn misspelled_literal(comparison: &Comparison, side: usize, values: &BTreeSet<Sa
         return None;
     };
     let is_word = text
-        .rsplit(|c: char| !c.is_alphabetic())
+        .rsplit(|c: char| !c.is_alphanumeric())
         .next()
         .is_some_and(|last| last.len() > 3);
-    if !is_word || values.iter().any(|value| value.text == *text) {
+    if values.iter().any(|value| value.text == *text) {
         return None;
     }
-    let meant = values.iter().find(|value| is_typo(text, &value.text))?;
+    let is_host = comparison.operands[1 - side] == [Operand::Name(vec![Step::Key("host".into())])];
+    let meant = values.iter().find(|value| {
+        is_word && is_typo(text, &value.text) || is_host && text.split('.').next() == Some(&value.text)
+    })?;
     let (message, hint) = (
         format!("no host has the value '{text}' here"),
         format!("did you mean '{}'?", meant.text),
     );
     Some(Finding::warning("unknown-name", &comparison.pos, message, Some(hint)))
+}
+
+/// A name without a value, which is spelled as a value of the other side.
+fn missing_quotes(comparison: &Comparison, side: usize, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
+    let ([Operand::Name(path)], [Operand::Name(_)]) =
+        (&comparison.operands[side][..], &comparison.operands[1 - side][..])
+    else {
+        return None;
+    };
+    let Step::Key(word) = path.last()? else { return None };
+    (sides[side].is_empty() && sides[1 - side].iter().any(|value| value.text == *word)).then(|| {
+        let message = format!("{word} is taken for a name, not for a text");
+        Finding::warning(
+            "unknown-name",
+            &comparison.pos,
+            message,
+            Some(format!("write \"{word}\"")),
+        )
+    })
 }
 
 fn text_order(Comparison { helper, pos, .. }: &Comparison, sides: &[BTreeSet<Sample>; 2]) -> Option<Finding> {
