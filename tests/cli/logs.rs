@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use support::power::{self, Disk, Loss};
 use support::wait_for;
 
 mod search;
@@ -393,4 +394,28 @@ fn failed_or_killed_setup_is_rolled_back() {
         fs::read_to_string(server.path("etc/rc.config.d/clog")).unwrap(),
         "CLOG_SERVER=0\n"
     );
+}
+
+#[test]
+fn each_line_is_stored_once_after_power_cuts() {
+    if !power::isolate() {
+        return;
+    }
+    let (server, mut expected) = (LogServer::new(&["web1"]), Vec::new());
+    let disk = Disk::over(&server.path("clog"));
+    for (number, loss) in (1..).zip([Loss::Contents, Loss::Everything].repeat(3)) {
+        expected.push(format!("line{number}"));
+        server.log("web1", number, &format!("MESSAGE=line{number}"));
+        let clogd = server.start();
+        server.await_message(&format!("line{number}"));
+        assert_eq!(server.messages(""), expected.join(" "));
+        drop(clogd);
+        disk.cut_power(loss);
+        // The last line may still have been on its way; clogd fetches it again.
+        assert!(
+            server
+                .messages("")
+                .starts_with(&expected[..expected.len() - 1].join(" "))
+        );
+    }
 }

@@ -48,6 +48,7 @@ mod packages;
 mod packed;
 mod parse_only;
 mod pipelines;
+mod power_cuts;
 mod preview;
 mod remembering;
 mod remembering_copies;

@@ -16,6 +16,7 @@ use predicates::str::contains;
 use dsau::fsx::{Entry, Kind, Select, Source, SourceError};
 use dsau::master::{self, staging};
 use dsau::sync::{ManifestCache, Options, Remote, connect};
+use support::power::{self, Disk, Loss};
 use support::server::{Host, Master, SERVER, all};
 
 /// Logs its calls, and runs the file `hook` beside it.
@@ -394,4 +395,29 @@ fn standby_calls_no_host() {
             .stderr(contains("the package csync is not running on this node"));
     }
     assert!(site.calls(0).is_empty());
+}
+
+#[test]
+fn records_survive_a_power_cut() {
+    if !power::isolate() {
+        return;
+    }
+    let (site, old_or_new) = (Site::staged(2), [["one"; 2], ["two"; 2]]);
+    site.write(MOTD, "two");
+    power::cut_at_renames(site.master().records(), &site.command(&[]), 1, |has_ended| {
+        let motds = site.motds();
+        assert!(
+            old_or_new[usize::from(has_ended)..]
+                .iter()
+                .any(|expected| motds == expected),
+            "{motds:?}"
+        );
+        site.cfrun(&["--history"]).success();
+        site.cfrun(&[]).success();
+        assert_eq!(site.motds(), ["two"; 2]);
+    });
+    let disk = Disk::over(site.master().records());
+    site.cfrun(&[]).success();
+    disk.cut_power(Loss::Everything);
+    assert_eq!(site.motds(), ["two"; 2]);
 }

@@ -11,6 +11,7 @@ mod withdrawal;
 use std::fs;
 
 use support::agent::{Client, Ran};
+use support::power;
 
 /// A service whose state is files in W: `running`, and `loaded`, a copy of its configuration. It cannot load a line `fatal`.
 /// While W/kill exists, a reload kills the agent.
@@ -385,4 +386,25 @@ fn check_with_an_unknown_name_never_runs() {
         ran.out
     );
     assert!(!client.w().join("ran").exists());
+}
+
+#[test]
+fn bad_change_is_reverted_after_a_power_cut() {
+    if !power::isolate() {
+        return;
+    }
+    let client = usual();
+    run(&client);
+    client.file("golden/a.conf", "sick\n", 0o644);
+    power::cut_at_renames(client.root(), &client.command(&["-K"]), 1, |_| {
+        // The service starts at boot.
+        client.file("loaded", &client.read("etc/a.conf"), 0o644);
+        let ran = run(&client);
+        assert_eq!(
+            [client.read("etc/a.conf"), client.read("loaded")],
+            ["old\n"; 2],
+            "{}",
+            ran.out
+        );
+    });
 }

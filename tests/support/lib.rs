@@ -8,6 +8,7 @@ pub mod lab;
 pub mod lab_site;
 pub mod output;
 pub mod policy;
+pub mod power;
 pub mod server;
 pub mod sync;
 pub mod wizard;
