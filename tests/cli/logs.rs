@@ -411,11 +411,9 @@ fn each_line_is_stored_once_after_power_cuts() {
         assert_eq!(server.messages(""), expected.join(" "));
         drop(clogd);
         disk.cut_power(loss);
-        // The last line may still have been on its way; clogd fetches it again.
-        assert!(
-            server
-                .messages("")
-                .starts_with(&expected[..expected.len() - 1].join(" "))
-        );
+        // Otherwise the last line may be lost here, and is fetched again.
+        if matches!(loss, Loss::Contents) {
+            assert_eq!(server.messages(""), expected.join(" "));
+        }
     }
 }

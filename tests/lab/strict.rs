@@ -294,7 +294,7 @@ fn push_compares_the_values_with_the_previous_revision() {
     let Some(site) = Site::new(STRICT) else { return };
     let all = "values() { mkdir -p ../../values; tr ' ' '\\n' <<<\"$2\" >../../values/$1.toml; }; values all";
     site.push(&format!(
-        "{all} 'dir=1 tls=true size=1'; values client1 size=2; rules 'directories: client1:: /srv/$(dir)'
+        "{all} 'dir=1 tls=true size=1'; values client1 size=2; rules 'directories: client1:: /srv/$(dir) etc_app_changed:: /opt/$(dir)'
         put etc/app.cftemplate '{{{{#if tls}}}}{{{{size}}}}{{{{/if}}}}'"
     ));
     site.fails(
@@ -311,4 +311,13 @@ fn push_compares_the_values_with_the_previous_revision() {
         "{all} 'tls=true limit=1'; values client1 limit=3; values debian dir=2"
     ));
     assert_eq!(site.client("test -d /srv/2; cat /etc/app"), "3\n");
+    site.push(&format!(
+        "{all} 'tls=true limit=1 dir=2'; rm ../../values/{{alpine,debian}}.toml"
+    ));
+    site.fails(
+        &format!("{all} 'tls=true limit=1'; rules 'control: alpine:: dir = ( 1 )'"),
+        "[removed-value]",
+    );
+    // The master never has the class etc_app_changed.
+    site.push("sed -i '$d' ../../inputs/cf.main; echo dir=3 >>../../values/client1.toml");
 }

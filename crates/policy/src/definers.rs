@@ -127,7 +127,7 @@ impl Definers {
         }
     }
 
-    fn rule(&mut self, program: &Program, rule: &Rule) {
+    pub fn rule(&mut self, program: &Program, rule: &Rule) {
         let section = rule.section.name();
         self.changed_files |= rule.attrs.get("classdirs").is_some();
         for attr in &rule.attrs.0 {

@@ -90,7 +90,7 @@ impl<'a> Evaluation<'a> {
     /// On a strict site, a function runs no command that has an unknown name.
     fn refuses_command(&mut self, assignment: &Assignment) -> bool {
         let (context, mut found) = (&self.program.context, Vec::new());
-        if context.is_strict() && context.holds(&assignment.class) && self.world.runs_commands() {
+        if context.is_strict() && context.holds(&assignment.class) {
             uses::assignment_texts(assignment, &mut |used| {
                 if used.reader == uses::Reader::Shell {
                     found.extend(unknown::in_text(&used, context));
@@ -99,9 +99,14 @@ impl<'a> Evaluation<'a> {
         }
         for unknown in &found {
             let hint = "a function sees only the variables above it, and no values; $(dollar) is a literal '$'";
-            self.error(unknown.pos.clone(), unknown.message(), Some(hint));
+            let error = check::error(self.source, unknown.pos.clone(), unknown.message(), Some(hint));
+            if self.world.runs_commands() {
+                self.errors.push(error);
+            } else {
+                self.program.unknown_in_functions.push((unknown.name.clone(), error));
+            }
         }
-        !found.is_empty()
+        !found.is_empty() && self.world.runs_commands()
     }
 
     /// Records what must not be a value of the site: see [`Program::early_uses`].

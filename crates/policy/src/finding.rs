@@ -105,7 +105,10 @@ pub static CHECKS: &[Check] = &[
     ("ambiguous-file", "remove one of the files"),
     ("missing-source", "add the file, or correct the path"),
     ("unused-file", "use the file, or remove it"),
-    ("removed-value", "use the new name, or restore the value"),
+    (
+        "removed-value",
+        "use the new name, restore the value, or limit the rule to the hosts that have it",
+    ),
     ("values-class", "name it after a group or a listed host, or remove it"),
     ("unused-value", "remove the value, or use it"),
     ("no-effect", "remove the line"),

@@ -89,6 +89,8 @@ pub struct Program {
     /// The files in reading order. Empty if the entry file does not exist, which is no error.
     pub files: Vec<PathBuf>,
     pub warnings: Vec<PolicyError>,
+    /// In a world that runs no commands: the names for which a host would refuse a function, unless it knows them.
+    pub unknown_in_functions: Vec<(String, PolicyError)>,
     /// The copies that have a file for each element of a list of values.
     pub sets: Vec<ElementSet>,
     /// The user variables that this host sets.

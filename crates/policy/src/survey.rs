@@ -7,7 +7,7 @@ use bstr::{BStr, BString};
 use crate::ast::Stmt;
 use crate::definers::Definers;
 use crate::uses::{self, Used};
-use crate::{ClassExpr, Context, Options, Phase, Pos, Program, World, data, program};
+use crate::{ClassExpr, Context, Options, Phase, Pos, Program, Rule, World, data, program};
 
 /// As [`crate::load`], but follows every import, and adds its class to those of the statements in the file. Errors become warnings.
 /// The result is not meant to run.
@@ -48,6 +48,13 @@ impl Program {
             .into_keys()
             .chain(definers.announced.into_iter().map(|(name, _)| name))
             .collect()
+    }
+
+    /// The classes that a rule may define when it runs.
+    pub fn classes_of_rule(&self, rule: &Rule) -> Vec<BString> {
+        let mut definers = Definers::default();
+        definers.rule(self, rule);
+        definers.by_name.into_keys().collect()
     }
 
     /// The first part of the name in each reference, with the class and place of its statement.

@@ -55,8 +55,8 @@ impl UnknownReference<'_> {
     }
 
     pub fn hint(&self) -> String {
-        if self.written.contains(&b' ') && !self.looks_foreign {
-            return format!("a reference has no blanks: write $({})", self.name);
+        if (self.written.contains(&b' ') || !is_name(&self.name)) && !self.looks_foreign {
+            return "a reference has only a name between its brackets; $(dollar) is a literal '$'".into();
         }
         format!(
             "set it in values/ or in control:, or write $(dollar){} to keep it as text",
@@ -73,11 +73,20 @@ pub fn unknown_references<'r>(rule: &'r Rule, context: &Context) -> Vec<UnknownR
 
 pub(crate) fn in_text<'r>(used: &Used<'r>, context: &Context) -> Vec<UnknownReference<'r>> {
     let may_be_foreign = used.reader != Reader::Agent;
+    // As in `$(dir/x)` and `${dir:-x}`, where the shell does not know `dir`.
+    let begins_with_own = |inner: &str| {
+        let word = inner
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .next()
+            .unwrap_or_default();
+        let is_own = context.values().has(word) || context.is_set(word) && !uses::is_special(word.as_bytes());
+        is_own && !looks_foreign(b"", word, used.text)
+    };
     let unknown = |written: BString| {
         let name = top_name(&written).trim().to_string();
         // Actions set these when they run.
         let is_set_later = matches!(name.as_str(), "this" | "binserver");
-        (!is_set_later && (!may_be_foreign || is_name(&name))).then(|| UnknownReference {
+        (!is_set_later && (!may_be_foreign || is_name(&name) || begins_with_own(&name))).then(|| UnknownReference {
             looks_foreign: may_be_foreign && looks_foreign(&written, &name, used.text),
             is_direct: used.text.contains_str(&written) && !written.contains(&b' '),
             pos: used.pos,
@@ -99,12 +108,12 @@ fn is_name(name: &str) -> bool {
     name.chars().all(|c| c.is_alphanumeric() || "_-".contains(c)) && name.contains(char::is_alphabetic)
 }
 
-/// The texts of the form `$( name )`, which are no references.
+/// The texts of the form `$( name )` or `$(name | filter)`, which are no references.
 fn padded(text: &BStr) -> impl Iterator<Item = BString> {
     text.find_iter("$(").filter_map(|at| {
         let written = &text[at..=at + text[at..].iter().take(256).position(|byte| *byte == b')')?];
         let inner = written[2..written.len() - 1].to_str().ok()?;
-        (inner != inner.trim() && inner.trim().split('.').all(is_name)).then(|| written.into())
+        (inner.contains(' ') && inner.split('|').next()?.trim().split('.').all(is_name)).then(|| written.into())
     })
 }
 

@@ -72,7 +72,11 @@ const MISTAKES: &[(&str, Files)] = &[
     ("contradiction", &[(RULES, "users: web1:: ops state=locked")]),
     ("contradiction", &[(RULES, "users: web1:: second uid=70001")]),
     ("made-and-removed", &[(RULES, "disable: web1:: /etc/aliases")]),
-    ("never-runs", &[(RULES, "directories: databases:: /x")]),
+    ("never-runs", &[(RULES, "directories: web1.web2:: /x")]),
+    ("unset-variable", &[(MAIN, "shellcommands: etc_aliases_changed:: \"/bin/echo $(balance)\"")]),
+    ("unset-variable", &[(RULES, "shellcommands: \"/bin/echo $(port/cache)\"")]),
+    ("unset-variable", &[(RULES, "shellcommands: \"/bin/echo $(port | int)\"")]),
+    ("unused-value", &[(VALUES, "shop.max_body = '1g'")]),
     ("special-variable", &[(RULES, "shellcommands: \"/usr/bin/dpkg-query -f '${Version}' -W x\"")]),
     ("unexpanded-reference", &[("templates/x.j2", "{{port}}"), (RULES, "copy: $(masterdir)/templates/x.j2 dest=/x server=m")]),
     ("unexpanded-reference", &[("master_files/web/etc/x", "{{#each members.web}}{{/each}}")]),
@@ -94,6 +98,10 @@ const INTENDED: &[Files] = &[
     &[(MAIN, "directories: web1:: /x mode=700 web2:: /x mode=755")],
     &[(TEMPLATE, "{{#if port6}}{{/if}}{{! dsau: allow unknown-name }}")],
     &[(TEMPLATE, "{{join open_ports}}"), (SHARED, "open_ports = { 80 = 1, 443 = 2 }")],
+    &[(TEMPLATE, "{{min_workers}}{{default max_workers 4}}{{http_port}}{{default https_port 1}}"), (SHARED, "min_workers = 1\nhttp_port = 1")],
+    &[(TEMPLATE, "{{pg.host}}"), ("values/all.toml", "[pg]\nhost = '{{instance}}'\nport = 1")],
+    &[(VALUES, "admins.ops = { state = 'locked', reason = 'left' }\nvhosts.stop.name = 'x'")],
+    &[(RULES, "shellcommands: \"/bin/echo $(hostname | cut -c1) $(date|wc)\" directories: databases:: /x")],
     &[("master_files/README.md", ""), ("master_files/.gitkeep", "")],
     &[(TEMPLATE, "%{%Y-%m-%d}t ${#list[@]} {#FSNAME} $(date) ${port} \\{{port}} a:\\{{ .Value }} {{! {% if %} }}")],
     &[(TEMPLATE, "{{{{raw}}}}{% if x %}{{ a | b }}{{{{/raw}}}} {{join packages '|'}}")],
@@ -224,4 +232,18 @@ fn some_findings_have_their_own_severity() {
             [check, severity]
         );
     }
+}
+
+#[test]
+fn function_needs_its_variables_on_every_host() {
+    testkit::needs!("age");
+    let (site, rules) = (
+        Example::new(),
+        "control: web1:: dir = ( /a ) classes: any:: has_dir = ( ReturnsZero(/bin/test -d $(dir)) )",
+    );
+    let (status, found) = site.with(&[(RULES, rules)], || site.check(&[]));
+    assert_eq!(
+        (status, &found[0]["hosts"]),
+        (1, &serde_json::json!(["web2.example.com"]))
+    );
 }

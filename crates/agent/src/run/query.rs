@@ -222,7 +222,7 @@ impl Query<'_> {
         &self.rules
     }
 
-    /// Why a rule must not run: its values do not fit, or a reference would stay as text in it or in one of its filters.
+    /// Why a rule must not run: its values do not fit, or a reference would stay as text in it or in what selects its files.
     pub fn value_error(&self, rule: &Rule) -> Option<String> {
         let context = self.current_context();
         if let Some(error) = rule.origin.as_ref().and_then(|origin| origin.error.as_ref()) {
@@ -232,9 +232,16 @@ impl Query<'_> {
             return None;
         }
         let names = Vec::from_iter(rule.attrs.all("filter").map(|attr| self.expand(attr.value.as_bstr())));
-        let mut filters = self.rules(Section::Filters);
-        filters.retain(|filter| context.is_strict() && self.holds(&filter.class) && names.contains(&filter.promiser));
-        let rules = [rule].into_iter().chain(filters.iter().map(Rc::as_ref));
+        let mut selectors = self.rules(Section::Filters);
+        selectors.retain(|filter| names.contains(&filter.promiser));
+        if matches!(
+            rule.section,
+            Section::Copy | Section::EditFiles | Section::Files | Section::Tidy
+        ) {
+            selectors.extend(self.rules(Section::Ignore));
+        }
+        selectors.retain(|selector| context.is_strict() && self.holds(&selector.class));
+        let rules = [rule].into_iter().chain(selectors.iter().map(Rc::as_ref));
         let mut references = rules.flat_map(|rule| dsau_policy::unknown_references(rule, context));
         let unknown = references.find(|unknown| unknown.is_refused(context))?;
         Some(format!("{}: {}", unknown.pos, unknown.message()))

@@ -1,7 +1,7 @@
 //! The findings that concern no single host. They come from all files of the policy, all templates and all values together.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
@@ -14,7 +14,9 @@ use crate::BytesPath;
 use crate::golden_files::golden_file;
 use dsau_base::{template, text};
 use dsau_policy::data::{Audit, Changes, TEMPLATE_SUFFIX, ValueFile};
-use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Rule, Section, Severity, SiteNames};
+use dsau_policy::{
+    self as policy, ClassExpr, Finding, GoldenFile, Membership, Program, Rule, Section, Severity, SiteNames,
+};
 use dsau_transfer::fsx::Kind;
 
 const GOLDEN: &str = "master_files";
@@ -25,6 +27,15 @@ pub(super) struct Survey {
     policies: Vec<[Program; 3]>,
     files: HashSet<PathBuf>,
     classes: BTreeSet<BString>,
+    /// By the class that they define during a run.
+    pub triggers: HashMap<BString, Vec<Trigger>>,
+}
+
+pub(super) enum Trigger {
+    /// A rule under these classes.
+    Rule(ClassExpr),
+    /// A change of a golden file in this class directory.
+    File(BString),
 }
 
 impl Survey {
@@ -38,6 +49,14 @@ impl Survey {
         self.files
             .extend(policies.iter().flat_map(|program| program.files.clone()));
         self.classes.extend(policies[1].defined_classes());
+        for rule in &policies[1].rules {
+            for class in policies[1].classes_of_rule(rule) {
+                self.triggers
+                    .entry(class)
+                    .or_default()
+                    .push(Trigger::Rule(rule.class.clone()));
+            }
+        }
         self.policies.push(policies);
     }
 }
@@ -51,10 +70,26 @@ impl Site {
                 self.known_names.first().map_or("localhost", String::as_str),
                 true,
             ));
-            for host in self.representatives() {
+            for host in self
+                .representatives()
+                .take_while(|_| self.outline.has_variable_imports())
+            {
                 let is_new = |file: &PathBuf| !survey.files.contains(file) && self.tree.dir.join(file).exists();
                 if host.policy().iter().any(|program| program.files.iter().any(is_new)) {
                     survey.add(&host);
+                }
+            }
+            for (name, ..) in Tree::below(&self.tree.entries, GOLDEN.as_bytes()) {
+                let file = GoldenFile {
+                    path: name.into(),
+                    ..GoldenFile::default()
+                };
+                if self.outline.asks_for(file.changed_class().as_bstr()) {
+                    survey
+                        .triggers
+                        .entry(file.changed_class())
+                        .or_default()
+                        .push(Trigger::File(file.parts().0.into()));
                 }
             }
             survey
@@ -210,12 +245,22 @@ impl Site {
             .filter(|rule| seen.insert((rule.class.text(), &rule.pos.file)) && is_unreachable(&rule.class));
         let hint = "'a.b' means both classes and 'a|b' either; the class of the import counts too";
         let finding = |rule: &Rule| {
-            Finding::warning(
-                "never-runs",
-                &rule.pos,
-                format!("no host has '{}'", rule.class.text()),
-                Some(hint.into()),
-            )
+            // Two groups may get a common host later, but two hosts stay two.
+            let hosts = rule
+                .class
+                .names()
+                .into_iter()
+                .filter(|name| self.host_classes.contains(*name));
+            let severity = if hosts.count() > 1 {
+                Severity::Warning
+            } else {
+                Severity::Note
+            };
+            let message = format!("no host has '{}'", rule.class.text());
+            Finding {
+                severity,
+                ..Finding::warning("never-runs", &rule.pos, message, Some(hint.into()))
+            }
         };
         rules.map(finding).collect()
     }

@@ -380,6 +380,7 @@ mod tests {
 
     #[test]
     fn decimals_are_printed_as_written() {
+        assert_eq!(render("{{#first ratios}}{{/first}}").unwrap(), "1.10");
         let text = "{{json ratios}} {{join ratios}} {{json (first ratios)}} {{eq ratios.0 '1.10'}} {{gt ratios.0 1}} {{lookup by_ratio ratios.0}}";
         assert_eq!(
             render(text).unwrap(),
@@ -393,6 +394,7 @@ mod tests {
             "gt '10.2.1' '9.6.0'",
             "gte ratios.0 '1.9'",
             "eq 15 'v15.0'",
+            "lt '6.1.0-18-amd64' '6.1.0-20'",
             "lt '9.0p1' '9.1'",
             "lt '2~rc1' '2.0'",
             "lte '1.2-3' '1.2'",

@@ -217,6 +217,8 @@ impl HelperDef for Typed {
     ) -> Result<ScopedJson<'rc>, RenderError> {
         let (root, budget) = (context.data(), &self.1);
         let value = self.0(&Call { helper, root, budget }).and_then(|value| budget.charge(value));
+        // The result of a block is printed as it is.
+        let value = if helper.is_block() { value.map(unmarked) } else { value };
         Ok(ScopedJson::Derived(value.map_err(RenderErrorReason::Other)?))
     }
 }

@@ -16,13 +16,17 @@ fn most_similar(word: &[u8], candidates: &mut dyn Iterator<Item = &str>) -> Opti
 }
 
 /// Whether `word` is probably `name` mistyped. Stricter than [`did_you_mean`], because it decides whether there is a mistake at all.
-/// Names that differ only in their numbers are different names.
+/// Names that differ only in their numbers, or in `http` and `https`, are different names.
 pub fn is_typo(word: &str, name: &str) -> bool {
     if word == name || word.len().abs_diff(name.len()) > 2 || word.len() > 256 {
         return false;
     }
     let [word, name] = [word, name].map(|text| text.to_ascii_lowercase().replace('-', "_").into_bytes());
-    let letters = |text: &[u8]| Vec::from_iter(text.iter().copied().filter(|byte| !byte.is_ascii_digit()));
+    let letters = |text: &[u8]| {
+        String::from_utf8_lossy(text)
+            .replace(char::is_numeric, "")
+            .replace("https", "http")
+    };
     let is_swap = |at: usize| {
         let mut swapped = word.clone();
         swapped.swap(at - 1, at);
@@ -30,10 +34,11 @@ pub fn is_typo(word: &str, name: &str) -> bool {
     };
     let most = match word.len().max(name.len()) {
         0..3 => 0,
-        3..10 => 1,
-        _ => 2,
+        // Two other letters often give another word, as `min` and `max` are.
+        10.. if word.len() != name.len() => 2,
+        _ => 1,
     };
-    word == name || letters(&word) != letters(&name) && (distance(&word, &name) <= most || (1..word.len()).any(is_swap))
+    word == name || (distance(&word, &name) <= most || (1..word.len()).any(is_swap)) && letters(&word) != letters(&name)
 }
 
 /// Edit distance; swapping two neighbours costs two.

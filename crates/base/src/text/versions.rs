@@ -28,14 +28,22 @@ pub fn rpm(installed: &[u8], wanted: &[u8]) -> Ordering {
     a.0.cmp(&b.0).then_with(|| segments(&a.1, &b.1)).then_with(releases)
 }
 
-/// As [`rpm`], for versions as people write them: `v1.2` is `1.2.0`. `None` if one does not begin with a number.
+/// As [`rpm`], for versions as people write them: `v1.2` is `1.2.0`, and the release begins at the first hyphen.
+/// `None` if one does not begin with a number.
 pub fn compare(version: &str, other: &str) -> Option<Ordering> {
     let normalized = |text: &str| {
         let text = text.trim().trim_start_matches('v');
         let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != ':');
         let (numbers, rest) = text.split_at(end.unwrap_or(text.len()));
         let is_version = text.starts_with(|c: char| c.is_ascii_digit());
-        is_version.then(|| (numbers.to_string(), rest.to_string()))
+        is_version.then(|| {
+            (
+                numbers.to_string(),
+                rest.split_once('-').map_or(rest.into(), |(end, release)| {
+                    format!("{end}-{}", release.replace('-', "."))
+                }),
+            )
+        })
     };
     let both = [normalized(version)?, normalized(other)?];
     let dots = |numbers: &str| numbers.trim_end_matches('.').matches('.').count();

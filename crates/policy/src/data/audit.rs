@@ -250,7 +250,10 @@ impl<'l> Audit<'l> {
     }
 
     fn reference_in(&self, text: &[u8]) -> Option<String> {
-        let tag = template_tags(text).next().map(|(_, name)| format!("{{{{{name}}}}}"));
+        // Jinja is usually written with blanks, and the `{{instance}}` of Grafana without.
+        let tag = template_tags(text)
+            .find(|(at, name)| text[at + 2] == b' ' || self.is_name(name) || name.contains('_'))
+            .map(|(_, name)| format!("{{{{{name}}}}}"));
         // nginx and others have a `${host}` of their own.
         let is_ours = |reference: &&[u8]| self.is_name(top_name(reference)) && *reference != b"${host}";
         tag.or_else(|| Some(all_references(text).find(is_ours)?.to_str_lossy().into()))

@@ -30,8 +30,13 @@ pub struct GoldenFile {
 }
 
 impl GoldenFile {
+    /// The class that a copy defines when it has changed the file.
+    pub fn changed_class(&self) -> BString {
+        [&canonify(&self.parts().1[1..]), &b"_changed"[..]].concat().into()
+    }
+
     /// The class directory, and the path on the machines.
-    fn parts(&self) -> (&BStr, BString) {
+    pub fn parts(&self) -> (&BStr, BString) {
         match self.path.split_once_str("/") {
             Some((class, rest)) => {
                 let rest = rest.strip_suffix(b".age").unwrap_or(rest);
@@ -262,12 +267,11 @@ impl Check<'_> {
 
     /// A copy defines `etc_motd_changed` when it has changed `/etc/motd`.
     fn changed_classes(&mut self, program: &Program, definers: &Definers, files: &[GoldenFile]) {
-        let changed = |file: &GoldenFile| {
-            let mut class = canonify(&file.parts().1[1..]);
-            class.extend_from_slice(b"_changed");
-            class
-        };
-        let made: BTreeSet<BString> = files.iter().filter(|file| !file.is_dir).map(changed).collect();
+        let made: BTreeSet<BString> = files
+            .iter()
+            .filter(|file| !file.is_dir)
+            .map(GoldenFile::changed_class)
+            .collect();
         let mut asked: BTreeMap<BString, Pos> = BTreeMap::new();
         uses::predicates(program, &mut |class, pos, _| {
             for name in class.names() {

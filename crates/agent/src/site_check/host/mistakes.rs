@@ -4,6 +4,7 @@ use bstr::{BStr, ByteSlice};
 
 use super::{Assumed, FACTS, Host, Prepared, Verdict, has_read, in_site};
 use crate::site_check::policy::UNKNOWN;
+use crate::site_check::survey::Trigger;
 use dsau_policy::data::{Rank, ValueNames};
 use dsau_policy::{
     ClassExpr, Finding, Membership, Outline, PolicyError, Pos, Program, Rule, Section, Severity, SiteNames,
@@ -17,6 +18,13 @@ const MEASUREMENTS: [&str; 3] = ["value_", "average_", "stddev_"];
 impl Host<'_> {
     pub(super) fn find_mistakes(&self, prepared: &Prepared, verdict: &mut Verdict) {
         let Ok(program) = &*self.policy() else { return };
+        for (name, error) in &program.unknown_in_functions {
+            if !self.may_know(name, prepared) && !may_be_in_environment(name, &prepared.context) {
+                verdict
+                    .findings
+                    .push(Finding::new("unset-variable", Severity::Warning, error.clone()));
+            }
+        }
         let is_sound = |rule: &&Rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none());
         let certain = prepared
             .rules
@@ -48,13 +56,44 @@ impl Host<'_> {
         }
     }
 
-    /// As [`Host::holds`], but a rule that only waits for its time is certain.
+    /// As [`Host::holds`], but whether it holds in some run: at its time, or after a change.
     fn holds_at_times(&self, class: &ClassExpr) -> Membership {
-        let is_decided = |name: &&BStr| self.has(name) != Membership::Unknown || is_time_class(name);
-        match self.holds(class) {
+        let possible = |name: &BStr| match self.has(name) {
+            Membership::Unknown => self.gets_at_times(name).min(Membership::Unknown),
+            decided => decided,
+        };
+        let is_decided =
+            |name: &&BStr| self.has(name) != Membership::Unknown || self.gets_at_times(name) != Membership::Unknown;
+        match Membership::of_expression(class, &possible) {
             Membership::Unknown if class.names().iter().all(is_decided) => Membership::Yes,
             membership => membership,
         }
+    }
+
+    /// For a class that the name of the host does not decide.
+    fn gets_at_times(&self, class: &BStr) -> Membership {
+        let fires = |trigger: &Trigger| match trigger {
+            Trigger::Rule(classes) => self.holds(classes).min(Membership::Unknown),
+            Trigger::File(directory) if directory == "all" => Membership::Yes,
+            Trigger::File(directory) => self.has(canonify(directory).as_bstr()),
+        };
+        let triggers = self
+            .site
+            .survey()
+            .triggers
+            .get(class)
+            .filter(|_| self.classes.group(class).is_none());
+        let by_time = is_time_class(class).then_some(Membership::Yes);
+        by_time
+            .or_else(|| triggers?.iter().map(fires).max())
+            .unwrap_or(Membership::Unknown)
+    }
+
+    /// Whether the host may know a name that the check does not.
+    fn may_know(&self, name: &str, prepared: &Prepared) -> bool {
+        self.is_undecided(name, prepared)
+            || ["main", "global"].contains(&name)
+            || MEASUREMENTS.iter().any(|start| name.starts_with(start))
     }
 
     /// `None` if all hosts have the action of a rule, or none has.
@@ -77,10 +116,7 @@ impl Host<'_> {
         let context = &prepared.context;
         let is_mistake = |unknown: &UnknownReference<'_>| {
             let name = unknown.name.as_str();
-            let is_open = self.is_undecided(name, prepared)
-                || unknown.written.contains_str(UNKNOWN)
-                || ["main", "global"].contains(&name)
-                || MEASUREMENTS.iter().any(|start| name.starts_with(start));
+            let is_open = self.may_know(name, prepared) || unknown.written.contains_str(UNKNOWN);
             let is_foreign = may_be_in_environment(name, context) || unknown.looks_foreign && !context.is_strict();
             !is_open && (!is_foreign || self.site.has_value(name))
         };
@@ -137,13 +173,16 @@ impl Host<'_> {
             .chain([Assumed::None]);
         let likely = Vec::from_iter(likely.filter_map(|assumed| self.values(assumed).ok()));
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
-            let applies =
-                self.holds(class) != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
+            let applies = self.holds_at_times(class) != Membership::No
+                && (has_read(program, pos) || !outline.has_variable_imports());
             let is_kept = match self.holds_at_times(class) {
-                Membership::Yes => likely.iter().any(|values| values.has(name)),
-                _ => values.has(name),
+                Membership::Yes => {
+                    likely.iter().any(|values| values.has(name))
+                        || outline.assigns(name) && program.context.is_set(name)
+                }
+                _ => values.has(name) || outline.may_set(name, &self.classes),
             };
-            if !applies || is_kept || outline.may_set(name, &self.classes) {
+            if !applies || is_kept {
                 return None;
             }
             let is_own = |class: &str| {

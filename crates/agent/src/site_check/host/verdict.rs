@@ -28,6 +28,7 @@ pub struct Verdict {
 impl Verdict {
     pub(super) fn add(&mut self, subject: Subject, membership: Membership, finding: Option<Finding>) {
         match (membership, finding) {
+            (Membership::No, _) => {}
             (Membership::Yes, finding) => self.findings.extend(finding),
             (_, Some(finding)) => self.doubts.push((subject, finding)),
             (_, None) => self.passed.push(subject),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Finding;
 use crate::data::catalog::{ELEMENT, Key};
-use crate::data::layer::{Kind, Node, UNSET};
+use crate::data::layer::UNSET;
 use dsau_base::text::is_typo;
 
 /// Elements of a table with which each other one is compared, and unused keys for which a name is looked for.
@@ -25,7 +25,7 @@ pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes
     while let Some(table) = tables.pop() {
         for (word, key) in table.children.iter().filter(|_| !table.is_wholly_used.get()) {
             if key.is_used.get() || *word == ELEMENT {
-                read.extend(table.asked.borrow().contains(*word).then_some(key.name.as_str()));
+                read.extend((table.asked.borrow().contains(*word) || !key.children.is_empty()).then_some(key));
                 tables.push(key);
             } else {
                 unused.push((table, *word, key));
@@ -39,7 +39,10 @@ pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes
             .map(String::as_str)
             .chain([UNSET])
             .find(|asked| is_typo(word, asked));
-        let misplaced = || read.iter().copied().find(|name| is_at_other_level(&key.name, name));
+        // A file does not override its own keys.
+        let is_overridden =
+            |other: &&&Key<'_>| is_at_other_level(&key.name, &other.name) && files(key).is_disjoint(&files(other));
+        let misplaced = || Some(read.iter().find(is_overridden)?.name.as_str());
         let renamed = || {
             missing
                 .iter()
@@ -63,18 +66,15 @@ pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes
             .then(|| meant(table, word, key))
             .flatten()
             .or_else(stale);
-        let fullest = table.nodes.iter().max_by_key(|node| size(node));
-        let partial = BTreeSet::from_iter(
-            table
-                .nodes
-                .iter()
-                .filter(|node| Some(size(node)) < fullest.map(|node| size(node)))
-                .map(|node| &node.pos.file),
-        );
+        let used = table
+            .children
+            .values()
+            .take(MAX_COMPARED)
+            .filter(|key| key.is_used.get());
+        let effective = BTreeSet::from_iter(used.filter(|_| !table.nodes.is_empty()).flat_map(|key| files(key)));
         for node in &key.nodes {
-            let overridden = fullest.filter(|fullest| {
-                partial.contains(&node.pos.file) && key.nodes.iter().all(|own| own.pos.file != fullest.pos.file)
-            });
+            let overridden = table.nodes.iter().find(|other| effective.contains(&*other.pos.file));
+            let overridden = overridden.filter(|_| !effective.contains(&*node.pos.file));
             let message = format!("no rule or template uses {}", key.name);
             found.push(
                 match hint
@@ -90,11 +90,8 @@ pub(super) fn find(root: &Key<'_>, missing: &BTreeSet<String>, changes: &Changes
     found
 }
 
-fn size(node: &Node) -> usize {
-    match &node.kind {
-        Kind::Table(table) => table.len(),
-        _ => 0,
-    }
+fn files<'l>(key: &Key<'l>) -> BTreeSet<&'l str> {
+    key.nodes.iter().map(|node| &*node.pos.file).collect()
 }
 
 /// `port` and `sshd_port` for `sshd.port`, and the other way round.
@@ -110,15 +107,23 @@ fn shares_words(key: &str, dotted: &str) -> bool {
     one.is_subset(&other) || other.is_subset(&one)
 }
 
-/// The elements that seem to override some fields of one in another file, but have a slightly different name.
+/// The elements that seem to override some fields of one in another file, but have a slightly different name, and so lack a field
+/// that all others have.
 pub(super) fn misspelled_elements(table: &Key<'_>) -> Vec<Finding> {
     let finding = |(word, key): (&&str, &Key<'_>)| {
         let [node] = key.nodes[..] else { return None };
+        let is_lacking = |field: &&str| {
+            table
+                .children
+                .iter()
+                .all(|(name, element)| element.children.contains_key(field) == (name != word))
+        };
         let (_, meant) = table.children.iter().take(MAX_COMPARED).find(|(name, other)| {
             (1..other.children.len()).contains(&key.children.len())
                 && key.children.keys().all(|field| other.children.contains_key(field))
                 && other.nodes.iter().all(|other| other.pos.file != node.pos.file)
                 && is_typo(word, name)
+                && other.children.keys().any(is_lacking)
         })?;
         let message = format!("{} overrides nothing, and adds an element", key.name);
         Some(Finding::warning(
