@@ -321,3 +321,10 @@ fn push_compares_the_values_with_the_previous_revision() {
     // The master never has the class etc_app_changed.
     site.push("sed -i '$d' ../../inputs/cf.main; echo dir=3 >>../../values/client1.toml");
 }
+
+#[test]
+fn wizard_checks_a_strict_site_with_its_hosts() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.push(r#"put etc/app one; rules 'editfiles: master:: { /etc/app AutoCreate AppendIfNoSuchLine "two" }'"#);
+    site.0.ok("master", "csync_wizard --check");
+}

@@ -8,12 +8,14 @@
 //! | `tree` | the files of the site |
 //! | `policy` | the policy of a host, with placeholders for what it asks of the machine |
 //! | `host` | the values, rules and golden files of a host |
-//! | `survey` | what concerns no single host: all files of the policy, all templates and all values together |
+//! | `survey` | the policy with the files of all classes |
+//! | `common` | the findings that concern no single host |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
 //! | `encrypted` | what a secret shows without the key |
 //! | `output` | the golden files of a host as it would install them |
 
 mod allow;
+mod common;
 mod encrypted;
 mod findings;
 mod host;

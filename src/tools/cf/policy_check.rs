@@ -37,7 +37,12 @@ pub fn check(paths: &Paths, hosts: &[&str], purpose: Purpose<'_>, has_json: bool
         return Ok(None);
     }
     let (inputs, tree) = (paths.edited_inputs(), edited_tree(paths));
-    let site = site::read(&tree, hosts.iter().map(ToString::to_string).collect())?;
+    // With only some hosts, what the others use would seem to be a mistake.
+    let hosts = match purpose {
+        Purpose::Check if Groups::read(&inputs).is_strict() => site::listed_hosts(&tree)?,
+        _ => hosts.iter().map(ToString::to_string).collect(),
+    };
+    let site = site::read(&tree, hosts)?;
     if let Some((place, what)) = site.needs_staging()
         && Master::find(paths).is_ok_and(|master| !staging::is_enabled(&master))
     {

@@ -1,4 +1,4 @@
-//! The findings of a site as one list. Only this file decides which of them stop a push.
+//! The findings of a site as one list. On a strict site, this is where warnings become errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -19,6 +19,7 @@ use dsau_policy::data::{Layer, MAX_VALUE_FILE, TEMPLATE_SUFFIX, ValueFile, Value
 use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify};
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
+pub(super) const GOLDEN: &str = "master_files";
 pub(super) const ENCRYPTED: &[u8] = b".age";
 
 pub(super) struct Tree {

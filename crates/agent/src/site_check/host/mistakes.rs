@@ -5,6 +5,7 @@ use bstr::{BStr, ByteSlice};
 use super::{Assumed, FACTS, Host, Prepared, Verdict, has_read, in_site};
 use crate::site_check::policy::UNKNOWN;
 use crate::site_check::survey::Trigger;
+use crate::site_check::tree::GOLDEN;
 use dsau_policy::data::{Rank, ValueNames};
 use dsau_policy::{
     ClassExpr, Finding, Membership, Outline, PolicyError, Pos, Program, Rule, Section, Severity, SiteNames,
@@ -147,9 +148,8 @@ impl Host<'_> {
             .into_iter()
             .filter_map(|source| in_site(&source));
         // A clone has no `master_files` while that is empty.
-        let path = paths.find(|path| {
-            path != "master_files" && path.find_byteset(b"*?[").is_none() && !tree.may_have(path.as_bstr())
-        })?;
+        let path = paths
+            .find(|path| path != GOLDEN && path.find_byteset(b"*?[").is_none() && !tree.may_have(path.as_bstr()))?;
         Some(Finding::new(
             "missing-source",
             Severity::Warning,
