@@ -248,7 +248,7 @@ fn listed_name_outlasts_host_name_and_host_table() {
     assert_eq!(site.client("cat /srv/name /srv/alias"), "shop\ntext\n");
     assert!(!site.ok("cfrun --check .").contains("no host"));
     site.ok("cfshow --hosts | grep '^shop.* web  *client1.*www'");
-    site.push("sed -i 's/ # aliases=.*//' inputs/cfrun.hosts");
+    site.push("sed -i 's/ # aliases=.*//' inputs/cfrun.hosts; echo '# dsau: allow golden-directory in master_files/www' >>inputs/cf.groups");
     assert_eq!(site.client("cat /srv/*"), "general\n");
 }
 

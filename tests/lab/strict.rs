@@ -125,7 +125,7 @@ fn early_rules_keep_their_order_without_packages() {
     let Some(site) = Site::new(STRICT) else { return };
     site.push(
         r#"put etc/skel/a golden; put srv/b x
-        rules 'editfiles: client1:: { /etc/skel/a AppendIfNoSuchLine "edited" }
+        rules 'editfiles: client1:: { /etc/skel/a AppendIfNoSuchLine "edited" } # dsau: allow edited-copy
             shellcommands: before_packages.etc_skel_a_changed:: "/bin/touch /srv/early"
                 before_packages.srv_b_changed:: "/bin/touch /srv/late"'"#,
     );

@@ -32,7 +32,8 @@ use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
-use dsau_base::hosts::{CfrunHost, CfrunHosts};
+use dsau_base::hosts::{CfrunHost, CfrunHosts, short_name};
+use dsau_base::text::same_host;
 use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
 pub use findings::{Problem, Purpose};
 use host::Host;
@@ -46,6 +47,8 @@ pub struct Site {
     hosts: Vec<String>,
     /// The names and aliases of all listed hosts and of the master, also of those that are not checked.
     known_names: Vec<String>,
+    /// `policyhost`, unless it is one of the hosts. A master is usually its own client.
+    unlisted_master: Option<String>,
     /// No host is known only by its address.
     has_all_names: bool,
     /// On a strict site: the names that `cfrun.hosts` declares.
@@ -86,6 +89,14 @@ impl Site {
         let declared = listed.into_iter().filter(|_| outline.is_strict());
         let aliases = HashMap::from_iter(declared.map(|host| (host.name, host.aliases)));
         let names = hosts.iter().chain(aliases.values().flatten());
+        let is_unlisted = |master: &String| {
+            master.parse::<IpAddr>().is_err()
+                && !names
+                    .clone()
+                    .any(|name| same_host(short_name(name), short_name(master)))
+        };
+        let unlisted_master = outline.constant("policyhost").filter(is_unlisted);
+        let names = names.chain(unlisted_master.iter().filter(|_| outline.is_strict()));
         let (groups, host_classes) = (outline.groups(), names.flat_map(|name| host::own_classes(name)));
         let mut site = Site {
             host_classes: host_classes
@@ -95,6 +106,7 @@ impl Site {
             aliases,
             known_names,
             has_all_names,
+            unlisted_master,
             survey: OnceCell::new(),
             kinds: OnceCell::new(),
             copied: RefCell::default(),

@@ -132,5 +132,6 @@ pub static CHECKS: &[Check] = &[
     ),
     ("special-variable", "write $(dollar) for a literal '$'"),
     ("merge-conflict", "resolve the conflict"),
+    ("empty-group", "list its hosts in cfrun.hosts"),
     ("unknown-check", "cfcheck(7) lists the names"),
 ];

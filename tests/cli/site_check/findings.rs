@@ -102,6 +102,7 @@ const INTENDED: &[Files] = &[
     &[(TEMPLATE, "{{pg.host}}"), ("values/all.toml", "[pg]\nhost = '{{instance}}'\nport = 1")],
     &[(VALUES, "admins.ops = { state = 'locked', reason = 'left' }\nvhosts.stop.name = 'x'")],
     &[(RULES, "shellcommands: \"/bin/echo $(hostname | cut -c1) $(date|wc)\" directories: databases:: /x")],
+    &[(MAIN, "editfiles: master:: { /etc/aliases AppendIfNoSuchLine \"a\" }")],
     &[("master_files/README.md", ""), ("master_files/.gitkeep", "")],
     &[(TEMPLATE, "%{%Y-%m-%d}t ${#list[@]} {#FSNAME} $(date) ${port} \\{{port}} a:\\{{ .Value }} {{! {% if %} }}")],
     &[(TEMPLATE, "{{{{raw}}}}{% if x %}{{ a | b }}{{{{/raw}}}} {{join packages '|'}}")],
@@ -246,4 +247,13 @@ fn function_needs_its_variables_on_every_host() {
         (status, &found[0]["hosts"]),
         (1, &serde_json::json!(["web2.example.com"]))
     );
+}
+
+#[test]
+fn group_may_wait_for_its_hosts() {
+    testkit::needs!("age");
+    let site = Example::new();
+    site.sh("echo db.example.com >inputs/cfrun.hosts");
+    let (status, found) = site.check(&[]);
+    assert_eq!((status, summary(&found, "check").as_str()), (0, "empty-group"));
 }

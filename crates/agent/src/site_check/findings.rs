@@ -1,11 +1,10 @@
 //! The findings of a site as one list. On a strict site, this is where warnings become errors.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use super::Site;
 use super::allow::Allowance;
-use super::host::{Host, own_classes};
+use super::host::Host;
 use dsau_policy::data::{TEMPLATE_SUFFIX, ValueNames};
 use dsau_policy::{Finding, PolicyError, Pos, Program, STRICT_SITE, Severity};
 
@@ -102,7 +101,8 @@ impl Site {
         let mut all = without_repeats(all);
         let is_strict = self.outline.is_strict() && !matches!(purpose, Purpose::Rollback);
         for Problem { finding, hosts } in &mut all {
-            if is_strict && finding.severity == Severity::Warning {
+            // A site is often written before all its hosts exist.
+            if is_strict && finding.severity == Severity::Warning && finding.check != "empty-group" {
                 finding.severity = Severity::Error;
             }
             hosts.sort();
@@ -151,12 +151,9 @@ impl Site {
         verdicts.iter().all(|(verdict, _)| !verdict.is_broken)
     }
 
-    /// A master is usually its own client, but `policyhost` may also be the name of a cluster package.
+    /// Its errors are not certain, because `policyhost` may also be the name of a cluster package.
     fn judge_unlisted_master(&self, all: &mut Problems) {
-        let is_unlisted = |name: &String| {
-            name.parse::<IpAddr>().is_err() && !own_classes(name).iter().any(|class| self.host_classes.contains(class))
-        };
-        let Some(master) = self.outline.constant("policyhost").filter(is_unlisted) else {
+        let Some(master) = self.unlisted_master.clone() else {
             return;
         };
         let findings = Host::new(self, &master, true).judge().findings.into_iter();

@@ -130,7 +130,8 @@ impl SiteNames for Site {
 
     fn overlaps(&self, directory: &BStr, classes: &ClassExpr) -> bool {
         let has_both = |host: Host<'_>| host.rank(directory).is_some() && host.holds(classes) != Membership::No;
-        self.hosts.is_empty() || self.representatives().any(has_both)
+        let master = self.unlisted_master.iter().map(|name| Host::new(self, name, false));
+        self.hosts.is_empty() || self.representatives().chain(master).any(has_both)
     }
 
     fn is_complete(&self) -> bool {

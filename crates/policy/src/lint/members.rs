@@ -9,6 +9,8 @@ use super::classes::{is_known, near};
 use crate::ast::Value;
 use crate::hard::{self, Shape};
 use crate::{Pos, Program, canonify, uses};
+use dsau_base::hosts::short_name;
+use dsau_base::text::distance;
 
 pub(super) struct Member<'p> {
     group: &'p BString,
@@ -45,7 +47,7 @@ pub(super) fn plain(program: &Program) -> impl Iterator<Item = Member<'_>> {
     })
 }
 
-/// A group none of whose members exists, and that has no files or values, is taken to wait for its hosts.
+/// A group none of whose members resembles a host is taken to wait for its hosts.
 pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     if hosts.is_empty() {
         return;
@@ -63,6 +65,16 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
     };
     let (known, unknown): (Vec<_>, Vec<_>) = plain(lint.program).partition(exists);
     let populated = BTreeSet::from_iter(known.iter().map(|member| member.group));
+    // Very short names are all alike, so they count only for a host that no group has.
+    let named = BTreeSet::from_iter(known.iter().filter_map(|member| member.name.split_str(".").next()));
+    let resembling = |name: &BStr| {
+        let name = name.split_str(".").next()?;
+        let mut candidates = hosts.iter().map(|host| short_name(host));
+        let host = candidates.find(|host| {
+            distance(name, host.as_bytes()) <= 1 && (host.len() > 2 || !named.contains(host.as_bytes()))
+        })?;
+        Some(format!("list it in cfrun.hosts, or remove it; did you mean '{host}'?"))
+    };
     let mut asked = BTreeSet::new();
     if lint.is_closed && !unknown.is_empty() {
         uses::predicates(lint.program, &mut |class, _, _| {
@@ -73,14 +85,12 @@ pub(super) fn check(lint: &mut Lint<'_>, hosts: &[String]) {
         let has_content = (lint.is_closed || !lint.program.is_survey) && lint.site.needs_members(&group.to_string())
             || lint.is_closed && lint.site.has_golden_files(&group.to_string());
         let matters = has_content || asked.contains(group) && populated.contains(group);
+        let similar = near(lint, canonify(name).as_bstr()).or_else(|| matters.then(|| resembling(name)).flatten());
+        let is_waiting = lint.program.is_survey && similar.is_none() && !populated.contains(group);
         let unlisted = || matters.then(|| format!("list it in cfrun.hosts, or remove it from '{group}'"));
-        if let Some(hint) = near(lint, canonify(name).as_bstr()).or_else(unlisted) {
-            lint.warn(
-                "unknown-class",
-                pos,
-                format!("no host or class is named '{name}'"),
-                &hint,
-            );
+        if let Some(hint) = similar.or_else(unlisted) {
+            let check = if is_waiting { "empty-group" } else { "unknown-class" };
+            lint.warn(check, pos, format!("no host or class is named '{name}'"), &hint);
         }
     }
 }
