@@ -81,7 +81,7 @@ fn examples_work_alone_and_together() {
     lab.write("master", "/root/answers", "ACTION=master\n");
     lab.ok("master", "csync_wizard -f /root/answers");
     lab.ok("master", PREPARE);
-    let adapt = "s/node1 node2/master node2/; s,IPRange(192.0.2.0/24),IPRange(10.78.0.0/16),; s/192.0.2.53/10.78.0.1/; /198.51.100.53/d";
+    let adapt = "s/node1 node2 node3/master/; s,IPRange(192.0.2.0/24),IPRange(10.78.0.0/16),; s/192.0.2.53/10.78.0.1/; /198.51.100.53/d";
     lab.ok(
         "master",
         &format!("sed -i '{adapt}' {INPUTS}/cf.main; hostname -f >>{INPUTS}/cfrun.hosts"),
@@ -93,7 +93,12 @@ fn examples_work_alone_and_together() {
     for name in &names {
         // Secrets need staging, and stay enabled.
         let switched = if *name == "secrets" { "staging" } else { name };
-        let mut group = vec![if *name == "strict" { "staging" } else { switched }, name];
+        let prerequisite = match *name {
+            "strict" => "staging",
+            "package scripts" | "cluster access" | "cluster at boot" | "mount points" => "cluster",
+            _ => switched,
+        };
+        let mut group = vec![prerequisite, name];
         group.dedup();
         enable(&lab, &group);
         converges(&lab, name);
