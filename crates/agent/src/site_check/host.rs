@@ -79,6 +79,15 @@ pub(super) struct Prepared {
     pub has_files: bool,
 }
 
+impl Prepared {
+    /// Those whose values fit.
+    fn valid_rules(&self) -> impl Iterator<Item = &Rule> {
+        self.rules
+            .iter()
+            .filter(|rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none()))
+    }
+}
+
 impl Site {
     /// The members of groups, with placeholders for their addresses.
     pub(super) fn add_members(&mut self) {

@@ -26,14 +26,11 @@ impl Host<'_> {
                     .push(Finding::new("unset-variable", Severity::Warning, error.clone()));
             }
         }
-        let is_sound = |rule: &&Rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none());
         let certain = prepared
-            .rules
-            .iter()
-            .filter(is_sound)
+            .valid_rules()
             .filter(|rule| self.holds(&rule.class) == Membership::Yes);
         verdict.findings.extend(contradictions(certain, &prepared.context));
-        for rule in prepared.rules.iter().filter(is_sound) {
+        for rule in prepared.valid_rules() {
             let (membership, subject) = (self.holds_at_times(&rule.class), |check| (rule.pos.clone(), check));
             verdict.add(subject("unset-variable"), membership, self.unset_name(rule, prepared));
             if rule.section == Section::Copy {
@@ -173,9 +170,9 @@ impl Host<'_> {
             .chain([Assumed::None]);
         let likely = Vec::from_iter(likely.filter_map(|assumed| self.values(assumed).ok()));
         let removed = |&(name, class, pos): &(&str, &ClassExpr, &Pos)| {
-            let applies = self.holds_at_times(class) != Membership::No
-                && (has_read(program, pos) || !outline.has_variable_imports());
-            let is_kept = match self.holds_at_times(class) {
+            let membership = self.holds_at_times(class);
+            let applies = membership != Membership::No && (has_read(program, pos) || !outline.has_variable_imports());
+            let is_kept = match membership {
                 Membership::Yes => {
                     likely.iter().any(|values| values.has(name))
                         || outline.assigns(name) && program.context.is_set(name)

@@ -52,13 +52,7 @@ impl Host<'_> {
     /// In the order of the rules; class directories with the least specific one first.
     pub fn sources<'r>(&self, prepared: &'r Prepared) -> Vec<Source<'r>> {
         let (context, mut all) = (&prepared.context, Vec::new());
-        let is_sound = |rule: &&Rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none());
-        for rule in prepared
-            .rules
-            .iter()
-            .filter(|rule| rule.section == Section::Copy)
-            .filter(is_sound)
-        {
+        for rule in prepared.valid_rules().filter(|rule| rule.section == Section::Copy) {
             let (membership, to) = (self.holds(&rule.class), rule.attrs.get("destination"));
             let switch = rule
                 .attrs
