@@ -328,3 +328,11 @@ fn wizard_checks_a_strict_site_with_its_hosts() {
     site.push(r#"put etc/app one; rules 'editfiles: master:: { /etc/app AutoCreate AppendIfNoSuchLine "two" }'"#);
     site.0.ok("master", "csync_wizard --check");
 }
+
+#[test]
+fn removal_names_the_values_of_the_host() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.push("put ../../values/client1.toml 'port = 1'");
+    let report = site.0.ok("master", "csync_wizard --remove client1 2>&1");
+    assert!(report.contains("values/client1.toml"), "{report}");
+}
