@@ -7,6 +7,7 @@ mod findings;
 mod held;
 mod listings;
 mod query;
+mod services;
 pub mod settings;
 mod tentative;
 mod withdrawal;

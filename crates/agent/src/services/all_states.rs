@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::activate::Change;
 use super::checks::AcceptedChecks;
+use super::plan::Change;
 use super::spec::Spec;
 use super::watch::{DIR, METHOD_MARK, Watch};
 use crate::undo::Scope;
@@ -48,9 +48,7 @@ pub fn owe_reloads(paths: &Paths, changed: &BTreeSet<PathBuf>) -> io::Result<Vec
         let scope = spec.scope(paths);
         let own = changed.iter().filter(|path| scope.contains(path)).cloned().collect();
         if let Some(change) = Change::of(&spec, paths, &own) {
-            let mut watch = Watch::open(&paths.state(), &spec.name, scope);
-            watch.lock()?;
-            watch.update(|record| record.owed = record.owed.max(Some(change)))?;
+            Watch::open(&paths.state(), &spec.name, scope).add_owed(Some(change))?;
             owing.push(spec.name);
         }
     }

@@ -26,7 +26,7 @@ pub struct AcceptedChecks {
 }
 
 /// The checks that a successful promise has run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passed {
     pub validate: bool,
     pub health: bool,

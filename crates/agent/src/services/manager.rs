@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::history::Restarts;
-use crate::check::Failed;
+use super::history::{Restarts, monotonic_now};
+use crate::check::{self, Failed};
 use crate::event::ChangeKind;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -120,6 +120,20 @@ pub trait Manager {
     /// Needs an earlier [`Manager::status`].
     fn perform(&mut self, step: Step) -> Result<(), Failed>;
 
+    /// Runs a validator or a health check.
+    fn check(&mut self, command: &str, timeout: Duration) -> Result<(), Failed> {
+        check::shell(command, timeout).map(drop)
+    }
+
+    /// The clock of the times in a [`Status`].
+    fn now(&self) -> Duration {
+        monotonic_now()
+    }
+
+    fn sleep(&mut self, time: Duration) {
+        std::thread::sleep(time);
+    }
+
     /// Whether the last [`Manager::status`] found that the service has ended and is not started again.
     fn has_failed(&self) -> bool {
         false
@@ -166,6 +180,9 @@ pub trait Manager {
     fn excuse_stopped_parts(&mut self) -> bool {
         false
     }
+
+    /// Ends [`Manager::excuse_stopped_parts`].
+    fn include_all_parts(&mut self) {}
 
     /// Starts the units that a failed restart has left stopped, because they need this one.
     fn start_dependents(&mut self) -> Result<(), Failed> {

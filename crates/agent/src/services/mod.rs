@@ -4,29 +4,38 @@
 //! | file | owns |
 //! |---|---|
 //! | `spec` | what the rules ask of one service: [`Spec`] |
+//! | `machine` | whether a change is accepted, postponed or reverted: [`machine::step`] |
+//! | `round`, `commit` | several services: the order of their turns; accepting shared files in one step |
 //! | `manager`, `systemd`, `script` | the state of a service, and the steps that change it |
 //! | `unit`, `family` | the kinds and states of systemd's units; the units behind one name |
 //! | `sources` | the files that systemd reads for a service |
 //! | `history` | what earlier runs since the boot have seen: restart counters, a refused restart |
-//! | `activate` | validate, then start, stop or reload: [`activate()`] |
+//! | `plan`, `activate`, `forecast`, `failure` | validate, then start, stop or reload: [`activate()`]; the same in a dry run |
 //! | `neighbours` | the other units that these steps change, for a withdrawal: [`Neighbours`] |
 //! | `verify` | whether it stays running and healthy: [`check_health`] |
 //! | `checks` | the checks that judge the old files after a revert: [`AcceptedChecks`] |
 //! | `watch` | the journal of watched files, the owed reload, the rejection: [`Watches`] |
 //! | `all_states` | the states of all services: for `--dismiss`, `--undo`, methods, and their removal |
 //! | `other_rules` | the rules that a policy and its methods have for the same service: [`OtherRules`] |
-//! | `rejection` | rejected changes, and how a later run recognizes them: [`Intent`] |
+//! | `rejection`, `hold` | rejected changes, and how a later run recognizes them: [`Intent`] |
 
 mod activate;
 mod all_states;
 mod checks;
+pub mod commit;
+mod failure;
 mod family;
+mod forecast;
 mod history;
+mod hold;
 pub mod links;
+pub mod machine;
 mod manager;
 mod neighbours;
 mod other_rules;
+mod plan;
 mod rejection;
+mod round;
 mod script;
 mod sources;
 mod spec;
@@ -35,14 +44,29 @@ mod unit;
 mod verify;
 mod watch;
 
-pub use activate::{Activated, Change, Failure, activate, manager_of, plan, predict, status_of_running_parts};
+use dsau_base::sys::Paths;
+
+pub use activate::{Activated, activate};
 pub use all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs};
-pub use checks::{AcceptedChecks, Passed};
+pub use checks::AcceptedChecks;
+pub use failure::Failure;
+pub use forecast::forecast;
 pub use history::monotonic_now;
 pub use manager::{Status, Step};
 pub use neighbours::{Neighbours, Restored, Survey};
 pub use other_rules::OtherRules;
+pub use plan::{Change, Files, plan};
 pub use rejection::{Intent, PromiseId};
+pub use round::{Member, run_round};
 pub use spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Attempt, Loaded, Watch, Watches};
+pub use watch::{Inherited, Observed, Watch, Watches};
+
+/// systemd where it runs; otherwise the start script.
+pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn manager::Manager> {
+    if systemd::is_booted(paths) {
+        Box::new(systemd::Systemd::new(spec, paths))
+    } else {
+        Box::new(script::Script::new(spec, paths))
+    }
+}

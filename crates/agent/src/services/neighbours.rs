@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::activate::{Failure, activate, manager_of};
 use super::family::{self, Family};
 use super::manager::Step;
 use super::spec::{HEALTH_TIMEOUT, Spec, TIMEOUT, key_of_name};
 use super::systemd;
 use super::unit::{Kind, Unit};
+use super::{Failure, Files, activate, manager_of};
 use crate::check::Failed;
 use dsau_base::sys::Paths;
 
@@ -331,14 +331,21 @@ impl Restored {
             health_timeout: HEALTH_TIMEOUT,
             ..Spec::default()
         };
-        let (status, mut done) = (manager_of(&spec, paths).status()?, Vec::new());
+        let status = manager_of(&spec, paths).status()?;
         spec.enabled = status.enabled.unwrap_or_default();
-        if (!status.is_up || status.is_outdated)
-            && let Err(failure) = activate(&spec, paths, (None, false), &mut |_| (), &mut done)
-        {
-            self.failures.push((unit.into(), failure));
+        if !status.is_up || status.is_outdated {
+            let result = activate(
+                &spec,
+                manager_of(&spec, paths).as_mut(),
+                None,
+                Files::Unchanged,
+                &mut |_| (),
+            );
+            self.failures
+                .extend(result.failure.map(|failure| (unit.into(), failure)));
+            self.steps
+                .extend(result.steps.into_iter().map(|step| (unit.into(), step)));
         }
-        self.steps.extend(done.into_iter().map(|step| (unit.into(), step)));
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bstr::BStr;
 use serde::{Deserialize, Serialize};
 
-use super::activate::Failure;
+use super::failure::Failure;
 use super::links;
 use super::spec::Spec;
 use crate::undo::{Perms, expand};

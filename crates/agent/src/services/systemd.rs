@@ -291,6 +291,10 @@ impl Manager for Systemd {
         !self.excused.is_empty()
     }
 
+    fn include_all_parts(&mut self) {
+        *self = Systemd::new(&self.spec, &self.paths);
+    }
+
     fn start_dependents(&mut self) -> Result<(), Failed> {
         let names = Vec::from_iter(std::mem::take(&mut self.history.dependents));
         let mut units = family::show(&names, self.timeout)?;

@@ -1,13 +1,14 @@
 //! Observes a service: after it has loaded its files, and in a run that has nothing to do for it.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::activate::{Failure, manager_of, plan};
+use super::failure::Failure;
 use super::history::Restarts;
 use super::manager::{Manager, Status, Step};
+use super::manager_of;
+use super::plan::plan;
 use super::spec::Spec;
-use crate::check::{self, Failed};
+use crate::check::Failed;
 use dsau_base::sys::Paths;
 
 /// The default waits before the checks. A reload is usually only a signal, and the old processes answer for a moment longer.
@@ -52,23 +53,23 @@ pub fn after_step(
     before: Status,
     probation: Duration,
 ) -> Result<(), Failure> {
-    let mut up_since = Instant::now();
+    let mut up_since = manager.now();
     let mut counter = match step {
         Step::Reload => before.restart_counter,
         // A start resets the counter. If the status is not available yet, the probes say so.
         _ => manager.status().map_or(0, |status| status.restart_counter),
     };
     let mut stable_at = up_since + probation;
-    sleep(settle_time(spec));
-    let deadline = Instant::now() + spec.health_timeout;
+    manager.sleep(settle_time(spec));
+    let deadline = manager.now() + spec.health_timeout;
     loop {
         // The last probe begins at the deadline, also after one that hung until then.
-        let left = deadline.saturating_duration_since(Instant::now());
-        let is_late_enough = Instant::now() >= stable_at;
+        let left = deadline.saturating_sub(manager.now());
+        let is_late_enough = manager.now() >= stable_at;
         let fault = match probe(spec, manager, &mut counter) {
             Ok(()) if is_late_enough => return Ok(()),
             Ok(()) => {
-                sleep(INTERVAL);
+                manager.sleep(INTERVAL);
                 continue;
             }
             Err(fault) => fault,
@@ -76,7 +77,7 @@ pub fn after_step(
         if left.is_zero() || manager.has_failed() {
             return Err(fault.into_failure(Some(step), manager));
         }
-        let now = Instant::now();
+        let now = manager.now();
         match fault {
             Fault::Restarted(_) => {
                 stable_at = stable_at.max(now + outliving(now - up_since));
@@ -86,26 +87,26 @@ pub fn after_step(
             Fault::Down => stable_at = stable_at.max(now + INTERVAL * 2),
             Fault::Status(_) | Fault::Check(_) => {}
         }
-        sleep(INTERVAL.min(left));
+        manager.sleep(INTERVAL.min(left));
     }
 }
 
 /// Checks a service that was found running. It waits only for a failing health check, or after an automatic restart, and at
 /// most for the health timeout.
 pub fn running(spec: &Spec, manager: &mut dyn Manager, status: Status) -> Result<(), Failure> {
-    let (start, mut counter) = (Instant::now(), status.restart_counter);
+    let (start, mut counter) = (manager.now(), status.restart_counter);
     let unproven = status.restarts.map_or(Duration::ZERO, |restarts| {
         let needed = restarts.interval.map_or(spec.health_timeout, outliving);
         needed.min(spec.health_timeout).saturating_sub(restarts.uptime)
     });
-    while !spec.health.is_empty() || start.elapsed() < unproven {
+    while !spec.health.is_empty() || manager.now() - start < unproven {
         match probe(spec, manager, &mut counter) {
-            Ok(()) if start.elapsed() >= unproven => break,
+            Ok(()) if manager.now() - start >= unproven => break,
             Ok(()) => {}
-            Err(Fault::Check(_)) if start.elapsed() + INTERVAL < spec.health_timeout => {}
+            Err(Fault::Check(_)) if manager.now() - start + INTERVAL < spec.health_timeout => {}
             Err(fault) => return Err(fault.into_failure(None, manager)),
         }
-        sleep(INTERVAL);
+        manager.sleep(INTERVAL);
     }
     if status.restarts.is_none() {
         return Ok(());
@@ -134,7 +135,7 @@ pub fn still_holds(spec: &Spec, paths: &Paths, since: Duration) -> bool {
     let mut manager = manager_of(spec, paths);
     let mut status = manager.status();
     if status.as_ref().is_ok_and(|status| status.changed_at > Some(since)) {
-        sleep(settle_time(spec));
+        manager.sleep(settle_time(spec));
         status = manager.status();
     }
     status.is_ok_and(|status| {
@@ -168,7 +169,7 @@ impl Fault {
 fn probe(spec: &Spec, manager: &mut dyn Manager, counter: &mut u64) -> Result<(), Fault> {
     let timeout = spec.health_timeout.max(Duration::from_secs(1));
     let mut commands = spec.health.iter();
-    let health = commands.try_for_each(|command| check::shell(command.as_str(), timeout).map(drop));
+    let health = commands.try_for_each(|command| manager.check(command, timeout));
     let status = manager.status().map_err(Fault::Status)?;
     if std::mem::replace(counter, status.restart_counter) < status.restart_counter {
         return Err(Fault::Restarted(status.restart_counter));

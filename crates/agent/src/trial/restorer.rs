@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::goals::Goal;
 use super::withdraw::Withdrawal;
 use crate::check::Failed;
+use crate::services::machine::{self, Action, Event, Load, Report, State, Write};
 use crate::services::{self, Change, Failure, Neighbours, Restored, Spec, Survey, Watch};
 use dsau_base::sys::Paths;
 
@@ -76,7 +77,7 @@ impl<'a> Restorer<'a> {
         }
         out.add_steps(steps);
         for (goal, failure, change) in results.into_iter().flatten() {
-            if failure.blames_files() && !matches!(failure, Failure::Validate(_)) {
+            if failure.blames_files() && !failure.is_validation() {
                 let first = (goal.service.spec.name.clone(), failure.to_string());
                 out.failures.retain(|failure| *failure != first);
                 self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out)?;
@@ -130,21 +131,34 @@ impl<'a> Restorer<'a> {
         change: Option<Change>,
         out: &mut Withdrawal,
     ) -> io::Result<Option<Failure>> {
-        let (paths, mut done, mut survey) = (self.paths, Vec::new(), None);
+        let (paths, mut survey, mut failure, mut recorded) = (self.paths, None, None, Ok(()));
         // Without the record of what the revision has started, stopping that would look like a side effect.
         let is_stop_safe = spec.running || goal.service.has_neighbours || goal.service.before.is_none();
         let mut begin = |_| survey = survey.take().or_else(|| is_stop_safe.then(|| Survey::take(paths)));
-        let result = services::activate(spec, paths, (change, false), &mut begin, &mut done);
-        out.add_steps(done.into_iter().map(|step| (spec.name.clone(), step)));
+        let restart = spec.restart;
+        machine::drive(State::Idle, Event::Withdrawn(Load { change, restart }), |action| {
+            match action {
+                Action::Activate(load, files) => {
+                    let mut manager = services::manager_of(spec, paths);
+                    let result = services::activate(spec, manager.as_mut(), load.change, files, &mut begin);
+                    out.add_steps(result.steps.iter().map(|step| (spec.name.clone(), *step)));
+                    return Some(Event::Activated(result));
+                }
+                Action::Report(Report::FailureWithPreviousFiles(cause)) => failure = Some(cause),
+                Action::Write(Write::Owe(load)) => {
+                    recorded = Watch::open(&paths.state(), spec.key(), spec.scope(paths)).add_owed(load.change)
+                }
+                // The others concern the journal of the service, which a withdrawal does not use.
+                _ => {}
+            }
+            None
+        });
         if let Some(survey) = survey {
             self.add_losses(survey.and_then(|survey| survey.losses(spec, paths)), out);
         }
-        let Err(failure) = result else { return Ok(None) };
-        out.failures.push((spec.name.clone(), failure.to_string()));
-        let mut watch = Watch::open(&paths.state(), spec.key(), spec.scope(paths));
-        watch.lock()?;
-        watch.update(|record| record.owed = record.owed.max(change))?;
-        Ok(Some(failure))
+        out.failures
+            .extend(failure.iter().map(|failure| (spec.name.clone(), failure.to_string())));
+        recorded.map(|()| failure)
     }
 }
 

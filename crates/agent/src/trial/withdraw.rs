@@ -14,7 +14,7 @@ use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::event::ChangeKind;
 use crate::ledger::DIR as LEDGERS;
-use crate::services::{self, Change, Neighbours, Step};
+use crate::services::{self, Change, Failure, Files, Neighbours, Step};
 use crate::undo::{NetChange, Undo, Verdict};
 use crate::{check, leftovers};
 use dsau_base::sys::Paths;
@@ -329,10 +329,21 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
         .extend(programs.map(|program| (program, ChangeKind::Executed)));
     for (goal, change) in marked.services() {
         let spec = goal.spec_after(paths, &restored);
-        if let Ok(status) = services::manager_of(&spec, paths).status() {
-            let steps = services::plan(&spec, status, change).into_iter();
-            withdrawal.add_steps(steps.map(|step| (spec.name.clone(), step)));
-        }
+        let result = services::forecast(
+            &spec,
+            services::manager_of(&spec, paths).as_mut(),
+            change,
+            Files::Previous,
+        );
+        // The revert brings its start script back.
+        let start = (result.failure == Some(Failure::NotInstalled)).then_some(Step::Start);
+        withdrawal.add_steps(
+            result
+                .steps
+                .into_iter()
+                .chain(start)
+                .map(|step| (spec.name.clone(), step)),
+        );
     }
     withdrawal.add_steps(marked.neighbours().plan(paths).unwrap_or_default());
     (withdrawal, files)

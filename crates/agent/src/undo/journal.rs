@@ -69,7 +69,7 @@ struct State {
 }
 
 /// A method has had the service load all changes in the journal.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlyLoad {
     /// With `onchange=restart`.
     pub restart: bool,

@@ -1,63 +1,55 @@
 //! The end of a round of services: their changes become final, and each is observed once more.
 
-use std::io;
+use std::collections::BTreeSet;
 
-use crate::services::{AcceptedChecks, PromiseId, Watch, monotonic_now, still_holds};
+use super::report;
+use super::settle::{self, Settled};
+use crate::services::machine::{Event, Report};
+use crate::services::{PromiseId, Spec, commit, monotonic_now, still_holds};
 use crate::{Outcome, Run};
 
-/// Makes the files that a service has loaded, and the checks that they have passed, those to which a later revert returns.
-pub(super) fn accept(run: &mut Run<'_>, watch: &mut Watch) -> io::Result<()> {
-    let Some(loaded) = watch.loaded.take() else {
-        return Ok(());
-    };
-    watch.journal.clear()?;
-    if let Some(passed) = loaded.passed
-        && let Err(error) = AcceptedChecks::record(watch.journal.dir(), &loaded.spec, passed)
-    {
-        let text = format_args!("Service {}: cannot record its checks: {error}", loaded.spec.name);
-        run.effects.report.error(text);
-    }
-    Ok(())
-}
-
-/// [`accept`] for each service whose files are still those that it has loaded.
-pub(super) fn accept_all(run: &mut Run<'_>) {
+/// Accepts the changes of all services that have waited for each other, and whose files are still those that they have loaded.
+pub(super) fn commit_all(run: &mut Run<'_>) {
     let mut watches = std::mem::take(&mut run.effects.state.services.by_key);
-    for (key, watch) in watches.iter_mut().filter(|(_, watch)| !watch.journal.is_touched()) {
-        if let Err(error) = accept(run, watch) {
-            report_state_error(run, key, watch, &error);
+    let loaded = Vec::from_iter(
+        watches
+            .iter_mut()
+            .filter(|(_, watch)| watch.is_loaded() && !watch.journal.is_touched()),
+    );
+    let (state, keys) = (
+        run.query.paths.state(),
+        BTreeSet::from_iter(loaded.iter().map(|(key, _)| key.to_string())),
+    );
+    // On a full disk the journals are still cleared, which frees space.
+    let is_listed = keys.len() > 1 && commit::begin(&state, &keys).is_ok();
+    for (key, watch) in loaded {
+        let spec = Spec::named(key);
+        if let Settled::Done(Some(Outcome::Failed)) = settle::drive(run, &spec, &spec, watch, Event::Commit) {
             run.effects.count(Outcome::Failed);
         }
+    }
+    if is_listed && let Err(error) = commit::end(&state, &keys) {
+        run.effects
+            .report
+            .error(format_args!("Cannot update the state of services: {error}"));
+        run.effects.count(Outcome::Failed);
     }
     run.effects.state.services.by_key = watches;
 }
 
-pub(super) fn explain_hold(run: &mut Run<'_>, name: &str) {
-    run.effects.report.error(format_args!(
-        "Service {name}: this change was reverted by an earlier run; it is retried when the files or the rule change, \
-         with the next push, or after 'cfagent --dismiss'"
-    ));
-}
-
-/// Fails for each held change whose service has had no promise: its class may depend on that very change.
-pub(super) fn report_silent_holds(run: &mut Run<'_>) {
-    let watches = run.effects.state.services.by_key.iter();
-    let silent =
-        watches.filter(|(_, watch)| watch.has_held() && watch.promises.is_empty() && !watch.is_settled_for_methods);
-    let failures =
-        silent.filter_map(|(key, watch)| Some((key.clone(), watch.record.rejection.as_ref()?.failure.clone())));
-    for (name, failure) in Vec::from_iter(failures) {
-        run.effects.report.error(format_args!("Service {name}: {failure}"));
-        run.effects.failed(&name, failure.cause(), failure.output());
-        explain_hold(run, &name);
-        run.effects.count(Outcome::Failed);
+/// Fails for each held change whose service has had no promise: its class may depend on that very change. Those in `settled` have
+/// had the promises of methods.
+pub(super) fn report_silent_holds(run: &mut Run<'_>, settled: &BTreeSet<String>) {
+    let watches = std::mem::take(&mut run.effects.state.services.by_key);
+    for (key, watch) in watches.iter().filter(|(key, _)| !settled.contains(*key)) {
+        if watch.has_held()
+            && watch.promises.is_empty()
+            && let Some(outcome) = report::say(run, &Spec::named(key), watch, Report::Rejection)
+        {
+            run.effects.count(outcome);
+        }
     }
-}
-
-pub(super) fn report_state_error(run: &mut Run<'_>, name: &str, watch: &Watch, error: &io::Error) {
-    let cause = format!("cannot update its state in {}: {error}", watch.journal.dir().display());
-    run.effects.report.error(format_args!("Service {name}: {cause}"));
-    run.effects.failed(name, cause, &[] as &[&str]);
+    run.effects.state.services.by_key = watches;
 }
 
 /// The promises that must be carried out again: the files of their service have changed since, or a later action has left it in
@@ -67,12 +59,15 @@ pub fn unsettled(run: &mut Run<'_>) -> Vec<PromiseId> {
     let mut promises = Vec::new();
     for watch in watches.by_key.values_mut() {
         if !watch.is_outdated()
-            && let Some((spec, at)) = watch.observed.as_mut().filter(|(_, at)| *at < watches.last_action)
+            && let Some(observed) = watch
+                .observed
+                .as_mut()
+                .filter(|observed| observed.at < watches.last_action)
         {
-            watch.is_disturbed = !still_holds(spec, run.query.paths, *at);
-            *at = monotonic_now();
+            observed.holds = still_holds(&observed.spec, run.query.paths, observed.at);
+            observed.at = monotonic_now();
         }
-        if watch.is_outdated() || watch.is_disturbed {
+        if watch.is_outdated() || watch.is_disturbed() {
             promises.extend(&watch.promises);
         }
     }

@@ -1,24 +1,28 @@
 //! `services:`: keeps services running or stopped, and has them load the watched files that other rules change. It runs after
 //! the passes. `rules` reads the attributes, `queue` orders a round of services, `settle` carries out the promise of one,
-//! `finish` ends the round, and `sharing` combines the rules of a policy and its methods.
+//! `report` has its messages, `finish` ends the round, and `sharing` combines the rules of a policy and its methods.
 
 mod finish;
 mod queue;
+mod report;
 mod rules;
 mod settle;
 mod sharing;
 
-use std::collections::VecDeque;
 use std::io;
 
 use bstr::ByteSlice;
 
 use super::users;
 use crate::report::RuleSwitches;
-use crate::services::{Change, Failure, OtherRules, Spec, Watch, forget_states, key_of_name, manager_of, plan};
+use crate::services::machine::Turn;
+use crate::services::{
+    Change, Failure, Inherited, Member, OtherRules, Spec, Watch, commit, forget_states, key_of_name, manager_of, plan,
+    run_round,
+};
 use crate::{Action, Job, Outcome, Promises, Run, Work};
 use dsau_policy::{Phase, Section};
-use settle::{Settled, Turn};
+use settle::Settled;
 
 pub use finish::unsettled;
 pub use sharing::{forget_calls, note_call, publish_rules, watch_after_method};
@@ -41,7 +45,16 @@ pub fn watch(run: &mut Run<'_>) {
         let watch = run.effects.state.services.by_key.remove(&key);
         let watch = watch.inspect(|watch| watch.journal.widen_scope(spec.scope(paths)));
         let mut watch = watch.unwrap_or_else(|| {
+            let resumed = if run.effects.dry {
+                Ok(())
+            } else {
+                commit::resume(&paths.state(), &key)
+            };
             let watch = open(run, &spec);
+            if let Err(error) = resumed {
+                let outcome = report::state_error(run, &spec.name, &watch, &error);
+                run.effects.count(outcome);
+            }
             if !watch.journal.is_borrowed() {
                 run.effects.state.undo().attach(&watch.journal);
             }
@@ -52,7 +65,7 @@ pub fn watch(run: &mut Run<'_>) {
                 watch.journal.widen_scope(other.scope(paths));
             }
         }
-        if watch.is_unfinished {
+        if watch.inherited != Inherited::Nothing {
             for (rule, classes) in rules::triggers(&run.query, &spec) {
                 run.effects.state.services.resumed.insert(rule, classes);
             }
@@ -81,11 +94,7 @@ fn open(run: &Run<'_>, spec: &Spec) -> Watch {
     match &run.effects.called {
         Some(called) => {
             let lent = run.effects.state.undo().service_journals();
-            let mut watch = Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent));
-            if watch.journal.is_borrowed() {
-                watch.leave_to_caller();
-            }
-            watch
+            Watch::in_method(&state, spec.key(), scope, (&called.lock(), &lent))
         }
         None => Watch::open(&state, spec.key(), scope),
     }
@@ -106,9 +115,9 @@ fn digest_of_causes(run: &Run<'_>, spec: &Spec, others: &OtherRules) -> String {
 
 /// Ends the watching.
 pub fn unwatch(run: &mut Run<'_>) {
-    sharing::settle_for_methods(run);
-    finish::accept_all(run);
-    finish::report_silent_holds(run);
+    let settled = sharing::settle_for_methods(run);
+    finish::commit_all(run);
+    finish::report_silent_holds(run, &settled);
     publish_rules(run);
     if !run.effects.dry
         && run.effects.stop.is_none()
@@ -142,7 +151,7 @@ fn forget_unused(run: &Run<'_>) -> io::Result<()> {
     for (key, watch) in &run.effects.state.services.by_key {
         let applies = jobs_of(key).iter().any(|job| run.applies(job.id.0));
         let is_shared = || watch.journal.is_borrowed() || !other_rules(run, watch).all().is_empty();
-        if !applies && watch.journal.is_touched() && watch.began_empty && !is_shared() {
+        if !applies && watch.journal.is_touched() && watch.inherited != Inherited::Journal && !is_shared() {
             watch.journal.clear()?;
         }
     }
@@ -159,87 +168,64 @@ struct Service {
     /// `action=warn`
     warns: bool,
     jobs: Vec<Job>,
-    /// Before the first step of the round it had files to load, or had to be started or stopped.
-    has_work: bool,
-    /// It is postponed, with its first job parked: how many services had settled their changes by then.
-    failed_at: Option<usize>,
+    /// Its first job is parked until its next turn.
+    is_postponed: bool,
 }
 
-/// A service that fails with its new files waits for the others that have work, and is tried again after each of them.
 fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
-    let mut queue = due_services(run, promises);
+    let mut services = due_services(run, promises);
     let candidates = rules::candidates(&run.query);
-    survey(run, &mut queue);
-    let (mut settled, mut given_up) = (0, Vec::new());
-    while let Some(mut service) = queue.pop_front() {
-        let watches = &run.effects.state.services.by_key;
-        let is_stuck = |other: &Service| other.failed_at == Some(settled);
-        // A service that has not even started is more likely at fault than one whose check fails. Then the policy's order counts.
-        let rank = |other: &Service| {
-            let postponed = watches.get(other.spec.key()).and_then(|watch| watch.postponed.as_ref());
-            (matches!(postponed, Some((_, Failure::Health(_)))), other.jobs[0].id)
-        };
-        // One without work is judged when no other is down with files that may yet be reverted.
-        let turn = if !service.has_work && queue.iter().any(|other| other.failed_at.is_some()) {
-            queue.push_back(service);
-            continue;
-        } else if !is_stuck(&service) {
-            if service.has_work && queue.iter().any(|other| other.has_work) {
-                Turn::Early
-            } else {
-                Turn::Alone
-            }
-        } else if queue
-            .iter()
-            .any(|other| other.has_work && (!is_stuck(other) || rank(other) < rank(&service)))
-        {
-            queue.push_back(service);
-            continue;
-        } else {
-            Turn::GiveUp
-        };
-        if keep(run, promises, &service, (candidates.get(service.spec.key()), turn)) {
-            settled += usize::from(service.has_work);
-            given_up.extend((turn == Turn::GiveUp).then_some((settled, service)));
-        } else {
-            service.failed_at = Some(settled);
-            queue.push_back(service);
+    run_round(&survey(run, &mut services), |index, turn| {
+        let service = &mut services[index];
+        let watched = candidates.get(service.spec.key()).unwrap_or(&service.spec);
+        if turn == Turn::Revive {
+            revive(run, service, watched);
+            return None;
         }
-    }
-    for (_, Service { spec, jobs, .. }) in given_up.iter().rev().filter(|(at, _)| *at < settled) {
-        if let Some((key, mut watch)) = run.effects.state.services.by_key.remove_entry(spec.key()) {
-            run.effects.report.rule = run.rule_switches(&jobs[0]);
-            settle::revive(run, spec, candidates.get(&key).unwrap_or(spec), &mut watch);
-            run.effects.report.rule = RuleSwitches::default();
-            run.effects.state.services.by_key.insert(key, watch);
-        }
-    }
+        let failure = keep(run, promises, service, watched, turn);
+        service.is_postponed = failure.is_some();
+        failure
+    });
     // A revert of a shared file sends a service into the next round, where its own revert may concern any other.
     if !run.effects.state.services.by_key.values().any(Watch::is_outdated) {
-        finish::accept_all(run);
+        finish::commit_all(run);
     }
 }
 
 /// Looks at the services before the first step of a round: the restart of one can stop another, or restart its parts, which then
 /// load their new files out of turn.
-fn survey(run: &Run<'_>, queue: &mut VecDeque<Service>) {
+fn survey(run: &Run<'_>, services: &mut [Service]) -> Vec<Member> {
     let watches = &run.effects.state.services.by_key;
     let has_changes =
         |service: &Service| !service.warns && watches.get(service.spec.key()).is_some_and(Watch::has_changes);
-    if queue.len() < 2 || run.effects.dry || !queue.iter().any(has_changes) {
-        return;
-    }
-    for service in queue.iter_mut().filter(|service| !service.warns) {
-        let mut manager = manager_of(&service.spec, run.query.paths);
-        let status = manager.status().ok().filter(|status| status.installed);
-        let needs_step = |status| !plan(&service.spec, status, None).is_empty();
-        service.has_work = has_changes(service) || status.is_some_and(needs_step);
-        service.spec.stopped_before = status.map(|_| manager.stopped_parts());
+    let may_interfere = services.len() > 1 && !run.effects.dry && services.iter().any(has_changes);
+    let member = |service: &mut Service| {
+        let has_work = may_interfere && !service.warns && {
+            let mut manager = manager_of(&service.spec, run.query.paths);
+            let status = manager.status().ok().filter(|status| status.installed);
+            service.spec.stopped_before = status.map(|_| manager.stopped_parts());
+            has_changes(service) || status.is_some_and(|status| !plan(&service.spec, status, None).is_empty())
+        };
+        Member {
+            place: service.jobs[0].id,
+            has_work,
+        }
+    };
+    services.iter_mut().map(member).collect()
+}
+
+/// Its promises have ended, and have failed already.
+fn revive(run: &mut Run<'_>, Service { spec, jobs, .. }: &Service, watched: &Spec) {
+    if let Some((key, mut watch)) = run.effects.state.services.by_key.remove_entry(spec.key()) {
+        run.effects.report.rule = run.rule_switches(&jobs[0]);
+        settle::settle(run, spec, watched, &mut watch, Turn::Revive);
+        run.effects.report.rule = RuleSwitches::default();
+        run.effects.state.services.by_key.insert(key, watch);
     }
 }
 
-fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Service> {
-    let mut services: VecDeque<Service> = VecDeque::new();
+fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> Vec<Service> {
+    let mut services: Vec<Service> = Vec::new();
     for job in promises.due(run) {
         let warns = rules::only_warns(&run.query, &job);
         match rules::spec(&run.query, &job) {
@@ -251,12 +237,11 @@ fn due_services(run: &mut Run<'_>, promises: &mut dyn Promises) -> VecDeque<Serv
                     earlier.spec.merge(spec);
                     earlier.jobs.push(job);
                 }
-                None => services.push_back(Service {
+                None => services.push(Service {
                     spec,
                     warns,
                     jobs: vec![job],
-                    has_work: false,
-                    failed_at: None,
+                    is_postponed: false,
                 }),
             },
             Err(bad) if promises.begin_unlocked(run, &job) => {
@@ -286,19 +271,15 @@ fn owe_unwatched(run: &mut Run<'_>, job: &Job) {
     }
 }
 
-/// False: the service is postponed.
+/// Returns the failure if the service is postponed.
 fn keep(
     run: &mut Run<'_>,
     promises: &mut dyn Promises,
-    Service {
-        spec,
-        warns,
-        jobs,
-        failed_at,
-        ..
-    }: &Service,
-    (watched, turn): (Option<&Spec>, Turn),
-) -> bool {
+    service: &Service,
+    watched: &Spec,
+    turn: Turn,
+) -> Option<Failure> {
+    let Service { spec, warns, jobs, .. } = service;
     let key = spec.key();
     let watch = (!warns)
         .then(|| run.effects.state.services.by_key.remove(key))
@@ -309,9 +290,9 @@ fn keep(
     if !warns {
         run.effects.state.trial.note_service(spec);
     }
-    let (mut result, mut is_done) = (None, true);
+    let (mut result, mut postponed) = (None, None);
     for (index, job) in jobs.iter().enumerate() {
-        let has_begun = if index == 0 && failed_at.is_some() {
+        let has_begun = if index == 0 && service.is_postponed {
             promises.resume(run, job);
             true
         } else if is_due {
@@ -333,16 +314,16 @@ fn keep(
                 Settled::Done(Some(Outcome::Failed))
             }
             Some(outcome) => Settled::Done(outcome),
-            None if *warns => Settled::Done(settle::warn(run, spec)),
+            None if *warns => Settled::Done(report::warn(run, spec)),
             None => {
                 let turn = if index == 0 { turn } else { Turn::Alone };
-                settle::settle(run, &combined, watched.unwrap_or(spec), &mut watch, turn)
+                settle::settle(run, &combined, watched, &mut watch, turn)
             }
         };
         match settled {
             Settled::Done(Some(outcome)) => run.record(job, outcome),
             Settled::Done(None) => run.effects.left(job),
-            Settled::Postponed => is_done = false,
+            Settled::Postponed(ref failure) => postponed = Some(failure.clone()),
         }
         run.effects.report.rule = RuleSwitches::default();
         let Settled::Done(outcome) = settled else {
@@ -356,5 +337,5 @@ fn keep(
         watch.promises = jobs.iter().map(|job| job.id).collect();
         run.effects.state.services.by_key.insert(key.into(), watch);
     }
-    is_done
+    postponed
 }

@@ -1,5 +1,5 @@
 //! A service for which a policy and its methods have rules. The outermost agent with a rule for it owns its changes: only that
-//! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier (`settle/early.rs`).
+//! agent accepts or reverts them, at its end and by the checks of all. A method may load them earlier ([`Turn::ForCaller`]).
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
@@ -9,10 +9,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::settle::{self, Settled, Turn};
+use super::settle::{self, Settled};
 use super::{other_rules, rules, watch};
 use crate::method_call::AgentId;
-use crate::services::{Change, OtherRules, Spec, Watch, state_dirs};
+use crate::services::machine::Turn;
+use crate::services::{Change, Inherited, OtherRules, Spec, Watch, state_dirs};
 use crate::undo::{Scope, expand};
 use crate::{Outcome, Run};
 
@@ -56,14 +57,14 @@ pub(super) fn combine(run: &Run<'_>, own: &Spec, watch: &Watch) -> Spec {
     }
     let others = OtherRules::new(watch.journal.dir(), &run.agent_id());
     let mut specs = others.of_methods(&run.effects.state.services.calls);
-    if watch.belongs_to_caller {
+    if watch.belongs_to_caller() {
         // The health checks of a caller may need files that it has yet to change.
         let early = |spec| Spec {
             health: Vec::new(),
             ..spec
         };
         specs.extend(others.of_callers().into_iter().map(early));
-    } else if !watch.began_empty {
+    } else if watch.inherited == Inherited::Journal {
         let left = watch.journal.earlier_paths().unwrap_or_default();
         specs.extend(others.of_interrupted(&left, run.query.paths));
     }
@@ -83,17 +84,18 @@ pub(super) fn is_contradicted(run: &Run<'_>, own: &Spec, watch: &Watch) -> bool 
     run.has_other_agents() && other_rules(run, watch).all().iter().any(differs)
 }
 
-/// Carries out the rules that methods have left to this agent, if none of its own has applied.
-pub(super) fn settle_for_methods(run: &mut Run<'_>) {
+/// Carries out the rules that methods have left to this agent, if none of its own has applied. Returns the keys of their services.
+pub(super) fn settle_for_methods(run: &mut Run<'_>) -> BTreeSet<String> {
+    let mut settled = BTreeSet::new();
     if !run.has_other_agents() || run.effects.stop.is_some() {
-        return;
+        return settled;
     }
     run.effects.state.services.is_exhausted = false;
     for (key, watched) in rules::candidates(&run.query) {
         let Some(mut watch) = run.effects.state.services.by_key.remove(&key) else {
             continue;
         };
-        let is_left = watch.promises.is_empty() && !watch.belongs_to_caller && watch.is_pending();
+        let is_left = watch.promises.is_empty() && !watch.belongs_to_caller() && watch.is_pending();
         let specs = other_rules(run, &watch).of_methods(&run.effects.state.services.calls);
         let merge = |mut all: Spec, later| {
             all.merge(later);
@@ -103,10 +105,11 @@ pub(super) fn settle_for_methods(run: &mut Run<'_>) {
             && let Settled::Done(Some(outcome)) = settle::settle(run, &spec, &watched, &mut watch, Turn::Alone)
         {
             run.effects.count(outcome);
-            watch.is_settled_for_methods = true;
+            settled.insert(key.clone());
         }
         run.effects.state.services.by_key.insert(key, watch);
     }
+    settled
 }
 
 /// Has the services of methods load files again that they may have loaded before these were reverted.
@@ -173,10 +176,7 @@ pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
             watch.journal.set_early_load(None);
         }
         // This also reads what the method has recorded.
-        if let Err(error) = watch
-            .lock()
-            .and_then(|()| watch.update(|record| record.owed = record.owed.max(owed)))
-        {
+        if let Err(error) = watch.add_owed(owed) {
             let text = format!("Service {key}: cannot update its state: {error}");
             run.effects.report.error(text);
             run.effects.count(Outcome::Failed);

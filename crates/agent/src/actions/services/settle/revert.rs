@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{Promise, fail};
-use crate::actions::services::{digest_of_causes, other_rules, sharing};
+use super::Promise;
+use crate::actions::services::{report, sharing};
 use crate::actions::users;
 use crate::event::ChangeKind;
-use crate::services::{self, Change, Failure, PromiseId, Spec, Step};
+use crate::owed_commands;
+use crate::services::machine::{Assessment, Reverted};
+use crate::services::{self, Failure, PromiseId, Step};
 use crate::undo::ObjectState;
-use crate::{Outcome, owed_commands};
 
 /// Changed paths that a message names.
 const NAMED_PATHS: usize = 3;
@@ -28,17 +29,10 @@ fn list(paths: &BTreeSet<PathBuf>) -> String {
 }
 
 impl Promise<'_, '_> {
-    /// Reports a failure for which the files may be to blame, and reverts those that have changed.
-    pub(super) fn reject(
-        &mut self,
-        failure: Failure,
-        changed: &BTreeSet<PathBuf>,
-        (change, owed): (Option<Change>, Option<Change>),
-    ) -> io::Result<Option<Outcome>> {
-        let outcome = fail(self.run, self.spec, &failure);
+    pub(super) fn assess(&mut self) -> Assessment {
         let spared = users::managed_files(self.run, &self.watch.journal);
-        let (staying, changed): (BTreeSet<_>, BTreeSet<_>) =
-            changed.iter().cloned().partition(|path| spared.contains(path));
+        let staying: BTreeSet<_>;
+        (staying, self.changed) = self.changed.iter().cloned().partition(|path| spared.contains(path));
         for link in staying.iter().filter(|path| path.is_dir()) {
             let (name, link) = (&self.spec.name, link.display());
             let text = format_args!(
@@ -46,46 +40,30 @@ impl Promise<'_, '_> {
             );
             self.run.effects.report.error(text);
         }
-        let (changed, owed) = (&changed, owed.max(self.change_of(&staying)));
-        if changed.is_empty() {
-            let owed = owed.filter(|_| failure.leaves_reload());
-            self.owe(owed)?;
-            self.watch.update(|record| record.rejection = None)?;
-            self.watch.journal.clear()?;
-            self.report_owed();
-            return Ok(outcome);
+        let can_revert = !self.changed.is_empty();
+        Assessment {
+            can_revert,
+            staying: self.change_of(&staying),
+            is_exposed: can_revert
+                && (self.spec.needs_daemon_reload(self.run.query.paths, &self.changed) || self.has_stirred()),
         }
-        // After a failed validation the service still runs with its old files, unless something else has restarted it.
-        let is_untouched = matches!(failure, Failure::Validate(_))
-            && owed != Some(Change::Unit)
-            && !self.spec.needs_daemon_reload(self.run.query.paths, changed)
-            && !self.has_stirred();
-        let leaves_reload = failure.leaves_reload();
-        // On a full disk the files are still reverted; the journal then stays, and stands for the owed reload.
-        let _ = self
-            .watch
-            .reject(failure, changed, (self.spec, self.run.query.paths), &spared);
-        self.note_intents();
-        self.stop_if_new(changed);
-        self.recover(if is_untouched { owed } else { change })?;
-        self.watch.spare_directories(changed, &spared)?;
-        // Nothing was reverted, so the failure stands.
-        if self.watch.record.rejection.is_none() && leaves_reload {
-            self.owe(change)?;
-            self.report_owed();
-        }
-        Ok(outcome)
     }
 
-    /// The revert of a new unit file would take its stop command along.
-    fn stop_if_new(&mut self, changed: &BTreeSet<PathBuf>) {
+    pub(super) fn reject(&mut self, failure: Failure) {
+        let spared = users::managed_files(self.run, &self.watch.journal);
+        let _ = self
+            .watch
+            .reject(failure, &self.changed, (self.spec, self.run.query.paths), &spared);
+    }
+
+    pub(super) fn stop_if_new(&mut self) {
         let mut manager = services::manager_of(self.spec, self.run.query.paths);
         let is_stoppable = manager
             .status()
             .is_ok_and(|status| !status.stopped && !status.is_clustered);
         let Some(file) = manager
             .unit_file()
-            .filter(|file| is_stoppable && changed.contains(file))
+            .filter(|file| is_stoppable && self.changed.contains(file))
         else {
             return;
         };
@@ -102,7 +80,7 @@ impl Promise<'_, '_> {
                 .and(manager.stop_companions(&is_new))
                 .is_ok()
         {
-            self.report_steps(&[Step::Stop]);
+            report::steps(self.run, &self.spec.name, &[Step::Stop]);
         }
     }
 
@@ -110,22 +88,6 @@ impl Promise<'_, '_> {
     fn has_stirred(&self) -> bool {
         let status = services::manager_of(self.spec, self.run.query.paths).status();
         status.is_ok_and(|status| status.changed_at > Some(self.watch.since))
-    }
-
-    /// Goes back to the old files. If they had failed too and work now, the cause lay elsewhere, and the change gets another try.
-    pub(super) fn recover_again(&mut self, owed: Option<Change>) -> io::Result<()> {
-        let was_failing = self.is_doubtful();
-        self.recover(owed)?;
-        if was_failing && !self.is_doubtful() {
-            self.watch.retry_once()?;
-        }
-        Ok(())
-    }
-
-    /// Whether the service has failed with its old files too. Version 0.3.0 records only the owed reload.
-    pub(super) fn is_doubtful(&self) -> bool {
-        let record = &self.watch.record;
-        record.owed.is_some() || record.rejection.as_ref().is_some_and(|rejection| rejection.is_doubtful)
     }
 
     pub(super) fn note_intents(&mut self) {
@@ -138,8 +100,7 @@ impl Promise<'_, '_> {
         let _ = self.watch.note_intents(&run.effects.state.services, &is_triggered);
     }
 
-    /// Reverts the journal, and has the service run with the old files.
-    fn recover(&mut self, owed: Option<Change>) -> io::Result<()> {
+    pub(super) fn revert(&mut self) -> io::Result<Reverted> {
         let name = &self.spec.name;
         let spared = users::managed_files(self.run, &self.watch.journal);
         let undo = self.run.effects.undo();
@@ -163,46 +124,14 @@ impl Promise<'_, '_> {
             ));
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
-        let recorded = self
-            .owe(owed)
-            .and(sharing::owe_reverted(self.run, self.watch, &reverted.restored));
-        let spec = Spec {
-            changed: reverted.restored.clone(),
-            ..self.old_spec()
-        };
-        let result = self.activate(&spec, owed, false);
-        if let Err(failure) = &result {
-            let text = format_args!("Service {name} also fails with its previous files: {failure}");
-            self.run.effects.report.error(text);
-            if *failure != Failure::NotInstalled {
-                let cause = format_args!("also with its previous files: {}", failure.cause());
-                self.run.effects.failed(name, cause, failure.output());
-            }
-        }
-        self.watch.journal.take_touched();
-        recorded?;
-        if reverted.failed.is_empty() {
-            self.watch.journal.clear()?;
-            if !reverted.restored.is_empty() {
-                let rules = digest_of_causes(self.run, self.watched, &other_rules(self.run, self.watch));
-                self.watch.note_baseline(self.watched, &rules)?;
-            }
-        }
-        let failure = result.err();
-        self.owe(owed.filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload)))?;
-        self.watch.update(|record| {
-            if let Some(rejection) = &mut record.rejection {
-                rejection.is_doubtful = owed.is_some() || rejection.is_doubtful;
-                rejection.is_doubtful &= failure.as_ref().is_some_and(Failure::blames_files);
-            }
-        })?;
-        self.report_owed();
-        Ok(())
-    }
-
-    fn report_owed(&mut self) {
-        if self.watch.record.owed.is_some() {
-            self.run.effects.owes(&self.spec.name, "reload is pending");
-        }
+        let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
+        let recorded = self.watch.spare_directories(&self.changed, &spared);
+        self.attempt(owed.and(recorded));
+        self.to_load = reverted.restored;
+        Ok(Reverted {
+            is_complete: reverted.failed.is_empty(),
+            has_restored: !self.to_load.is_empty(),
+            has_rejection: self.watch.record.rejection.is_some(),
+        })
     }
 }

@@ -1,0 +1,73 @@
+//! Reads the journal and the record of a service for its turn.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+
+use super::Promise;
+use crate::services::machine::{Facts, Rejected};
+use crate::services::{Change, Inherited};
+
+impl Promise<'_, '_> {
+    pub(super) fn change_of(&self, paths: &BTreeSet<PathBuf>) -> Option<Change> {
+        Change::of(self.spec, self.run.query.paths, paths)
+    }
+
+    pub(super) fn inspect(&mut self) -> io::Result<Facts> {
+        let (spec, watch, is_dry) = (self.spec, &*self.watch, self.run.effects.dry);
+        let paths = if is_dry {
+            self.planned_paths()
+        } else {
+            watch.journal.changed()?
+        };
+        let mut earlier = watch.journal.earlier_paths()?;
+        let owes_restart = watch.record.owed.is_some() && !watch.record.is_reload_enough;
+        let restart = spec.restart && (owes_restart || watch.has_held() || spec.restarts_for(&(&paths | &earlier)));
+        // Then the other logs are those of methods, which record what they have loaded.
+        if watch.inherited != Inherited::Journal {
+            earlier.clear();
+        }
+        // A real run has released the held changes by now, unless they stay rejected.
+        let released = (is_dry && watch.has_held()).then_some(Change::Files);
+        let mut others = self.run.effects.state.services.by_key.values();
+        let facts = Facts {
+            change: self.change_of(&paths).max(released),
+            owed: watch.record.owed,
+            interrupted: self.change_of(&earlier),
+            restart,
+            rejected: self.rejected(&paths),
+            early_load: watch.journal.early_load(),
+            is_shared: others.any(|other| paths.iter().any(|path| other.journal.scope().contains(path))),
+            is_optional: spec.optional,
+            paths,
+        };
+        self.to_load = &(&facts.paths | &watch.journal.touched()) | &earlier;
+        self.changed.clone_from(&facts.paths);
+        Ok(facts)
+    }
+
+    fn rejected(&self, paths: &BTreeSet<PathBuf>) -> Option<Rejected> {
+        let (watch, effects) = (&*self.watch, &self.run.effects);
+        if watch.belongs_to_caller() && !effects.dry && watch.has_changes() {
+            return watch.is_rejected_by_caller(paths).then_some(Rejected {
+                is_repeated: true,
+                is_doubtful: false,
+            });
+        }
+        watch.record.rejection.as_ref().map(|rejection| Rejected {
+            is_repeated: watch.repeats_rejection(paths, &effects.state.services.unchecked),
+            is_doubtful: rejection.is_doubtful,
+        })
+    }
+
+    /// The watched paths that a dry run would have changed.
+    fn planned_paths(&self) -> BTreeSet<PathBuf> {
+        let mut changed = self.watch.journal.touched();
+        let (scope, files) = (self.watch.journal.scope(), &self.run.effects.files);
+        // A link, or a directory that is renamed into place.
+        let may_bring =
+            |path: &PathBuf| matches!(files.node(path), Ok(Some(node)) if node.meta.is_link() || node.is_on_disk());
+        changed.retain(|path| scope.awaited_below(path).is_none() || may_bring(path) && !path.exists());
+        changed
+    }
+}

@@ -1,0 +1,83 @@
+//! What an activation would do: it runs against a manager that reads the real status and only pretends to act.
+
+use std::time::Duration;
+
+use super::activate::{Activated, activate};
+use super::manager::{Manager, Obstacle, Status, Step};
+use super::plan::{Change, Files};
+use super::spec::Spec;
+use crate::check::Failed;
+
+/// Assumes that every step and every check succeeds, unless the status rules that out.
+pub fn forecast(spec: &Spec, real: &mut dyn Manager, change: Option<Change>, files: Files) -> Activated {
+    let mut manager = DryManager {
+        real,
+        spec,
+        has_new_unit: change == Some(Change::Unit),
+        status: None,
+        enabled: None,
+        clock: Duration::ZERO,
+    };
+    Activated {
+        warning: None,
+        ..activate(spec, &mut manager, change, files, &mut |_| ())
+    }
+}
+
+struct DryManager<'a> {
+    real: &'a mut dyn Manager,
+    spec: &'a Spec,
+    /// The new file is not on the disk. It is assumed to define the service, and to allow every step.
+    has_new_unit: bool,
+    /// As the steps would have left it; `None` if the real manager has to be asked.
+    status: Option<Status>,
+    enabled: Option<bool>,
+    clock: Duration,
+}
+
+impl Manager for DryManager<'_> {
+    fn status(&mut self) -> Result<Status, Failed> {
+        let mut status = self.status.map_or_else(|| self.real.status(), Ok)?;
+        if self.has_new_unit && self.spec.running && !status.installed {
+            (status.installed, status.enabled) = (true, Some(false));
+        }
+        status.enabled = self.enabled.or(status.enabled);
+        Ok(*self.status.insert(status))
+    }
+
+    fn perform(&mut self, step: Step) -> Result<(), Failed> {
+        if matches!(step, Step::Enable | Step::Disable) {
+            self.enabled = Some(step == Step::Enable);
+        } else if let Some(status) = &mut self.status {
+            (status.is_up, status.stopped) = (step.loads(), !step.loads());
+        }
+        Ok(())
+    }
+
+    fn obstacle(&self, step: Step) -> Option<Obstacle> {
+        self.real.obstacle(step).filter(|_| !self.has_new_unit)
+    }
+
+    fn excuse_stopped_parts(&mut self) -> bool {
+        let has_any = self.real.excuse_stopped_parts();
+        self.status.take_if(|_| has_any);
+        has_any
+    }
+
+    fn include_all_parts(&mut self) {
+        self.real.include_all_parts();
+        self.status = None;
+    }
+
+    fn check(&mut self, _command: &str, _timeout: Duration) -> Result<(), Failed> {
+        Ok(())
+    }
+
+    fn now(&self) -> Duration {
+        self.clock
+    }
+
+    fn sleep(&mut self, time: Duration) {
+        self.clock += time;
+    }
+}

@@ -1,0 +1,163 @@
+//! Keeps a run from repeating the changes that a service has rejected, and releases them if the run wants others.
+
+use std::collections::{BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+
+use super::rejection::{Held, Intent, PromiseId, Rejection, baseline, key_of_path};
+use super::spec::Spec;
+use super::watch::{Watch, Watches};
+
+/// The effect of one service's rejection on this run.
+#[derive(Debug, Default)]
+pub(super) struct Hold {
+    /// Whether the rejection keeps its changes from being tried.
+    is_active: bool,
+    held: Held,
+    /// A digest of the rules of methods, as last seen.
+    methods: Option<String>,
+    /// The rejected paths that no promise asked for before the held ones were released.
+    pub missed: BTreeSet<String>,
+}
+
+impl Watch {
+    /// Once the rules of methods have changed, a rejection no longer holds in this run.
+    pub fn note_methods(&mut self, digest: String) {
+        self.hold.is_active &= self.hold.methods.as_ref().is_none_or(|old| *old == digest);
+        self.hold.methods = Some(digest);
+    }
+
+    /// Tells methods whether their changes may be rejected ones.
+    pub fn warn_methods(&self) {
+        if !self.belongs_to_caller() {
+            self.journal.set_contested(self.hold.is_active);
+        }
+    }
+
+    /// Lets the rejection take effect in this run, unless the rules or the watched files have changed since. Does nothing once
+    /// a change has been made or held.
+    pub fn hold_rejected(&mut self, spec: &Spec, rules: impl FnOnce() -> String) {
+        if !self.journal.is_touched() && !self.has_held() {
+            let rejection = self.record.rejection.as_ref();
+            self.hold.is_active = rejection
+                .is_some_and(|rejection| rejection.baseline == baseline(spec, &rejection.environment, &rules()));
+        }
+    }
+
+    /// Whether the change is held. `intent` is `None` for a promise that only needs the object.
+    fn hold(&mut self, path: &str, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
+        let Some(rejection) = self.record.rejection.as_ref().filter(|_| self.hold.is_active) else {
+            return false;
+        };
+        let is_rejected = intent.is_some_and(|intent| rejection.has_intent(path, &intent.text()));
+        if (!is_rejected || self.hold.held.has_new_change) && !self.hold.held.blocks(path) {
+            return false;
+        }
+        let is_known = rejection.files.contains_key(path);
+        // Other intents come from the rules, which the baseline covers.
+        self.hold.held.has_new_change |= match intent {
+            Some(Intent::Copy(..) | Intent::Link(_)) => !is_rejected,
+            Some(_) => !is_known,
+            None => false,
+        };
+        if is_known {
+            *self.hold.held.paths.entry(path.into()).or_default() |= !matches!(intent, Some(Intent::Perms(_)));
+        }
+        self.hold.held.promises.extend(promises);
+        true
+    }
+
+    /// Whether the changes of this run, made or held, are the rejected ones.
+    pub fn repeats_rejection(&self, changed: &BTreeSet<PathBuf>, unchecked: &HashSet<String>) -> bool {
+        let Some(rejection) = &self.record.rejection else {
+            return false;
+        };
+        let is_incomplete = rejection.causes.iter().any(|cause| unchecked.contains(cause));
+        if self.hold.is_active {
+            !self.hold.held.has_new_change
+                && changed.iter().all(|path| rejection.has_state(path))
+                && (is_incomplete
+                    || (self.has_held() || !changed.is_empty())
+                        && rejection.missed(changed, &self.hold.held).is_empty())
+        } else {
+            changed.is_empty() && is_incomplete
+        }
+    }
+
+    pub fn has_held(&self) -> bool {
+        !self.hold.held.paths.is_empty()
+    }
+}
+
+impl Watches {
+    fn rejected(&self) -> impl Iterator<Item = &String> {
+        let rejections = self.by_key.values().filter_map(|watch| watch.record.rejection.as_ref());
+        rejections.flat_map(|rejection| rejection.files.keys())
+    }
+
+    pub fn has_rejections(&self) -> bool {
+        self.rejected().next().is_some()
+    }
+
+    /// Whether a reverted file is at or below a path. Its times say nothing about its content.
+    pub fn has_reverted_below(&self, top: &Path) -> bool {
+        let top = key_of_path(top);
+        self.rejected().any(|path| Path::new(path).starts_with(&top))
+    }
+
+    /// Whether promises must leave a path alone, because a service has rejected this change or one that it depends on. Without
+    /// an intent only the latter counts.
+    pub fn hold(&mut self, path: &Path, intent: Option<Intent<'_>>, promises: &[PromiseId]) -> bool {
+        let path = key_of_path(path);
+        let mut is_held = false;
+        for watch in self.by_key.values_mut() {
+            is_held |= watch.hold(&path, intent, promises);
+        }
+        if let Some(intent) = intent.filter(|_| !is_held) {
+            let stated = self.stated.entry(path).or_default();
+            stated.intents.insert(intent.text());
+            stated.promises.extend(promises);
+        }
+        is_held
+    }
+
+    /// Announces a change below a new directory. If it is not among the rejected ones, the directory is not held, so that the
+    /// change is made at its place in the action sequence.
+    pub fn announce_below(&mut self, dir: &Path, path: &Path, intent: Intent<'_>) {
+        let (dir, path, intent) = (key_of_path(dir), key_of_path(path), intent.text());
+        for watch in self.by_key.values_mut().filter(|watch| watch.hold.is_active) {
+            let is_new = |old: &Rejection| old.files.contains_key(&dir) && !old.has_intent(&path, &intent);
+            watch.hold.held.has_new_change |= watch.record.rejection.as_ref().is_some_and(is_new);
+        }
+    }
+
+    /// Whether a change below a directory is held.
+    pub fn has_held_below(&self, dir: &Path) -> bool {
+        let dir = key_of_path(dir);
+        self.by_key.values().any(|watch| watch.hold.held.has_below(&dir))
+    }
+
+    /// Whether a change of the promise is held.
+    pub fn is_held(&self, promise: PromiseId) -> bool {
+        self.by_key
+            .values()
+            .any(|watch| watch.hold.held.promises.contains(&promise))
+    }
+
+    /// The promises that were held although the changes for their service differ from the rejected ones. They must run again,
+    /// so that the service is tried with all its new files.
+    pub fn release(&mut self) -> Vec<PromiseId> {
+        let mut promises = Vec::new();
+        for watch in self.by_key.values_mut().filter(|watch| watch.has_held()) {
+            let changed = watch.journal.changed().unwrap_or_default();
+            if !watch.repeats_rejection(&changed, &self.unchecked) {
+                watch.hold.is_active = false;
+                let held = std::mem::take(&mut watch.hold.held);
+                if let Some(rejection) = &watch.record.rejection {
+                    watch.hold.missed = rejection.missed(&changed, &held);
+                }
+                promises.extend(held.promises);
+            }
+        }
+        promises
+    }
+}

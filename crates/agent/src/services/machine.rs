@@ -1,0 +1,442 @@
+//! Decides what becomes of the changed files of a service. [`step`] is a pure function from a state and an event to actions. The
+//! run, the dry run and the withdrawal of a revision each carry these actions out in their own way.
+//!
+//! ```text
+//! Idle -> Inspecting -> Loading -> Idle        the change is accepted
+//!             |            |-----> Loaded      it is accepted together with the services that share its files
+//!             |            |-----> Postponed   it is tried again after the other services
+//!             |        Assessing
+//!             '------> Reverting -> Recovering -> Idle
+//! ```
+//!
+//! The state is lost when the agent is killed, so the actions keep one rule: **while the service may run with other files than
+//! those on the disk, its journal is not empty or its record has an owed reload.**
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use super::activate::Activated;
+use super::checks::Passed;
+use super::failure::Failure;
+use super::plan::{Change, Files};
+use crate::undo::EarlyLoad;
+
+/// The place of a service among the others of its round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// No other service has work left, so a failure is final.
+    Alone,
+    /// It may need the new files of a service that follows.
+    Early,
+    /// It is postponed, and no other service has made progress since.
+    GiveUp,
+    /// Its change was rejected before other services settled theirs, so it may have failed because of them.
+    Revive,
+    /// In a method whose caller owns the changes. Later rules may need the service with the method's files, but the caller may
+    /// have more to change. So the files are loaded, and neither accepted nor reverted.
+    ForCaller { has_work: bool },
+}
+
+/// What a service has to load, and how.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    pub change: Option<Change>,
+    /// `onchange=restart` applies. Every try and the way back take the same step.
+    pub restart: bool,
+}
+
+/// What the journal and the record say at the beginning of a turn.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Facts {
+    /// The paths that differ from their accepted versions.
+    pub paths: BTreeSet<PathBuf>,
+    /// What these paths require of the service.
+    pub change: Option<Change>,
+    /// The owed reload in the record.
+    pub owed: Option<Change>,
+    /// What an interrupted run has left in the journal. The service may have loaded any version of those files.
+    pub interrupted: Option<Change>,
+    /// See [`Load::restart`].
+    pub restart: bool,
+    pub rejected: Option<Rejected>,
+    pub early_load: Option<EarlyLoad>,
+    /// Another service watches one of the paths, and may revert it.
+    pub is_shared: bool,
+    /// `optional=true`
+    pub is_optional: bool,
+}
+
+/// An earlier change that was reverted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rejected {
+    /// This run wants the same change.
+    pub is_repeated: bool,
+    /// The service has failed with its previous files too.
+    pub is_doubtful: bool,
+}
+
+/// What a revert would achieve. The files that decide logins are never reverted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Assessment {
+    pub can_revert: bool,
+    /// What the files that stay require of the service.
+    pub staying: Option<Change>,
+    /// systemd may have read the new files, or something else has started or reloaded the service during this run.
+    pub is_exposed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reverted {
+    /// No path has failed.
+    pub is_complete: bool,
+    /// At least one path was restored.
+    pub has_restored: bool,
+    /// False if all rejected paths were directories that had to stay.
+    pub has_rejection: bool,
+}
+
+/// The way back to the previous files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    load: Load,
+    /// What stays owed if there turns out to be nothing to revert.
+    unresolved: Option<Change>,
+    /// The service has failed with its previous files before.
+    was_failing: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum State {
+    #[default]
+    Idle,
+    /// With the paths and the failure of a postponed try.
+    Inspecting(Turn, Option<(BTreeSet<PathBuf>, Failure)>),
+    Loading(Turn, Facts),
+    /// It has failed with these paths, which are still in place.
+    Postponed(BTreeSet<PathBuf>, Failure),
+    /// Its journal stays until [`Event::Commit`]. No checks have passed after a failure for which the files are not to blame.
+    Loaded(Load, Option<Passed>),
+    Assessing(Facts, Failure),
+    Reverting(Recovery),
+    Recovering(Recovery, Reverted),
+    Withdrawing(Load),
+}
+
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// `is_touched`: a watched path has changed since its last turn.
+    Turn {
+        turn: Turn,
+        is_touched: bool,
+    },
+    /// No service can revert a shared file any more.
+    Commit,
+    /// The journal of a revision has restored its files.
+    Withdrawn(Load),
+    Inspected(Facts),
+    Activated(Activated),
+    Assessed(Assessment),
+    Reverted(Reverted),
+}
+
+/// An action that is answered by an event is the last of its step.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// Answered by [`Event::Inspected`].
+    Inspect,
+    /// Answered by [`Event::Activated`].
+    Activate(Load, Files),
+    /// Answered by [`Event::Assessed`].
+    Assess,
+    /// Answered by [`Event::Reverted`].
+    Revert,
+    /// Records the changes as rejected. An error is ignored: the files must be reverted on a full disk too.
+    Reject(Failure),
+    /// Adds to the rejection what the rules intended, so that the next run holds these changes. An error is ignored.
+    NoteIntents,
+    /// Stops the service if the revert removes its unit file, and with it the stop command.
+    StopIfNew,
+    /// Has the service observed again after later actions of the run.
+    Observe,
+    SetEarlyLoad(Option<EarlyLoad>),
+    Write(Write),
+    Report(Report),
+}
+
+/// A durable change of the service's state. After one has failed, the later ones of the turn are left out, so the journal stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Write {
+    Owe(Load),
+    ClearJournal,
+    /// Records the checks that judge these files after a later revert.
+    Checks(Passed),
+    /// Removes the rejection, and sets the owed reload.
+    Reset(Load),
+    /// Makes the rejection hold until the rules or the watched files change.
+    Baseline,
+    Doubtful(bool),
+    /// Lets the next run try the rejected change, unless it has had a second try.
+    RetryOnce,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Report {
+    Success {
+        is_repaired: bool,
+        warning: Option<String>,
+    },
+    Failure(Failure),
+    /// The failure that an earlier run has recorded.
+    Rejection,
+    FailureWithPreviousFiles(Failure),
+    OwedReload,
+    LeftToCaller(Option<Failure>),
+}
+
+type Next = (State, Vec<Action>);
+
+/// Feeds an event to the machine, and then the answers of `perform`, until there is none.
+pub fn drive(mut state: State, event: Event, mut perform: impl FnMut(Action) -> Option<Event>) -> State {
+    let mut next = Some(event);
+    while let Some(event) = next.take() {
+        let actions;
+        (state, actions) = step(state, event);
+        for action in actions {
+            next = perform(action);
+        }
+    }
+    state
+}
+
+pub fn step(state: State, event: Event) -> Next {
+    match (state, event) {
+        (state, Event::Turn { turn, is_touched }) => begin(state, turn, is_touched),
+        (State::Inspecting(turn, postponed), Event::Inspected(facts)) => inspected(turn, postponed, facts),
+        (State::Loading(Turn::ForCaller { .. }, facts), Event::Activated(result)) => loaded_for_caller(&facts, result),
+        (State::Loading(turn, facts), Event::Activated(result)) => loaded(turn, facts, result),
+        (State::Loaded(_, passed), Event::Commit) => (State::Idle, accept(passed)),
+        (State::Assessing(facts, failure), Event::Assessed(assessment)) => assessed(&facts, failure, assessment),
+        (State::Reverting(recovery), Event::Reverted(reverted)) => (
+            State::Recovering(recovery, reverted),
+            vec![owe(recovery.load), Action::Activate(recovery.load, Files::Previous)],
+        ),
+        (State::Recovering(recovery, reverted), Event::Activated(result)) => {
+            recovered(recovery, reverted, result.failure)
+        }
+        // The revision stays on its stack until this is done, so only a failure has to be recorded.
+        (_, Event::Withdrawn(load)) => (State::Withdrawing(load), vec![Action::Activate(load, Files::Previous)]),
+        (State::Withdrawing(load), Event::Activated(result)) => {
+            let actions = |failure| vec![Action::Report(Report::FailureWithPreviousFiles(failure)), owe(load)];
+            (State::Idle, result.failure.map(actions).unwrap_or_default())
+        }
+        (state, _) => (state, Vec::new()),
+    }
+}
+
+impl Facts {
+    fn load(&self, change: Option<Change>) -> Load {
+        Load {
+            change,
+            restart: self.restart,
+        }
+    }
+
+    /// What the service has to load even if the paths are reverted.
+    fn backlog(&self) -> Option<Change> {
+        self.owed.max(self.interrupted)
+    }
+
+    fn whole_load(&self) -> Load {
+        self.load(self.change.max(self.backlog()))
+    }
+
+    /// Whether a method has had the service load its present files, by the step that they need.
+    fn is_loaded(&self) -> bool {
+        self.early_load.is_some_and(|load| load.restart || !self.restart)
+    }
+
+    fn activation(&self) -> Action {
+        let files = match (self.change, self.rejected) {
+            (Some(_), _) => Files::New,
+            // The rejected files are withdrawn, but the checks that came with them may still be in the rule.
+            (None, Some(_)) => Files::Previous,
+            (None, None) => Files::Unchanged,
+        };
+        Action::Activate(
+            if self.is_loaded() {
+                self.load(None)
+            } else {
+                self.whole_load()
+            },
+            files,
+        )
+    }
+
+    fn success(&self, result: Activated) -> Action {
+        Action::Report(Report::Success {
+            is_repaired: self.is_loaded() || !result.steps.is_empty(),
+            warning: result.warning,
+        })
+    }
+}
+
+fn owe(load: Load) -> Action {
+    Action::Write(Write::Owe(load))
+}
+
+fn accept(passed: Option<Passed>) -> Vec<Action> {
+    let writes = [Write::ClearJournal].into_iter().chain(passed.map(Write::Checks));
+    writes.map(Action::Write).collect()
+}
+
+fn begin(state: State, turn: Turn, is_touched: bool) -> Next {
+    let (mut actions, postponed) = match state {
+        State::Loaded(..) if turn == Turn::Revive => return (state, Vec::new()),
+        // Some of the files that it has loaded were reverted or changed since.
+        State::Loaded(load, _) if is_touched => (vec![owe(load)], None),
+        State::Loaded(_, passed) => (accept(passed), None),
+        State::Postponed(paths, failure) => (Vec::new(), Some((paths, failure))),
+        _ => (Vec::new(), None),
+    };
+    actions.push(Action::Inspect);
+    (State::Inspecting(turn, postponed), actions)
+}
+
+fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts: Facts) -> Next {
+    let is_repeated = facts.rejected.is_some_and(|rejected| rejected.is_repeated);
+    // Version 0.3.0 records only the owed reload.
+    let was_failing = facts
+        .rejected
+        .is_some_and(|rejected| rejected.is_doubtful || facts.owed.is_some());
+    let reverting = State::Reverting(Recovery {
+        load: facts.load(facts.backlog()),
+        unresolved: None,
+        was_failing,
+    });
+    let actions = match (turn, postponed) {
+        (Turn::Revive, _) if was_failing => return (reverting, vec![Action::Revert]),
+        (Turn::Revive, _) => return (State::Idle, Vec::new()),
+        // Each attempt with a rejected change would interrupt the service.
+        (Turn::ForCaller { has_work }, _) if is_repeated || !has_work => {
+            return (State::Idle, vec![Action::Report(Report::LeftToCaller(None))]);
+        }
+        _ if is_repeated => {
+            let mut actions = vec![Action::Report(Report::Rejection)];
+            actions.extend(facts.change.map(|_| Action::NoteIntents));
+            actions.push(Action::Revert);
+            return (reverting, actions);
+        }
+        // If another service has reverted some of the paths meanwhile, the rest gets another try.
+        (Turn::GiveUp, Some((paths, failure))) if paths == facts.paths => return failed(facts, failure),
+        (Turn::ForCaller { .. }, _) => vec![owe(facts.whole_load()), facts.activation()],
+        _ => vec![Action::SetEarlyLoad(None), facts.activation()],
+    };
+    (State::Loading(turn, facts), actions)
+}
+
+fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
+    let Some(failure) = result.failure else {
+        let earlier = facts.early_load.filter(|_| facts.is_loaded());
+        let load = earlier.unwrap_or(EarlyLoad { restart: facts.restart });
+        return (
+            State::Idle,
+            vec![Action::SetEarlyLoad(Some(load)), facts.success(result)],
+        );
+    };
+    let mut actions = vec![Action::SetEarlyLoad(None)];
+    actions.extend(failure.is_validation().then(|| owe(facts.load(facts.owed))));
+    actions.push(Action::Report(Report::LeftToCaller(Some(failure))));
+    (State::Idle, actions)
+}
+
+fn loaded(turn: Turn, facts: Facts, result: Activated) -> Next {
+    let (load, may_wait) = (facts.whole_load(), turn == Turn::Early && facts.change.is_some());
+    let (passed, report) = match result.failure {
+        // It may have loaded files that another service reverts.
+        Some(failure) if failure.blames_files() && may_wait && !failure.is_validation() => {
+            return (State::Postponed(facts.paths, failure), vec![owe(load)]);
+        }
+        Some(failure) if failure.blames_files() => return failed(facts, failure),
+        // The files wait in the journal until the service is installed.
+        Some(failure @ Failure::NotInstalled) if !facts.is_optional && load.change != Some(Change::Unit) => {
+            return (State::Idle, vec![Action::Report(Report::Failure(failure))]);
+        }
+        Some(failure) => (None, Action::Report(Report::Failure(failure))),
+        None => {
+            let (validate, health) = (facts.change.is_some(), result.is_healthy);
+            (Some(Passed { validate, health }), facts.success(result))
+        }
+    };
+    let mut actions = Vec::from_iter(passed.map(|_| Action::Observe));
+    // The run may not reach the end of the round, so a change that no other service can revert is accepted at once.
+    if !facts.is_shared {
+        actions.extend(accept(passed));
+    }
+    actions.extend([Action::Write(Write::Reset(Load::default())), report]);
+    (
+        if facts.is_shared {
+            State::Loaded(load, passed)
+        } else {
+            State::Idle
+        },
+        actions,
+    )
+}
+
+fn failed(facts: Facts, failure: Failure) -> Next {
+    let report = Action::Report(Report::Failure(failure.clone()));
+    (State::Assessing(facts, failure), vec![report, Action::Assess])
+}
+
+fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
+    let backlog = facts.backlog().max(assessment.staying);
+    if !assessment.can_revert {
+        let owed = backlog.filter(|_| failure.leaves_reload());
+        let mut actions = Vec::from([Write::Reset(facts.load(owed)), Write::ClearJournal].map(Action::Write));
+        actions.extend(owed.map(|_| Action::Report(Report::OwedReload)));
+        return (State::Idle, actions);
+    }
+    // After a failed validation the service still runs with its previous files, unless something else has loaded the new ones.
+    let is_untouched = failure.is_validation() && !assessment.is_exposed;
+    let recovery = Recovery {
+        load: if is_untouched {
+            facts.load(backlog)
+        } else {
+            facts.whole_load()
+        },
+        unresolved: facts.whole_load().change.filter(|_| failure.leaves_reload()),
+        was_failing: false,
+    };
+    let actions = vec![
+        Action::Reject(failure),
+        Action::NoteIntents,
+        Action::StopIfNew,
+        Action::Revert,
+    ];
+    (State::Reverting(recovery), actions)
+}
+
+fn recovered(recovery: Recovery, reverted: Reverted, failure: Option<Failure>) -> Next {
+    let Recovery {
+        load,
+        unresolved,
+        was_failing,
+    } = recovery;
+    let unloaded = load
+        .change
+        .filter(|_| failure.as_ref().is_some_and(Failure::leaves_reload));
+    let change = unloaded.max(unresolved.filter(|_| !reverted.has_rejection));
+    let is_doubtful = (load.change.is_some() || was_failing) && failure.as_ref().is_some_and(Failure::blames_files);
+    let writes = [
+        Some(Write::Owe(Load { change, ..load })),
+        reverted.is_complete.then_some(Write::ClearJournal),
+        (reverted.is_complete && reverted.has_restored).then_some(Write::Baseline),
+        Some(Write::Doubtful(is_doubtful)),
+        // The previous files work again, so the cause lay elsewhere.
+        (was_failing && !is_doubtful).then_some(Write::RetryOnce),
+    ];
+    let mut actions = Vec::from_iter(failure.map(Report::FailureWithPreviousFiles).map(Action::Report));
+    actions.extend(writes.into_iter().flatten().map(Action::Write));
+    actions.extend(change.map(|_| Action::Report(Report::OwedReload)));
+    (State::Idle, actions)
+}

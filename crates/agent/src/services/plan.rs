@@ -1,0 +1,107 @@
+//! Chooses the steps that lead from the status of a service to what its rules ask for.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::manager::{Status, Step};
+use super::spec::Spec;
+use dsau_base::sys::Paths;
+
+/// What has changed since the service loaded its configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Change {
+    Files,
+    /// A file that systemd reads, which needs a daemon-reload and a restart.
+    Unit,
+}
+
+impl Change {
+    pub fn of(spec: &Spec, paths: &Paths, changed: &BTreeSet<PathBuf>) -> Option<Change> {
+        let has_unit = spec.has_unit_file(paths, changed);
+        (!changed.is_empty()).then_some(if has_unit { Change::Unit } else { Change::Files })
+    }
+}
+
+/// Which version of its files a service finds on the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Files {
+    /// They have changed, and the service has yet to accept them.
+    New,
+    Unchanged,
+    /// They are back after a revert, and are judged by the checks that accepted them.
+    Previous,
+}
+
+/// The steps from a status to the spec. A service is enabled last, so that one that fails does not start at boot.
+pub fn plan(spec: &Spec, status: Status, change: Option<Change>) -> Vec<Step> {
+    let load = match change {
+        Some(Change::Files) if status.is_up && status.can_reload && !spec.restart && !status.is_outdated => {
+            Some(Step::Reload)
+        }
+        None if !status.is_outdated => None,
+        _ => Some(Step::Restart),
+    };
+    // The cluster decides where the unit of a package runs.
+    if status.is_clustered {
+        return load.filter(|_| status.is_up && !status.stopped).into_iter().collect();
+    }
+    let now = match (spec.running, status.is_up, status.stopped) {
+        (false, _, true) => None,
+        (false, _, false) => Some(Step::Stop),
+        (true, true, false) => load,
+        // A oneshot that has succeeded.
+        (true, true, true) => load.and(Some(Step::Start)),
+        (true, false, true) if !status.has_triggered => Some(Step::Start),
+        (true, false, _) => load.or(Some(Step::Start)),
+    };
+    let at_boot = match (status.enabled, spec.enabled) {
+        (Some(false), true) => Some(Step::Enable),
+        (Some(true), false) => Some(Step::Disable),
+        _ => None,
+    };
+    now.into_iter().chain(at_boot).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_leads_from_every_state_to_the_wanted_one() {
+        use Step::{Reload, Restart, Start, Stop};
+        let spec: Spec = serde_json::from_str(
+            r#"{"name":"a","running":true,"enabled":true,"watch":[],"validate":[],"health":[],"restart":false,
+                "timeout":{"secs":1,"nanos":0},"health_timeout":{"secs":1,"nanos":0},"settle":null,"optional":false}"#,
+        )
+        .unwrap();
+        let to_stop = Spec {
+            running: false,
+            ..spec.clone()
+        };
+        // The steps to run it, to run it with changed files, and to stop it.
+        for (is_up, stopped, is_clustered, expected) in [
+            (true, false, false, [None, Some(Reload), Some(Stop)]),
+            (false, true, false, [Some(Start), Some(Start), None]),
+            (false, false, false, [Some(Start), Some(Restart), Some(Stop)]),
+            (true, true, false, [None, Some(Start), None]),
+            (true, false, true, [None, Some(Reload), None]),
+            (false, true, true, [None; 3]),
+            (false, false, true, [None; 3]),
+        ] {
+            let enabled = is_clustered.then_some(false);
+            let status = Status {
+                is_up,
+                stopped,
+                is_clustered,
+                enabled,
+                can_reload: true,
+                ..Status::default()
+            };
+            let cases = [(&spec, None), (&spec, Some(Change::Files)), (&to_stop, None)];
+            let steps = cases.map(|(spec, change)| plan(spec, status, change));
+            assert_eq!(steps, expected.map(Vec::from_iter), "{status:?}");
+        }
+    }
+}
