@@ -50,7 +50,10 @@ pub trait Promises {
     /// As [`Promises::begin`], without looking at the lock.
     fn begin_unlocked(&mut self, run: &mut Run<'_>, job: &Job) -> bool;
 
-    /// Continues a promise after [`crate::Effects::park`], so that changes and findings belong to it again.
+    /// Leaves a promise open while other actions run. It counts as done, but gets its lock and its result only at its end.
+    fn suspend(&mut self, run: &mut Run<'_>, job: &Job);
+
+    /// Continues a promise after [`Promises::suspend`] or [`crate::Effects::park`], so that changes and findings belong to it again.
     fn resume(&mut self, run: &mut Run<'_>, job: &Job);
 
     /// Ends a promise: sets its lock and reports it.
@@ -75,7 +78,9 @@ pub struct ActionTable {
     pub unwatch: fn(&mut Run<'_>),
     /// The promises of `services:` that must run again.
     pub unsettled_services: fn(&mut Run<'_>) -> Vec<(usize, usize)>,
-    /// Whether `users:` must run again at the end.
+    /// Diagnoses the logins, and ends the promises of `users:`.
+    pub logins: &'static Action,
+    /// Whether a rule of `users:` must be applied again.
     pub users_are_outdated: fn(&mut Run<'_>) -> bool,
 }
 

@@ -19,6 +19,7 @@
 //! | `site_check` | a whole site for all its hosts, without a master |
 //! | `undo` | the undo log, and the journals that a revert depends on |
 //! | `services` | service managers; owed reloads and rejected content |
+//! | `accounts` | the account database, keys, the settings of sshd, and whether a key can log in |
 //! | `triggers`, `owed_commands` | commands that a change triggered, and that have not succeeded |
 //! | `trial` | the revisions of this host: their journals, trials and withdrawal |
 //! | `ledger`, `leftovers` | what copies have put on this host; what no longer applies and stays |
@@ -35,6 +36,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod accounts;
 pub mod action;
 mod actions;
 mod check;

@@ -1,6 +1,6 @@
 //! [`Effects`]: what an action does to this machine, and what it reports.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,6 @@ use crate::planned::Planned;
 use crate::report::{Level, Report};
 use crate::run_state::RunState;
 use crate::undo::{self, PendingChange, Undo};
-use dsau_base::digest::Digest;
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, Backup, BackupsMade, Dir, Place, Sync};
 
@@ -46,7 +45,7 @@ pub struct Effects<'a> {
     /// Destinations that `SingleCopy` protects from a second copy.
     pub written: HashSet<PathBuf>,
     pub(crate) conflicts: Conflicts,
-    pub(crate) accounts: AccountPasses,
+    pub(crate) accounts: crate::accounts::Accounts,
     pub(crate) ledger: Rc<Ledger>,
     /// The file system, in a dry run with what earlier rules would have done.
     pub files: Planned,
@@ -69,36 +68,6 @@ pub struct Effects<'a> {
     pub(super) is_tentative: bool,
     /// In a dry run: a command or a package manager would have run by now.
     pub(super) has_unknown_effects: bool,
-}
-
-/// Inode and change time of a file, and mode, owner and group of each directory above it.
-pub(crate) type FileVersion = ((u64, i64, i64), Vec<[u32; 3]>);
-
-/// What the passes of `users:` tell each other.
-#[derive(Default)]
-pub(crate) struct AccountPasses {
-    /// Accounts that were changed, each with the address of the rule.
-    pub changed: HashSet<(BString, usize)>,
-    /// The digests of the settings of sshd on which the passes have relied.
-    pub sshd_settings: HashSet<String>,
-    /// The key files, as the last rule has left them.
-    pub key_files: HashMap<PathBuf, Option<FileVersion>>,
-    /// The files that the rules name, as the first rule has read them.
-    pub sources: HashMap<PathBuf, Option<FileVersion>>,
-    /// Those of the sources that have a password.
-    pub passwords: HashSet<PathBuf>,
-    /// The password of each account, for a repeat after its file was removed.
-    pub hashes: HashMap<BString, BString>,
-    /// The other files from which sshd takes keys or revocations.
-    pub consulted: HashMap<PathBuf, Option<FileVersion>>,
-    /// The lists of revoked keys that sshd's configuration has named during the run.
-    pub revocations: BTreeSet<PathBuf>,
-    /// The accounts, as their rules have left them.
-    pub entries: HashMap<BString, Digest>,
-    /// A recorded file has changed between two passes.
-    pub is_outdated: bool,
-    /// The next pass repeats the rules, whatever their locks say.
-    pub is_repeated: bool,
 }
 
 /// What is done of a promise ahead of the rest; see `schedule/turn`.

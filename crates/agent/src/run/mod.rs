@@ -41,7 +41,7 @@ pub use crate::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
 pub(crate) use conflicts::Permissions;
 pub use effects::{Effects, StopReason};
-pub(crate) use effects::{FileVersion, OpenPromise, Part};
+pub(crate) use effects::{OpenPromise, Part};
 pub use file_changes::ShownDiff;
 pub use query::Query;
 
@@ -138,7 +138,7 @@ impl<'a> Run<'a> {
             backups_made: BackupsMade::default(),
             written: HashSet::new(),
             conflicts: Conflicts::default(),
-            accounts: effects::AccountPasses::default(),
+            accounts: crate::accounts::Accounts::default(),
             ledger: Rc::new(crate::ledger::Ledger::of(&query.paths.state())),
             files: parts.files,
             hides_private: parts.options.hide_private,

@@ -19,12 +19,12 @@ use super::run::{OpenPromise, Run, StopReason};
 use super::{module, no_effect, owed_commands, owner};
 use dependents::Definer;
 use dsau_policy::{BEFORE_PACKAGES, ClassExpr, Phase, PolicyError, Section, SequenceEntry, Stage};
-use promise::ActionPromises;
+use promise::{ActionPromises, Suspended};
 use turn::Waiting;
 
 /// How often a service is carried out at most in one phase. What is left fails, and stays owed.
 const SERVICE_ROUNDS: usize = 3;
-/// How often the account rules are repeated at most in one phase.
+/// How often an account rule is repeated at most in one phase.
 const USER_REPEATS: usize = 3;
 
 /// Which promises are done, and which are next.
@@ -44,6 +44,7 @@ pub struct Schedule {
     waiting: Waiting,
     /// Promises of which only a part is done.
     unfinished: BTreeMap<(usize, usize), (Job, OpenPromise)>,
+    suspended: BTreeMap<(usize, usize), Suspended>,
     /// Entries of the action sequence that `-j` or `-o` excludes.
     left_out: Vec<BString>,
     /// Promises that a rejection held, and that run again.
@@ -74,6 +75,7 @@ impl Schedule {
             providers_follow: false,
             waiting: Waiting::default(),
             unfinished: BTreeMap::new(),
+            suspended: BTreeMap::new(),
             left_out: Vec::new(),
             released: Vec::new(),
             locked_classes: HashSet::new(),
@@ -91,10 +93,15 @@ impl Schedule {
             run.follow_withdrawal();
         }
         (self.actions.watch)(run);
-        if run.write_arguments() && self.passes(run, passes) {
+        let is_complete = run.write_arguments() && self.passes(run, passes);
+        if is_complete {
             self.sweep(run);
             self.services(run);
             self.repeat_users(run);
+        }
+        self.visit(run, self.actions.logins);
+        self.entry_class = ClassExpr::any();
+        if is_complete {
             self.visit(run, self.actions.alerts);
             self.pass_over_left_out(run);
             self.report_dependents(run);
@@ -181,8 +188,6 @@ impl Schedule {
             }
             self.done.retain(|id| !self.released.contains(id));
             self.passes(run, 2);
-            // The account rules have seen the files as they were before.
-            run.effects.accounts.is_outdated |= !run.effects.accounts.sshd_settings.is_empty();
         }
         self.service_rounds(run);
     }
@@ -209,7 +214,7 @@ impl Schedule {
         self.done.retain(|id| !unsettled.contains(id));
     }
 
-    /// Repeats `users:` if it is outdated. That may start further rules and services, which may outdate it again.
+    /// Applies the account rules again whose inputs have changed since. That may start further rules and services.
     fn repeat_users(&mut self, run: &mut Run<'_>) {
         let Some(action) = self.actions.find(b"users") else {
             return;
@@ -224,21 +229,18 @@ impl Schedule {
                 run.effects.failed(action.name, cause, &[""; 0]);
                 return run.effects.count(Outcome::Failed);
             }
-            let rules = self.ordered(run, action);
-            self.done.retain(|(rule, _)| !rules.contains(rule));
+            self.done.retain(|id| !self.suspended.contains_key(id));
+            run.effects.accounts.is_repeated = true;
             // The suffixes of an entry define classes.
             let is_users = |entry: &&SequenceEntry| entry.is_of(action.name) && entry.stage == Stage::Main;
             for entry in self.sequence.clone().iter().filter(is_users) {
                 self.entry(run, entry);
             }
             run.effects.accounts.is_repeated = false;
-            let before = run.effects.report.tally;
+            self.done.extend(self.suspended.keys());
             self.follow_up(run);
             if !is_excluded(run, self.actions.services) && !run.effects.state.services.is_exhausted {
                 self.service_rounds(run);
-            }
-            if run.effects.report.tally == before && !run.effects.accounts.is_outdated {
-                return;
             }
         }
     }

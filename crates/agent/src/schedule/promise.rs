@@ -1,7 +1,7 @@
 //! The life of one promise: lock, outcome, event.
 
 use std::fmt::Display;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bstr::{BString, ByteSlice};
 
@@ -17,7 +17,14 @@ use crate::outcome::{Outcome, PromiseOutcome, Tally};
 use crate::run::{OpenPromise, Part, Run};
 use crate::run_state::RunState;
 use crate::{owed_commands, trial};
-use dsau_policy::{Phase, Section};
+use dsau_policy::{ClassExpr, Phase, Section};
+
+/// See [`Promises::suspend`].
+pub(super) struct Suspended {
+    promise: OpenPromise,
+    at: Instant,
+    entry_class: ClassExpr,
+}
 
 /// The promises of one action, for [`crate::action::Work::All`].
 pub(super) struct ActionPromises<'s> {
@@ -48,7 +55,21 @@ impl Promises for ActionPromises<'_> {
         self.schedule.begin_unlocked(run, self.action, job)
     }
 
+    fn suspend(&mut self, run: &mut Run<'_>, job: &Job) {
+        self.schedule.suspend(run, job);
+    }
+
     fn resume(&mut self, run: &mut Run<'_>, job: &Job) {
+        if let Some(Suspended {
+            mut promise,
+            at,
+            entry_class,
+        }) = self.schedule.suspended.remove(&job.id)
+        {
+            promise.since += at.elapsed();
+            run.effects.begun.insert(job.id, promise);
+            self.schedule.entry_class = entry_class;
+        }
         enter(run, self.action, job);
     }
 
@@ -126,6 +147,13 @@ impl Schedule {
                 begun.copied_early = earlier.copied_early;
             }
         }
+        if let Some(Suspended { promise, at, .. }) = self.suspended.remove(&job.id) {
+            begun = OpenPromise {
+                since: promise.since + at.elapsed(),
+                left: false,
+                ..promise
+            };
+        }
         run.effects.begun.insert(job.id, begun);
         if let Some(error) = error {
             run.effects.report.error(format_args!("{error}; the rule is skipped"));
@@ -134,6 +162,34 @@ impl Schedule {
             return false;
         }
         true
+    }
+
+    /// Its changes and its classes are recorded at once: later rules depend on them, and the run may be killed.
+    fn suspend(&mut self, run: &mut Run<'_>, job: &Job) {
+        run.effects.park(job);
+        let Some(promise) = run.effects.begun.remove(&job.id) else {
+            return;
+        };
+        self.note_classes(run, job, &promise);
+        tell_trial(run, job, &promise, PromiseOutcome::Skipped);
+        let (at, entry_class) = (Instant::now(), self.entry_class.clone());
+        self.suspended.insert(
+            job.id,
+            Suspended {
+                promise,
+                at,
+                entry_class,
+            },
+        );
+    }
+
+    fn note_classes(&mut self, run: &Run<'_>, job: &Job, begun: &OpenPromise) {
+        let classes = classes_of(run, job);
+        if begun.locked {
+            self.locked_classes.extend(classes);
+        } else if !classes.is_empty() {
+            self.add_definer(run, job, lock_key(run, begun.operator, job), classes);
+        }
     }
 
     /// See [`Promises::end`].
@@ -165,13 +221,8 @@ impl Schedule {
                 run.effects.state.failed.extend(keys);
             }
         }
-        let classes = classes_of(run, job);
-        if begun.locked {
-            self.locked_classes.extend(classes);
-        } else if !classes.is_empty() {
-            self.add_definer(run, job, lock_key(run, begun.operator, job), classes);
-        }
-        tell_trial(run, job, &begun);
+        self.note_classes(run, job, &begun);
+        tell_trial(run, job, &begun, begun.outcome());
         record_outcome(run, job, begun, took);
     }
 
@@ -267,7 +318,7 @@ fn is_routine(job: &Job) -> bool {
     )
 }
 
-fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise) {
+fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: PromiseOutcome) {
     if !run.effects.state.trial.is_open() && begun.objects.failed == 0 {
         return;
     }
@@ -281,7 +332,7 @@ fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise) {
         action: begun.action,
         name: if is_command { program_of(&object) } else { &object },
         object: job.object.as_bstr(),
-        outcome: begun.outcome(),
+        outcome,
         errors: errors.map(|text| text.replace(&place, "")).collect(),
         method_dir: (job.rule.section == Section::Methods).then(|| run.query.machine.modules()),
         is_reversible: begun.is_reversible,

@@ -6,10 +6,10 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::before_lock::BeforeLock;
-use super::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
+use crate::accounts::database::{self, Account, Database, LOCKED_EXPIRY, Login};
 use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
 

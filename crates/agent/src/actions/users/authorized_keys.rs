@@ -4,8 +4,9 @@ use std::io;
 
 use bstr::{BString, ByteSlice};
 
-use super::key::{Key, is_comment};
-use super::{UserError, key_file};
+use super::UserError;
+use crate::accounts::key::{Key, is_comment};
+use crate::accounts::key_sources;
 use crate::{BytesPath, Job, Run};
 use dsau_base::sys::at;
 
@@ -58,7 +59,7 @@ impl Keys {
                     continue;
                 }
                 None => at::open_plain(path)
-                    .and_then(key_file::read)
+                    .and_then(key_sources::read)
                     .map_err(UserError::file(path))?,
             };
             let text = dsau_base::text::read(&content).map_err(|why| UserError::file(path)(io::Error::other(why)))?;
@@ -156,8 +157,8 @@ impl Keys {
 
 #[cfg(test)]
 mod tests {
-    use super::super::key::tests::sample;
     use super::*;
+    use crate::accounts::key::tests::sample;
 
     #[test]
     fn a_named_key_survives_a_rule_that_grants_nothing() {

@@ -6,8 +6,8 @@ use std::io;
 use serde::{Deserialize, Serialize};
 
 use super::UserError;
-use super::database::Account;
 use crate::Run;
+use crate::accounts::database::Account;
 use dsau_transfer::state::Store;
 
 /// In the state directory.

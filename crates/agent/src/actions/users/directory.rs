@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use super::database::{self, Account, Database};
-use super::{UserError, sshd};
+use super::UserError;
 use crate::Run;
+use crate::accounts::database::{self, Account, Database};
+use crate::accounts::sshd;
 use dsau_base::sys::process::{Argv, Command};
 
 /// In the state directory: the names that a directory has provided, as lines `passwd NAME` and `group NAME`. A line

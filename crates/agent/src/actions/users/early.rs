@@ -1,11 +1,10 @@
 //! Creates an account ahead of the rest of its rule, so that files can belong to it. It gets neither keys nor a password yet.
 
-use std::rc::Rc;
-
 use bstr::ByteSlice;
 
 use super::rule::{self, Attributes, State};
-use super::{User, UserError, database};
+use super::{User, UserError};
+use crate::accounts::database;
 use crate::run::Part;
 use crate::{Outcome, owner};
 
@@ -20,8 +19,7 @@ impl User<'_, '_> {
             self.run.effects.report.verbose(text);
         }
         if self.differs {
-            let change = (self.job.object.clone(), Rc::as_ptr(&self.job.rule).addr());
-            self.run.effects.accounts.changed.insert(change);
+            self.run.effects.accounts.changed.insert(super::change_of(self.job));
             self.run.record(self.job, Outcome::Repaired);
         }
     }

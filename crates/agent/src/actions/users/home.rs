@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use bstr::{BStr, ByteSlice};
 
-use super::database::{Account, Database};
 use super::{CHANGE, User};
+use crate::accounts::database::{Account, Database};
 use crate::{BytesPath, Level};
 use dsau_base::sys::Paths;
 use dsau_base::sys::accounts::{LOGIN_DEFS, setting};

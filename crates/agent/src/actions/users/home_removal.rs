@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use bstr::BString;
 
-use super::database::{self, Account, Database};
 use super::directory::SHARED;
 use super::rule::State;
 use super::{User, UserError};
+use crate::accounts::database::{self, Account, Database};
 use crate::{BytesPath, Job};
 use dsau_base::sys::mount_table::{Mount, Mounts};
 

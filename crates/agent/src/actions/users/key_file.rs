@@ -1,20 +1,19 @@
 //! One file of authorized keys. A user may own the directories on its path, so only links that root controls are followed.
 
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::database::Account;
-use super::key::{Key, is_comment};
-use super::key_labels;
 use crate::Run;
+use crate::accounts::database::Account;
+use crate::accounts::key::{Key, is_comment};
+use crate::accounts::key_labels;
+use crate::accounts::key_sources::read;
 use dsau_base::sys::selinux::{self, Label};
 use dsau_base::sys::{Paths, at};
 use dsau_transfer::fsx::{self, Dir, Meta, Object, Wanted};
-
-const MAX_SIZE: u64 = 4 << 20;
 
 pub(super) struct KeyFile<'a> {
     pub path: PathBuf,
@@ -38,14 +37,6 @@ impl Existing {
         let mut lines = self.content.lines();
         lines.all(|line| is_comment(line) || Key::parse(line).is_ok())
     }
-}
-
-pub(super) fn read(file: std::fs::File) -> io::Result<Vec<u8>> {
-    let mut content = Vec::new();
-    if file.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    Ok(content)
 }
 
 fn refusal(name: &BStr, why: &str) -> io::Error {

@@ -1,5 +1,4 @@
 //! The files that decide who can log in. The revert of a service leaves them alone: it could bring back a revoked key.
-//! If a later rule changes one, or an account, the account rules are repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -7,8 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use super::database::Database;
-use crate::run::FileVersion;
+use crate::accounts::Inputs;
 use crate::services::links::Route;
 use crate::undo::{Journal, Scope, resolve_parent};
 use crate::{BytesPath, Job, Query, Run};
@@ -51,70 +49,15 @@ fn record(run: &mut Run<'_>, list: &str, path: &Path) {
     }
 }
 
-/// Records a key file as a rule has left it.
-pub(super) fn note_version(run: &mut Run<'_>, path: &Path) {
-    run.effects.accounts.key_files.insert(path.into(), version(path));
-}
-
-/// Records the files that a rule is about to read, unless an earlier rule relies on them.
-pub(super) fn note_sources(run: &mut Run<'_>, job: &Job) {
-    let passwords = named_files(&run.query, job, "passwordfile").into_iter();
-    run.effects
-        .accounts
-        .passwords
-        .extend(passwords.filter(|path| path.exists()));
+/// Records the files that a rule is about to read.
+pub(super) fn note_sources(run: &mut Run<'_>, job: &Job, inputs: &mut Inputs) {
+    inputs.password_file = named_files(&run.query, job, "passwordfile").pop();
     for path in sources(&run.query, job) {
         if run.has_other_agents() && !run.effects.dry {
             record(run, KEY_FILES, &path);
         }
-        let seen = version(&path);
-        run.effects.accounts.sources.entry(path).or_insert(seen);
+        inputs.note_file(&path);
     }
-}
-
-/// Records a file that decides a login, but belongs to no rule.
-pub(super) fn note_consulted(run: &mut Run<'_>, path: &Path) {
-    let consulted = &mut run.effects.accounts.consulted;
-    consulted.entry(path.into()).or_insert_with(|| version(path));
-}
-
-/// Records an account as a rule has left it. An earlier rule for it is outdated by a change.
-pub(super) fn note_account(run: &mut Run<'_>, name: &BString) {
-    let accounts = &mut run.effects.accounts;
-    if let Ok(database) = Database::read(run.query.paths) {
-        let current = database.version_of(name);
-        let seen = accounts.entries.insert(name.clone(), current);
-        accounts.is_outdated |= seen.is_some_and(|seen| seen != current);
-    }
-}
-
-/// Sets `is_outdated` if a file or an account has changed since it was recorded. Records the current versions.
-pub(super) fn note_changes(run: &mut Run<'_>) {
-    let accounts = &mut run.effects.accounts;
-    if !accounts.entries.is_empty()
-        && let Ok(database) = Database::read(run.query.paths)
-    {
-        for (name, seen) in &mut accounts.entries {
-            let current = database.version_of(name);
-            accounts.is_outdated |= std::mem::replace(seen, current) != current;
-        }
-    }
-    let read = accounts.sources.iter_mut().chain(&mut accounts.consulted);
-    for (path, seen) in accounts.key_files.iter_mut().chain(read) {
-        let current = version(path);
-        // The file of a password may be removed after its use.
-        accounts.is_outdated |= *seen != current && (current.is_some() || !accounts.passwords.contains(path));
-        *seen = current;
-    }
-}
-
-/// sshd ignores a key file below a directory that the user cannot enter, or that others can write to.
-fn version(path: &Path) -> Option<FileVersion> {
-    let path = path.canonicalize().ok()?;
-    let meta = path.metadata().ok()?;
-    let directories = path.ancestors().skip(1).flat_map(Path::metadata);
-    let permissions = directories.map(|meta| [meta.mode(), meta.uid(), meta.gid()]);
-    Some(((meta.ino(), meta.ctime(), meta.ctime_nsec()), permissions.collect()))
 }
 
 /// The files from which a rule takes keys and a password.
@@ -139,7 +82,7 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     let query = &run.query;
     let mut files = recorded_key_files(run);
     let accounts = &run.effects.accounts;
-    files.extend(accounts.key_files.keys().chain(accounts.sources.keys()).cloned());
+    files.extend(accounts.files.iter().cloned());
     // Without its list, sshd refuses all keys.
     let lists = &run
         .effects

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use bstr::{BString, ByteSlice};
 
-use super::database::{Account, Database};
-use super::{Edit, UserError, key_file};
+use super::{Edit, UserError};
+use crate::accounts::database::{Account, Database};
+use crate::accounts::key_sources;
 use crate::{BytesPath, Job, Query, Run};
 use dsau_base::sys::at;
 
@@ -94,7 +95,8 @@ fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
             let used = accounts
                 .hashes
                 .get(&job.object)
-                .filter(|_| accounts.passwords.contains(path));
+                .filter(|(file, _)| file == path)
+                .map(|(_, hash)| hash);
             let content = match run.effects.planned_content(path) {
                 Some(content) => content,
                 // A dry run does not know the hash.
@@ -102,7 +104,7 @@ fn password(run: &Run<'_>, job: &Job) -> Result<Option<BString>, UserError> {
                 // The file may be removed after its use.
                 None if used.is_some() && !path.exists() => return Ok(used.cloned()),
                 None => at::open_plain(path)
-                    .and_then(key_file::read)
+                    .and_then(key_sources::read)
                     .map_err(UserError::file(path))?,
             };
             let text = dsau_base::text::read(&content).map_err(|_| UserError::Password(name.clone()))?;

@@ -19,21 +19,21 @@ use dsau_base::digest::{self, Digest};
 use dsau_base::sys::Paths;
 
 /// The expiry date of a locked account in days since 1970, as usermod(8) recommends it.
-pub(super) const LOCKED_EXPIRY: &str = "1";
+pub const LOCKED_EXPIRY: &str = "1";
 
 /// The directory of `DSAU_ROOT`, if it is set. Accounts are then those below it, and the machine's own are not changed.
-pub(super) fn prefix(paths: &Paths) -> Option<PathBuf> {
+pub fn prefix(paths: &Paths) -> Option<PathBuf> {
     let root = std::path::absolute(paths.at("/")).ok()?;
     root.parent().is_some().then(|| root.components().collect())
 }
 
 /// A path of an account, below `DSAU_ROOT`.
-pub(super) fn below(paths: &Paths, path: &BString) -> PathBuf {
+pub fn below(paths: &Paths, path: &BString) -> PathBuf {
     let path = path.as_path();
     paths.at("/").join(path.strip_prefix("/").unwrap_or(path))
 }
 
-pub(super) struct Account {
+pub struct Account {
     pub name: BString,
     pub uid: u32,
     pub gid: u32,
@@ -51,7 +51,7 @@ enum LoginEntry {
 }
 
 /// The fields of shadow(5) that decide whether an account can log in.
-pub(super) struct Login {
+pub struct Login {
     pub password: BString,
     /// Dates are in days since 1970.
     pub expiry: Option<i64>,
@@ -85,7 +85,7 @@ impl Login {
     }
 }
 
-pub(super) fn default_home(name: &BString) -> BString {
+pub fn default_home(name: &BString) -> BString {
     format!("/home/{name}").into()
 }
 
@@ -119,14 +119,14 @@ impl Account {
     }
 }
 
-pub(super) struct Group {
+pub struct Group {
     pub name: BString,
     pub gid: u32,
     pub members: Vec<BString>,
     pub is_local: bool,
 }
 
-pub(super) struct Database {
+pub struct Database {
     passwd: Vec<u8>,
     group: Vec<u8>,
     shadow: io::Result<Vec<u8>>,

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::Host;
 use super::sshd_config::{Config, Line};
 use super::sshd_daemon::Daemon;
-use crate::{BytesPath, Run};
+use crate::BytesPath;
 use dsau_transfer::state::Store;
 
 const PID_FILE: &str = "/run/sshd.pid";
@@ -17,7 +18,7 @@ const KEYWORDS: &str = "authorizedkeys pubkey allowusers allowgroups denyusers d
     permitrootlogin requiredrsasize revokedkeys chrootdirectory forcecommand strictmodes usepam";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Loaded {
+pub enum Loaded {
     /// Also if no sshd is listening.
     Proved,
     /// The files have changed in this run, and a later rule may still reload sshd. The end of the run decides.
@@ -26,7 +27,7 @@ pub(super) enum Loaded {
 }
 
 /// Of the lines that decide which keys log in.
-pub(super) fn digest(config: &Config) -> String {
+pub fn digest(config: &Config) -> String {
     let matters = |line: &&Line| {
         KEYWORDS
             .split(' ')
@@ -44,8 +45,8 @@ fn pid_file(config: &Config) -> &Path {
 }
 
 /// Records what it can prove.
-pub(super) fn loaded(run: &Run<'_>, config: &Config, daemons: &[Daemon]) -> Loaded {
-    let (digest, store) = (digest(config), run.effects.state.store());
+pub(super) fn loaded(host: Host<'_>, config: &Config, daemons: &[Daemon]) -> Loaded {
+    let (digest, store) = (digest(config), host.store);
     let known = store.and_then(|store| Store::peek(&store.dir().join(FILE)).ok().flatten());
     let known: BTreeMap<String, String> = known.unwrap_or_default();
     let settings_of = |daemon: &Daemon| {
@@ -54,13 +55,13 @@ pub(super) fn loaded(run: &Run<'_>, config: &Config, daemons: &[Daemon]) -> Load
         Some((load, read.clone()))
     };
     let proved: BTreeMap<String, String> = daemons.iter().filter_map(settings_of).collect();
-    if let Some(store) = store.filter(|_| !run.effects.dry && proved != known && !proved.is_empty()) {
+    if let Some(store) = store.filter(|_| !host.is_dry && proved != known && !proved.is_empty()) {
         // Without the record, the next run compares the times again.
         let _ = store.update(FILE, |known: &mut BTreeMap<String, String>| known.clone_from(&proved));
     }
     if proved.values().filter(|read| **read == digest).count() == daemons.len() {
         Loaded::Proved
-    } else if config.changed >= run.query.now.timestamp() && !run.effects.accounts.is_repeated {
+    } else if config.changed >= host.now.timestamp() {
         Loaded::Pending
     } else {
         Loaded::Unproved

@@ -8,7 +8,7 @@ use dsau_base::digest;
 
 /// No message quotes the line, which may be a private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum KeyError {
+pub enum KeyError {
     #[error("invalid public key: expected '[OPTIONS] TYPE KEY [COMMENT]' on one line")]
     Syntax,
     #[error("invalid public key: the key data is damaged, truncated or does not match the key type")]
@@ -20,7 +20,7 @@ pub(super) enum KeyError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Key {
+pub struct Key {
     pub line: BString,
     /// What identifies the key, whatever its options and its comment are.
     data: Vec<u8>,
@@ -127,7 +127,7 @@ impl Key {
 }
 
 /// Whether sshd ignores a line.
-pub(super) fn is_comment(line: &[u8]) -> bool {
+pub fn is_comment(line: &[u8]) -> bool {
     matches!(line.trim_start().first(), None | Some(b'#'))
 }
 
@@ -246,7 +246,7 @@ fn is_complete(kind: &[u8], data: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::*;
 
     /// A key whose bytes are all `fill`.

@@ -8,7 +8,7 @@ use bstr::BString;
 use super::key::KeyError;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum UserError {
+pub enum UserError {
     #[error("invalid user name")]
     Name,
     #[error("invalid value for {attribute}: '{value}'")]
@@ -58,6 +58,11 @@ impl UserError {
             UserError::File { source, .. } => source.kind() == io::ErrorKind::NotFound,
             other => matches!(other, UserError::UnknownGroup(_) | UserError::UnknownShell(_)),
         }
+    }
+
+    /// Whether a later rule of the same run may remove the cause.
+    pub fn may_clear(&self) -> bool {
+        self.is_missing_object() || matches!(self, UserError::Sshd(_))
     }
 
     pub fn file(path: &Path) -> impl Fn(io::Error) -> UserError {

@@ -15,14 +15,14 @@ use dsau_base::text::wildcard;
 const MAX_DEPTH: usize = 16;
 
 /// The names that `Match`, `AllowUsers` and their like compare.
-pub(super) struct Identity {
+pub struct Identity {
     pub user: BString,
     pub groups: Vec<BString>,
 }
 
 /// The criteria of a `Match` line.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Criteria {
+pub struct Criteria {
     users: Vec<BString>,
     groups: Vec<BString>,
     /// It also depends on an address, a port or a host name.
@@ -59,7 +59,7 @@ fn list_matches(list: &[u8], names: &[BString]) -> bool {
     !negated.any(matches) && list.split_str(",").any(matches)
 }
 
-pub(super) struct Line {
+pub struct Line {
     /// In lower case.
     pub keyword: BString,
     pub words: Vec<BString>,
@@ -67,7 +67,7 @@ pub(super) struct Line {
 }
 
 #[derive(Default)]
-pub(super) struct Config {
+pub struct Config {
     pub lines: Vec<Line>,
     /// A part was not read, so there may be further blocks.
     pub is_partial: bool,
@@ -134,13 +134,13 @@ impl Config {
 }
 
 /// Unlike the modification time, this also moves when an older file is put in place. A link has its own.
-pub(super) fn change_time(file: &Path) -> Option<Timestamp> {
+pub fn change_time(file: &Path) -> Option<Timestamp> {
     let meta = fs::symlink_metadata(file).ok()?;
     Timestamp::new(meta.ctime(), meta.ctime_nsec().try_into().ok()?).ok()
 }
 
 /// The keyword of a line and its arguments.
-pub(super) fn split(line: &[u8]) -> Option<(BString, Vec<BString>)> {
+pub fn split(line: &[u8]) -> Option<(BString, Vec<BString>)> {
     let line = line.trim();
     let (keyword, rest) = line.split_at(line.find_byteset(" \t=")?);
     let mut words = dsau_base::sys::process::split(rest.trim_start_with(|c| c == '=' || c.is_whitespace()));

@@ -12,7 +12,7 @@ const SSHD: &str = "sshd_t";
 const KEYS: &str = "ssh_home_t";
 
 /// A label that lets sshd use a key file or its directory, if the present one does not. The configured label comes first.
-pub(super) fn needed(object: &Object) -> io::Result<Option<Label>> {
+pub fn needed(object: &Object) -> io::Result<Option<Label>> {
     let is_dir = object.meta()?.is_dir();
     let permits = |label: &Label| selinux::may_read(SSHD, label, is_dir);
     let Some(now) = Label::of_object(object).filter(|now| permits(now) == Some(false)) else {
@@ -23,7 +23,7 @@ pub(super) fn needed(object: &Object) -> io::Result<Option<Label>> {
 }
 
 /// The first label on the way to a key file that stops sshd, with a hint.
-pub(super) fn check_path(file: &Path) -> Result<(), String> {
+pub fn check_path(file: &Path) -> Result<(), String> {
     let Some(Ok(file)) = selinux::is_enabled().then(|| fs::canonicalize(file)) else {
         return Ok(());
     };

@@ -7,26 +7,26 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
+use super::Host;
 use super::database::{self, Account};
 use super::sshd_config::{self, Config, Identity, Line};
 use super::sshd_daemon;
 use super::sshd_reload::{self, Loaded};
 use crate::BytesPath;
-use crate::Run;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::{Place, make_dir};
 
 const PROGRAMS: [&str; 3] = ["/usr/sbin/sshd", "/usr/bin/sshd", "/usr/local/sbin/sshd"];
-pub(super) const CONFIG: &str = "/etc/ssh/sshd_config";
+pub const CONFIG: &str = "/etc/ssh/sshd_config";
 /// Debian creates it only when the service starts, and `sshd -T` fails without it.
 const PRIVSEP_DIR: &str = "/run/sshd";
 /// The rest of the connection that `-C` requires. No connection is made.
 const CONNECTION: &str = "host=host.invalid,addr=192.0.2.1,laddr=192.0.2.1,lport=22";
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-pub(super) const USUAL_FILE: &str = ".ssh/authorized_keys";
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub const USUAL_FILE: &str = ".ssh/authorized_keys";
 
 #[derive(Default)]
-pub(super) struct Settings {
+pub struct Settings {
     values: HashMap<BString, Vec<BString>>,
     /// The arguments of lines that apply only to some connections.
     by_connection: Vec<(BString, Vec<BString>)>,
@@ -60,7 +60,7 @@ impl Settings {
     }
 }
 
-pub(super) struct Sshd {
+pub struct Sshd {
     program: Option<&'static str>,
     options: Vec<BString>,
     config: Config,
@@ -71,8 +71,8 @@ pub(super) struct Sshd {
 }
 
 impl Sshd {
-    pub fn new(run: &Run<'_>) -> Sshd {
-        let paths = run.query.paths;
+    pub fn new(host: Host<'_>) -> Sshd {
+        let paths = host.paths;
         let is_usable = database::prefix(paths).is_none() && nix::unistd::geteuid().is_root();
         let program = PROGRAMS.into_iter().find(|path| is_usable && Path::new(path).is_file());
         let daemons = program.map(|_| sshd_daemon::listeners()).unwrap_or_default();
@@ -80,12 +80,21 @@ impl Sshd {
         let file = daemons.first().and_then(sshd_daemon::Daemon::config_file);
         let config = Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into());
         Sshd {
-            loaded: sshd_reload::loaded(run, &config, &daemons),
+            loaded: sshd_reload::loaded(host, &config, &daemons),
             config,
             program,
             options,
             answers: HashMap::new(),
-            is_dry: run.effects.dry,
+            is_dry: host.is_dry,
+        }
+    }
+
+    /// Takes over what sshd has answered earlier in the run, unless its configuration has changed since.
+    pub fn reuse_answers(&mut self, earlier: Sshd) {
+        let version = |sshd: &Sshd| (sshd.config.changed, sshd.digest());
+        if version(self) == version(&earlier) && self.options == earlier.options {
+            self.answers = earlier.answers;
+            self.answers.retain(|_, settings| settings.is_observed);
         }
     }
 
@@ -169,12 +178,12 @@ impl Sshd {
     }
 }
 
-pub(super) fn default_files() -> Vec<BString> {
+pub fn default_files() -> Vec<BString> {
     vec![USUAL_FILE.into(), ".ssh/authorized_keys2".into()]
 }
 
 /// The status of a command and its lines.
-pub(super) fn output(command: &Command) -> Result<(i32, Vec<BString>), String> {
+pub fn output(command: &Command) -> Result<(i32, Vec<BString>), String> {
     const MAX_LINES: usize = 10_000;
     let mut lines: Vec<BString> = Vec::new();
     let outcome = process::run(command, &mut |line| {
@@ -201,7 +210,7 @@ fn answer_of(command: &Command) -> Result<Vec<BString>, String> {
 }
 
 /// Replaces the TOKENS of sshd_config(5). `None` for one that depends on the key or the connection.
-pub(super) fn expand(text: &[u8], account: &Account) -> Option<BString> {
+pub fn expand(text: &[u8], account: &Account) -> Option<BString> {
     let mut expanded = BString::default();
     let mut bytes = text.iter();
     while let Some(byte) = bytes.next() {

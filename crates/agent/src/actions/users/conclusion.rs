@@ -1,0 +1,135 @@
+//! The end of the phase for `users:`. The logins are diagnosed when no rule or service can change them any more, and each promise
+//! gets one result.
+
+use std::collections::HashSet;
+use std::path::Path;
+use std::time::Duration;
+
+use super::{ACTION, current_sshd, host, is_repaired, warns};
+use crate::accounts::database::Database;
+use crate::accounts::sshd::{self, Sshd};
+use crate::accounts::sshd_reload::Loaded;
+use crate::accounts::{self, Applied, UserError};
+use crate::action::Promises;
+use crate::report::RuleSwitches;
+use crate::{Action, Job, Level, Outcome, Run, Work};
+use dsau_base::sys::wait;
+
+/// How long sshd may take to act on the signal of a reload, and the wait between two looks.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(3);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(100);
+
+pub static CONCLUSION: Action = Action {
+    work: Work::All(conclude),
+    ..ACTION
+};
+
+/// Rises whenever the run may have changed something.
+pub(super) fn activity(run: &Run<'_>) -> u64 {
+    run.effects.report.tally.repaired + run.effects.report.tally.failed
+}
+
+/// Whether a rule has to be applied again, because a later rule or service has changed what it relies on.
+pub fn is_outdated(run: &mut Run<'_>) -> bool {
+    if run.effects.accounts.applied.is_empty() {
+        return false;
+    }
+    if run.effects.accounts.sshd.is_some() {
+        let is_final = |sshd: &Sshd| sshd.loaded != Loaded::Pending;
+        let mut sshd = wait::poll(RELOAD_TIMEOUT, RELOAD_INTERVAL, || current_sshd(run), is_final);
+        if !is_final(&sshd) {
+            sshd.loaded = Loaded::Unproved;
+        }
+        run.effects.accounts.sshd = Some(sshd);
+    }
+    let (database, activity) = (Database::read(run.query.paths).ok(), activity(run));
+    let accounts = &mut run.effects.accounts;
+    let settings = accounts.sshd.as_ref().map(Sshd::digest);
+    for applied in accounts.applied.values_mut() {
+        let account = database
+            .as_ref()
+            .map(|database| database.version_of(&applied.job.object));
+        // A dry run would announce the same differences twice.
+        applied.is_outdated =
+            applied.inputs.refresh(account, settings.as_deref(), activity) && !(run.effects.dry && applied.differs);
+    }
+    accounts.applied.values().any(|applied| applied.is_outdated)
+}
+
+/// In a repeat. An earlier rule of the same repeat may have changed a file of this one.
+pub(super) fn is_due(run: &mut Run<'_>, job: &Job) -> bool {
+    let applied = run.effects.accounts.applied.get_mut(&job.id);
+    applied.is_none_or(|applied| applied.is_outdated || applied.inputs.refresh_files())
+}
+
+pub(super) fn diagnose(
+    run: &Run<'_>,
+    database: &Database,
+    sshd: Option<&mut Sshd>,
+    applied: &mut Applied,
+) -> Vec<UserError> {
+    // Changes that were not made may remove an obstacle.
+    if let Some(access) = &mut applied.expected.access
+        && (run.effects.dry || warns(run, &applied.job))
+    {
+        access.is_usable &= !applied.differs && !run.effects.is_planned(Path::new(sshd::CONFIG));
+    }
+    accounts::diagnose(host(run), database, sshd, &applied.job.object, &applied.expected)
+}
+
+fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
+    let all = std::mem::take(&mut run.effects.accounts.applied);
+    if all.is_empty() {
+        return;
+    }
+    let planned = all
+        .values()
+        .filter(|applied| run.effects.dry && applied.differs && !warns(run, &applied.job));
+    let planned: HashSet<_> = planned.map(|applied| applied.job.object.clone()).collect();
+    let mut sshd = run.effects.accounts.sshd.take();
+    for mut applied in all.into_values() {
+        promises.resume(run, &applied.job);
+        run.effects.report.rule = run.rule_switches(&applied.job);
+        // In a dry run, another rule for the account may remove an obstacle.
+        if let Some(access) = &mut applied.expected.access {
+            access.is_usable &= !planned.contains(&applied.job.object);
+        }
+        let found = match Database::read(run.query.paths) {
+            Ok(database) => diagnose(run, &database, sshd.as_mut(), &mut applied),
+            Err(error) => vec![error],
+        };
+        applied.errors.extend(found);
+        report(run, &applied);
+        run.effects.report.rule = RuleSwitches::default();
+        promises.end(run, &applied.job);
+    }
+}
+
+fn report(
+    run: &mut Run<'_>,
+    Applied {
+        job, differs, errors, ..
+    }: &Applied,
+) {
+    let (object, warns) = (format!("user {}", job.object), warns(run, job));
+    let (mut seen, mut has_failed) = (HashSet::new(), false);
+    for error in errors.iter().filter(|error| seen.insert(error.to_string())) {
+        if warns && matches!(error, UserError::Blocked(_) | UserError::OtherKeys(_)) {
+            run.effects.report.say(Level::Silent, format_args!("{object}: {error}"));
+        } else {
+            has_failed = true;
+            run.effects
+                .report
+                .error(format_args!("{}: {object}: {error}", job.rule.pos));
+            run.effects.failed(&object, error, &[""; 0]);
+        }
+    }
+    if has_failed {
+        run.record(job, Outcome::Failed);
+    } else if warns && (*differs || !errors.is_empty()) {
+        run.effects.left(job);
+    } else if !is_repaired(run, job) {
+        run.effects
+            .record_without_classes(job, if *differs { Outcome::Repaired } else { Outcome::Kept });
+    }
+}

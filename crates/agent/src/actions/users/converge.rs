@@ -1,0 +1,141 @@
+//! The order of the changes that one rule makes to an account and its keys.
+
+use super::authorized_keys::Keys;
+use super::rule::{self, Attributes, State};
+use super::{User, UserError};
+use crate::accounts::Access;
+use crate::accounts::database::{self, Account, Database};
+
+impl User<'_, '_> {
+    /// Access is taken away first, and a step that fails there does not stop the next.
+    pub(super) fn converge(&mut self) -> Result<(), UserError> {
+        let name = &self.job.object;
+        if !rule::is_name(name) {
+            return Err(UserError::Name);
+        }
+        rule::check_action(&self.run.query, self.job)?;
+        let database = self.database()?;
+        let account = database.account(name)?;
+        match &account {
+            Some(account) if account.is_local() => {}
+            Some(_) => {
+                let remembered = self.shared.directory.remember(self.run, ("passwd", name));
+                self.attempt(remembered);
+            }
+            None => self.shared.directory.confirm_missing(("passwd", name))?,
+        }
+        let state = self.attempt(State::of(&self.run.query, self.job));
+        self.attempt(rule::check_switches(&self.run.query, self.job));
+        let others = self.other_rules();
+        let is_agreed = self.check_conflicts(&others) && state.is_some_and(|state| self.claim(state));
+        let state = state.flatten();
+        let closes = matches!(state, Some(State::Locked | State::Absent));
+        if closes && account.as_ref().is_some_and(|account| account.uid == 0) {
+            return Err(UserError::Superuser);
+        }
+        if state == Some(State::Absent) {
+            return account.map_or(Ok(()), |account| self.keep_absent(&database, &account));
+        }
+        let keys = self.keys(&others);
+        let home = self.run.query.value(self.job, "home");
+        let moves = account
+            .as_ref()
+            .zip(home)
+            .is_some_and(|(account, home)| account.home != home);
+        if let Some(account) = &account {
+            if let Some(keys) = keys.as_ref().filter(|keys| keys.is_managed()) {
+                self.converge_keys(&database, account, keys, is_agreed && !moves);
+            }
+            if closes {
+                self.lock(account)
+                    .inspect_err(|_| self.revoke_all(&database, account))?;
+            }
+        }
+        let wanted = Attributes::of(self.run, self.job)?;
+        let Some(keys) = keys.filter(|_| is_agreed) else {
+            return Ok(());
+        };
+        if let Some(account) = account.as_ref().filter(|_| moves && !keys.named.is_empty()) {
+            self.check_new_home(&database, account, &wanted)?;
+        }
+        let is_new = account.is_none();
+        let account = match account {
+            Some(account) => Some(self.modify(account, &wanted, state)?),
+            None => self.create(&wanted, state)?,
+        };
+        if let Some(hash) = &wanted.password {
+            let used = self
+                .inputs
+                .password_file
+                .clone()
+                .map(|file| (name.clone(), (file, hash.clone())));
+            self.run.effects.accounts.hashes.extend(used);
+            let set = self.set_password(account.as_ref(), hash, closes);
+            self.attempt(set);
+        }
+        let Some(account) = account.filter(|_| self.changes() || !moves) else {
+            if let added @ 1.. = keys.merge(b"", true).added {
+                self.report_keys(added, 0);
+            }
+            return Ok(());
+        };
+        let database = if self.differs { self.database()? } else { database };
+        // A new home directory, user ID or group may have other key files.
+        if keys.is_managed() && self.changes() && (is_new || self.differs) {
+            self.converge_keys(&database, &account, &keys, true);
+        }
+        if closes || others.iter().any(|job| self.is_locking(job)) {
+            return Ok(());
+        }
+        if keys.purge {
+            self.mention_certificates(&database, &account);
+        }
+        if !keys.named.is_empty() && wanted.password.is_none() {
+            let has_pam = !self.settings(&database, &account).is("usepam", "no");
+            self.admit_keys(&account, has_pam)?;
+        }
+        let is_usable = !keys.named.is_empty() || state == Some(State::Present);
+        self.expected.access = (is_usable || keys.purge).then_some(Access {
+            keys: keys.named,
+            is_exclusive: keys.purge,
+            is_usable,
+            names_shell: wanted.shell.is_some(),
+        });
+        Ok(())
+    }
+
+    /// usermod(8) accepts a home directory that does not exist, and the keys could not follow.
+    fn check_new_home(&mut self, database: &Database, account: &Account, wanted: &Attributes) -> Result<(), UserError> {
+        let paths = self.run.query.paths;
+        let files = self.key_files(database, account).own;
+        let is_needed = files
+            .first()
+            .is_some_and(|file| file.starts_with(account.home_below(paths)));
+        match wanted.home.as_ref().map(|home| database::below(paths, home)) {
+            Some(home) if is_needed && !home.exists() && !self.run.effects.is_planned(&home) => {
+                Err(UserError::file(&home)(nix::errno::Errno::ENOENT.into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The home directory may outlive the account, so `purgekeys=` empties its key files.
+    fn keep_absent(&mut self, database: &Database, account: &Account) -> Result<(), UserError> {
+        if self.run.query.flag(self.job, "purgekeys", false) {
+            self.converge_keys(database, account, &Keys::none(), false);
+        }
+        self.remove(database, account).inspect_err(|_| {
+            let now = self.database().and_then(|database| database.account(&account.name));
+            if matches!(now, Ok(Some(now)) if now.login().is_ok_and(|login| !login.is_locked())) {
+                self.revoke_all(database, account);
+            }
+        })
+    }
+
+    /// For a local account that cannot be locked.
+    fn revoke_all(&mut self, database: &Database, account: &Account) {
+        if self.changes() && account.is_local() && !database.others(account).any(|other| other.home == account.home) {
+            self.converge_keys(database, account, &Keys::none(), false);
+        }
+    }
+}
