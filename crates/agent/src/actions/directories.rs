@@ -122,7 +122,7 @@ fn create_directory(run: &mut Run<'_>, path: &Path, desired: &DesiredPerms) -> i
     }
     let place = run.effects.place_with_parents(&tidy)?;
     if !run.effects.dry {
-        run.effects.sweep(&place.dir);
+        run.effects.remove_stale_temporaries(&place.dir);
         run.effects.with_undo((&place.dir, place.name(), &tidy), || {
             make_dir(&place.dir, place.name(), wanted)
         })?;

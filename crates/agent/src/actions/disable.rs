@@ -156,7 +156,7 @@ fn disable(run: &mut Run<'_>, job: &Job) -> Result<Outcome, String> {
             if run.effects.dry {
                 plan_rotation(run, &place, &meta, count).map_err(sys)?;
             } else {
-                run.effects.sweep(&place.dir);
+                run.effects.remove_stale_temporaries(&place.dir);
                 run.effects
                     .with_undo_of_rewrite((&place.dir, place.name(), &place.path), || rotate(&place, &meta, count))
                     .map_err(sys)?;

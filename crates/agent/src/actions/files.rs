@@ -150,8 +150,8 @@ fn run(run: &mut Run<'_>, job: &Job) {
         }
         return;
     }
-    let mut sweep = match sweep(run, job) {
-        Ok(sweep) => sweep,
+    let mut check = match read_rule(run, job) {
+        Ok(check) => check,
         Err(bad) => {
             run.effects.bad_attr(job, &bad);
             return run.record(job, Outcome::Failed);
@@ -159,25 +159,25 @@ fn run(run: &mut Run<'_>, job: &Job) {
     };
     let mut missing = false;
     for path in places(run, &job.object) {
-        match top(run, job, &path, &mut sweep) {
+        match top(run, job, &path, &mut check) {
             Ok(true) => {}
             Ok(false) => {
                 missing = true;
                 run.effects.mark(job, Outcome::Failed);
             }
-            Err(error) => sweep.trouble(run, &path, &error),
+            Err(error) => check.trouble(run, &path, &error),
         }
     }
-    let outcome = if sweep.changed {
+    let outcome = if check.changed {
         Outcome::Repaired
-    } else if sweep.failed || missing {
+    } else if check.failed || missing {
         Outcome::Failed
     } else {
         Outcome::Kept
     };
     // [`Run::mark`] has counted each object. A rule that only warns sets no classes.
     match outcome {
-        Outcome::Kept if !sweep.act.fix => run.effects.report.tally.add(outcome),
+        Outcome::Kept if !check.act.fix => run.effects.report.tally.add(outcome),
         _ => run.record_classes(job, outcome),
     }
 }
@@ -202,7 +202,7 @@ fn places(run: &Run<'_>, object: &BString) -> Vec<PathBuf> {
         .collect()
 }
 
-fn sweep<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAttr> {
+fn read_rule<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAttr> {
     let word = run.query.value(job, "action").unwrap_or_default();
     let links = run.query.value(job, "links").unwrap_or_default().to_ascii_lowercase();
     let desired = run.desired_perms(job)?;
@@ -232,13 +232,13 @@ fn sweep<'j>(run: &mut Run<'_>, job: &'j Job) -> Result<FileCheck<'j>, BadAttr> 
 }
 
 /// Checks the object of a rule and what is below it. False: it does not exist.
-fn top(run: &mut Run<'_>, job: &Job, path: &Path, sweep: &mut FileCheck<'_>) -> io::Result<bool> {
+fn top(run: &mut Run<'_>, job: &Job, path: &Path, check: &mut FileCheck<'_>) -> io::Result<bool> {
     let bytes = path.as_os_str().as_bytes();
     let as_dir = bytes.ends_with(b"/.") || bytes.ends_with(b"/");
     let clean: PathBuf = path.components().collect();
     if clean == Path::new("/") {
         let dir = Dir::open(&clean)?;
-        inside(run, &dir, &clean, sweep, 0);
+        inside(run, &dir, &clean, check, 0);
         return Ok(true);
     }
     let place = match run.effects.files.place(&clean) {
@@ -251,24 +251,24 @@ fn top(run: &mut Run<'_>, job: &Job, path: &Path, sweep: &mut FileCheck<'_>) -> 
         None => None,
     };
     let (Some(place), Some(meta)) = (place, meta) else {
-        return absent(run, job, &clean, as_dir, sweep);
+        return absent(run, job, &clean, as_dir, check);
     };
     if job.rule.attrs.get("xdev").is_some() && run.query.flag(job, "xdev", false) {
-        sweep.device = Some(meta.inode().0);
+        check.device = Some(meta.inode().0);
     }
     if as_dir && meta.is_link() {
         let dir = run.effects.files.open(path)?;
-        inside(run, &dir, &clean, sweep, 0);
+        inside(run, &dir, &clean, check, 0);
         return Ok(true);
     }
-    sweep.named = bytes.ends_with(b"/.").then(|| path.to_path_buf());
-    object(run, &place.dir, place.name(), &clean, &meta, sweep, 0)?;
-    sweep.named = None;
+    check.named = bytes.ends_with(b"/.").then(|| path.to_path_buf());
+    object(run, &place.dir, place.name(), &clean, &meta, check, 0)?;
+    check.named = None;
     Ok(true)
 }
 
 /// Makes an object that does not exist, if the rule says so.
-fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut FileCheck<'_>) -> io::Result<bool> {
+fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, check: &mut FileCheck<'_>) -> io::Result<bool> {
     let shown = path.display();
     let default = if as_dir { 0o755 } else { 0o644 };
     let change = run
@@ -280,19 +280,19 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
         change.apply(if change.clear == 0 { default } else { 0 })
     });
     let intent = Intent::Create(mode | if as_dir { S_IFDIR } else { S_IFREG });
-    if run.effects.awaits_held(path) || (sweep.act.create && run.effects.is_held(path, intent)) {
+    if run.effects.awaits_held(path) || (check.act.create && run.effects.is_held(path, intent)) {
         return Ok(true);
     }
-    if !sweep.act.create && sweep.act.fix && run.may_follow(job, &shown, "mode or owner changed") {
+    if !check.act.create && check.act.fix && run.may_follow(job, &shown, "mode or owner changed") {
         return Ok(true);
     }
     run.effects
         .report
         .inform(format_args!("Cannot access file/directory {shown}"));
-    if !sweep.act.create {
+    if !check.act.create {
         run.effects.report.inform(format_args!(
             "File/Dir {shown} did not exist and was marked ({})",
-            sweep.word
+            check.word
         ));
         return Ok(false);
     }
@@ -302,11 +302,11 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
         format_args!("create {what} {shown}, mode = {mode:o}"),
     );
     run.effects.show(path, [format!("new {what} mode {mode:o}")]);
-    sweep.repaired(run);
+    check.repaired(run);
     let place = run.effects.place_with_parents(path)?;
     let (uid, gid) = (
-        sweep.desired.owners.first().copied(),
-        sweep.desired.groups.first().copied(),
+        check.desired.owners.first().copied(),
+        check.desired.groups.first().copied(),
     );
     if run.effects.dry {
         let new = if as_dir {
@@ -315,9 +315,9 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
             NewObject::file(mode, Vec::new())
         };
         run.effects.plan_object(path, new.owned_by(uid, gid))?;
-        return listed(run, &place, path, sweep).map(|()| true);
+        return listed(run, &place, path, check).map(|()| true);
     }
-    run.effects.sweep(&place.dir);
+    run.effects.remove_stale_temporaries(&place.dir);
     run.effects.with_undo((&place.dir, place.name(), path), || {
         if as_dir {
             make_dir(&place.dir, place.name(), mode)?;
@@ -337,20 +337,20 @@ fn absent(run: &mut Run<'_>, job: &Job, path: &Path, as_dir: bool, sweep: &mut F
             .commit(place.name(), &wanted, None)
             .map(drop)
     })?;
-    listed(run, &place, path, sweep)?;
+    listed(run, &place, path, check)?;
     Ok(true)
 }
 
 /// Sets the access list of a new object.
-fn listed(run: &mut Run<'_>, place: &Place, path: &Path, sweep: &FileCheck) -> io::Result<()> {
-    if sweep.desired.acl.is_some() {
+fn listed(run: &mut Run<'_>, place: &Place, path: &Path, check: &FileCheck) -> io::Result<()> {
+    if check.desired.acl.is_some() {
         let meta = run.effects.files.look_at(place)?.ok_or(io::ErrorKind::NotFound)?;
         run.effects.check_object(
             &place.dir,
             place.name(),
             path,
             &meta,
-            &sweep.desired,
+            &check.desired,
             Enforcement::Fix("Object"),
         )?;
     }
@@ -363,15 +363,15 @@ fn object(
     name: &BStr,
     path: &Path,
     meta: &Meta,
-    sweep: &mut FileCheck<'_>,
+    check: &mut FileCheck<'_>,
     depth: u32,
 ) -> io::Result<()> {
     // Also for a link, whose mode is not checked: a filter may define classes.
-    let passes = sweep.filters.pass(run, dir, name, path, meta);
+    let passes = check.filters.pass(run, dir, name, path, meta);
     if meta.is_link() {
-        return link(run, dir, name, path, sweep, depth);
+        return link(run, dir, name, path, check, depth);
     }
-    if sweep.act.alert && passes && selected(sweep, path) {
+    if check.act.alert && passes && selected(check, path) {
         let (mode, uid, gid) = (meta.mode(), meta.uid(), meta.gid());
         let shown = path.display();
         run.effects.report.say(
@@ -380,95 +380,95 @@ fn object(
         );
     }
     if meta.is_dir() {
-        if sweep.act.dirs && !sweep.act.alert && passes {
+        if check.act.dirs && !check.act.alert && passes {
             // Before its content, so that messages come in the order of the tree.
-            let enforcement = if sweep.act.fix {
-                Enforcement::Fix(if sweep.act.plain { "Object" } else { "Directory" })
+            let enforcement = if check.act.fix {
+                Enforcement::Fix(if check.act.plain { "Object" } else { "Directory" })
             } else {
                 Enforcement::Warn
             };
-            let shown = sweep.named.take().unwrap_or_else(|| path.to_path_buf());
+            let shown = check.named.take().unwrap_or_else(|| path.to_path_buf());
             let differs = run
                 .effects
-                .check_object(dir, name, &shown, meta, &sweep.desired, enforcement)?;
-            sweep.checked(run, differs);
+                .check_object(dir, name, &shown, meta, &check.desired, enforcement)?;
+            check.checked(run, differs);
         }
-        let other_device = sweep.device.is_some_and(|device| device != meta.inode().0);
-        if depth < sweep.recurse && !other_device {
+        let other_device = check.device.is_some_and(|device| device != meta.inode().0);
+        if depth < check.recurse && !other_device {
             if depth >= MAX_DEPTH {
                 return Err(io::Error::other(format!("more than {MAX_DEPTH} levels of directories")));
             }
             let below = run.effects.files.enter(dir, name, path)?;
-            inside(run, &below, path, sweep, depth);
+            inside(run, &below, path, check, depth);
         }
         return Ok(());
     }
-    if sweep.act.alert || !sweep.act.plain || !passes || !selected(sweep, path) {
+    if check.act.alert || !check.act.plain || !passes || !selected(check, path) {
         return Ok(());
     }
-    if sweep.act.compress {
-        return compress(run, dir, path, sweep);
+    if check.act.compress {
+        return compress(run, dir, path, check);
     }
-    if sweep.act.touch {
-        touch(run, dir, name, path, sweep)?;
+    if check.act.touch {
+        touch(run, dir, name, path, check)?;
     }
-    if meta.is_file() && !sweep.algorithms.is_empty() && !run.effects.is_planned(path) {
-        let algorithms = sweep.algorithms.clone();
+    if meta.is_file() && !check.algorithms.is_empty() && !run.effects.is_planned(path) {
+        let algorithms = check.algorithms.clone();
         checksums::check(run, dir, name, path, &algorithms)?;
     }
     if meta.is_file()
         && depth > 0
         && meta.uid() == 0
-        && sweep.desired.mode_for(meta.mode(), false) & 0o4000 != 0
+        && check.desired.mode_for(meta.mode(), false) & 0o4000 != 0
         && meta.mode() & 0o4000 != 0
     {
         checksums::note_setuid(run, path);
     }
-    let enforcement = match (sweep.act.fix, sweep.act.dirs) {
+    let enforcement = match (check.act.fix, check.act.dirs) {
         (false, _) => Enforcement::Warn,
         (true, true) => Enforcement::Fix("Object"),
         (true, false) => Enforcement::Fix("Plain file"),
     };
     let differs = run
         .effects
-        .check_object(dir, name, path, meta, &sweep.desired, enforcement)?;
-    sweep.checked(run, differs);
+        .check_object(dir, name, path, meta, &check.desired, enforcement)?;
+    check.checked(run, differs);
     Ok(())
 }
 
-fn selected(sweep: &FileCheck<'_>, path: &Path) -> bool {
+fn selected(check: &FileCheck<'_>, path: &Path) -> bool {
     let name: BString = path.file_name().map(|name| name.as_bytes().into()).unwrap_or_default();
-    (sweep.include.is_empty() || any_matches(&sweep.include, name.as_bstr()))
-        && !any_matches(&sweep.exclude, name.as_bstr())
+    (check.include.is_empty() || any_matches(&check.include, name.as_bstr()))
+        && !any_matches(&check.exclude, name.as_bstr())
 }
 
 /// Checks everything in a directory. An error does not stop the others.
-fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>, depth: u32) {
+fn inside(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>, depth: u32) {
     let names = match run.effects.files.names(dir, path) {
         Ok(names) => names,
         Err(error) => {
             run.effects
                 .report
                 .error(format_args!("Cannot read directory {}: {error}", path.display()));
-            sweep.failed = true;
-            return run.effects.mark(sweep.job, Outcome::Failed);
+            check.failed = true;
+            return run.effects.mark(check.job, Outcome::Failed);
         }
     };
     for name in names {
         let below = path.join(name.as_path());
-        if sweep.ignore.covers(&below) || any_matches(&sweep.exclude, name.as_bstr()) {
+        if check.ignore.covers(&below) || any_matches(&check.exclude, name.as_bstr()) {
             continue;
         }
         let result = match run.effects.files.look(dir, name.as_bstr(), &below) {
             Ok(Some(meta)) => {
-                sweep.suspicion.look(run, &below, name.as_bstr(), meta.is_dir());
-                object(run, dir, name.as_bstr(), &below, &meta, sweep, depth + 1)
+                check.suspicion.look(run, &below, name.as_bstr(), meta.is_dir());
+                object(run, dir, name.as_bstr(), &below, &meta, check, depth + 1)
             }
             Ok(None) => Ok(()),
             Err(error) => Err(error),
         };
         if let Err(error) = result {
-            sweep.trouble(run, &below, &error);
+            check.trouble(run, &below, &error);
         }
     }
 }
@@ -479,16 +479,16 @@ fn link(
     dir: &Dir,
     name: &BStr,
     path: &Path,
-    sweep: &mut FileCheck<'_>,
+    check: &mut FileCheck<'_>,
     depth: u32,
 ) -> io::Result<()> {
     let behind = run.effects.files.look_through(dir, name, path)?;
-    if behind.is_none() && sweep.tidy {
+    if behind.is_none() && check.tidy {
         if run.effects.is_held(path, Intent::Remove) {
             return Ok(());
         }
         let shown = path.display();
-        sweep.repaired(run);
+        check.repaired(run);
         run.effects.change(
             (dir, name, path),
             (
@@ -500,7 +500,7 @@ fn link(
         )?;
         return Ok(());
     }
-    if !sweep.follow || depth >= sweep.recurse.min(MAX_DEPTH) {
+    if !check.follow || depth >= check.recurse.min(MAX_DEPTH) {
         return Ok(());
     }
     // Anybody else's link could lead root anywhere.
@@ -520,13 +520,13 @@ fn link(
             return Ok(());
         }
         let below = run.effects.files.enter_following(dir, name, path)?;
-        inside(run, &below, path, sweep, depth);
+        inside(run, &below, path, check, depth);
     }
     Ok(())
 }
 
-fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, sweep: &mut FileCheck<'_>) -> io::Result<()> {
-    sweep.repaired(run);
+fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, check: &mut FileCheck<'_>) -> io::Result<()> {
+    check.repaired(run);
     run.effects
         .changed(path.display(), ChangeKind::Changed, "times updated");
     if run.effects.dry {
@@ -540,7 +540,7 @@ fn touch(run: &mut Run<'_>, dir: &Dir, name: &BStr, path: &Path, sweep: &mut Fil
 }
 
 /// `action=compress`
-fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>) -> io::Result<()> {
+fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>) -> io::Result<()> {
     use dsau_base::sys::process::{Argv, Command};
     let bytes = path.as_os_str().as_bytes();
     if [&b".gz"[..], b".Z", b".bz2", b".xz", b".zst"]
@@ -557,7 +557,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, sweep: &mut FileCheck<'_>
         format_args!("Compressing file {shown}"),
         format_args!("compress file {shown}"),
     );
-    sweep.repaired(run);
+    check.repaired(run);
     if run.effects.dry {
         run.effects.changed(shown, ChangeKind::Changed, "compressed");
         return Ok(());

@@ -325,7 +325,7 @@ fn link_one(run: &mut Run<'_>, job: &Job, from: &Path, to: &Path, options: &Link
         format_args!("{} files {arrow}", if hard { "Hardlinking" } else { "Linking" }),
     );
     let place = run.effects.place_with_parents(from)?;
-    run.effects.sweep(&place.dir);
+    run.effects.remove_stale_temporaries(&place.dir);
     run.effects.with_undo((&place.dir, place.name(), from), || {
         if hard {
             fsx::place_hard_link(&Place::of(to)?, &place)

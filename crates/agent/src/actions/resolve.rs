@@ -101,7 +101,7 @@ fn rewrite(run: &mut Run<'_>, jobs: &[Job]) -> io::Result<Outcome> {
 }
 
 fn save(run: &mut Run<'_>, place: &Place, path: &Path, new: &[u8]) -> io::Result<()> {
-    run.effects.sweep(&place.dir);
+    run.effects.remove_stale_temporaries(&place.dir);
     let wanted = Wanted {
         mode: 0o644,
         ..Wanted::default()

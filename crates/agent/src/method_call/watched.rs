@@ -8,13 +8,17 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use super::spool::SpoolDir;
-use crate::undo::{EarlyLoad, Journal, Scope, Undo};
+use crate::undo::{EarlyLoad, Journal, Pattern, Scope, Undo};
 
 /// Paths as `OsString`, which need not be UTF-8.
 #[derive(Serialize, Deserialize)]
 struct Loan {
     dir: OsString,
+    /// The trees of the scope.
     scope: Vec<OsString>,
+    /// Its links; a future one has the rest of its path. A caller of version 0.4.0, which may just have been upgraded, sends none.
+    #[serde(default)]
+    links: Vec<(OsString, Option<OsString>)>,
     is_contested: bool,
     early_load: Option<EarlyLoad>,
     /// `None` until the method returns it.
@@ -68,7 +72,15 @@ impl Watched {
             loans => loans.map_err(|error| format!("{name}: {error}"))?,
         };
         let journal = |loan: Loan| {
-            let scope = Scope::Below(loan.scope.into_iter().map(PathBuf::from).collect());
+            let links = loan.links.into_iter().map(|(path, rest)| match rest {
+                Some(rest) => Pattern::FutureLink {
+                    path: path.into(),
+                    rest: rest.into(),
+                },
+                None => Pattern::Link(path.into()),
+            });
+            let trees = loan.scope.into_iter().map(|path| Pattern::Tree(path.into()));
+            let scope = Scope::Below(trees.chain(links).collect());
             let journal = Journal::borrowed(loan.dir.into(), scope);
             journal.set_contested(loan.is_contested);
             journal.set_early_load(loan.early_load);
@@ -90,15 +102,25 @@ impl Watched {
         if self.journals.is_empty() {
             return Ok(());
         }
-        let loan = |journal: &Journal| Loan {
-            dir: journal.dir().into(),
-            scope: match &*journal.scope() {
-                Scope::Below(paths) => paths.iter().map(Into::into).collect(),
-                Scope::Everything => Vec::new(),
-            },
-            is_contested: journal.is_contested(),
-            early_load: journal.early_load(),
-            touched: touched(journal),
+        let loan = |journal: &Journal| {
+            let (mut scope, mut links) = (Vec::new(), Vec::new());
+            if let Scope::Below(patterns) = &*journal.scope() {
+                for pattern in patterns {
+                    match pattern {
+                        Pattern::Tree(path) => scope.push(path.into()),
+                        Pattern::Link(path) => links.push((path.into(), None)),
+                        Pattern::FutureLink { path, rest } => links.push((path.into(), Some(rest.into()))),
+                    }
+                }
+            }
+            Loan {
+                dir: journal.dir().into(),
+                scope,
+                links,
+                is_contested: journal.is_contested(),
+                early_load: journal.early_load(),
+                touched: touched(journal),
+            }
         };
         let text = serde_json::to_vec(&Vec::from_iter(self.journals.iter().map(loan)));
         spool.put(self.name.as_bstr(), &text.map_err(|error| error.to_string())?)

@@ -222,7 +222,7 @@ impl Effects<'_> {
 
     /// Removes temporary files of killed runs from a directory. To be called before the first write to it; does it once a
     /// run.
-    pub fn sweep(&mut self, dir: &Dir) {
+    pub fn remove_stale_temporaries(&mut self, dir: &Dir) {
         if self.dry {
             return;
         }

@@ -95,7 +95,7 @@ impl Schedule {
         (self.actions.watch)(run);
         let is_complete = run.write_arguments() && self.passes(run, passes);
         if is_complete {
-            self.sweep(run);
+            self.remove_former(run);
             self.services(run);
             self.repeat_users(run);
         }
@@ -152,7 +152,7 @@ impl Schedule {
     }
 
     /// Removes what no longer applies. The removals define classes, which may start further rules.
-    fn sweep(&mut self, run: &mut Run<'_>) {
+    fn remove_former(&mut self, run: &mut Run<'_>) {
         let (options, before) = (run.query.options, run.effects.counts.repaired);
         let is_whole =
             options.just.is_empty() && options.avoid.is_empty() && options.off.is_empty() && !options.is_named();

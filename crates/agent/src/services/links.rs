@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use crate::undo::{Scope, expand, is_wildcard};
+use crate::undo::{Pattern, expand, is_wildcard};
 
 /// As in Linux.
 const MAX_LINKS: usize = 40;
@@ -58,17 +58,17 @@ impl Route {
 }
 
 /// The patterns, and all that decides what they lead to.
-pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
+pub fn with_links(patterns: &[PathBuf]) -> impl Iterator<Item = Pattern> + use<> {
     scope_of(patterns, false)
 }
 
 /// As [`with_links`], also with the links that do not exist yet.
-pub fn with_future_links(patterns: &[PathBuf]) -> impl Iterator<Item = PathBuf> + use<> {
+pub fn with_future_links(patterns: &[PathBuf]) -> impl Iterator<Item = Pattern> + use<> {
     scope_of(patterns, true)
 }
 
-fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item = PathBuf> + use<> {
-    let mut all = BTreeSet::from_iter(patterns.iter().cloned());
+fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item = Pattern> + use<> {
+    let mut all = BTreeSet::from_iter(patterns.iter().cloned().map(Pattern::Tree));
     let mut routes = routes(patterns);
     for pattern in patterns {
         let first = pattern.iter().position(|part| is_wildcard(part.as_bytes()));
@@ -79,14 +79,19 @@ fn scope_of(patterns: &[PathBuf], has_future_links: bool) -> impl Iterator<Item 
                 pattern.iter().skip(length).collect(),
             );
             routes.extend(expand(&prefix).iter().map(|dir| (Route::of(&dir.join(&rest)), false)));
-            all.extend((has_future_links && Some(length) != first).then(|| Scope::future_link(&prefix, &rest)));
+            all.extend(
+                (has_future_links && Some(length) != first).then_some(Pattern::FutureLink { path: prefix, rest }),
+            );
         }
     }
     for (route, counts) in routes {
-        all.extend(route.links.iter().map(|link| Scope::only(link)));
-        let missing = route.missing.iter().filter(|_| has_future_links);
-        all.extend(missing.filter_map(|path| Some(Scope::future_link(path, route.end.strip_prefix(path).ok()?))));
-        all.extend(counts.then_some(route.end));
+        all.extend(route.links.into_iter().map(Pattern::Link));
+        let missing = route.missing.into_iter().filter(|_| has_future_links);
+        all.extend(missing.filter_map(|path| {
+            let rest = route.end.strip_prefix(&path).ok()?.into();
+            Some(Pattern::FutureLink { path, rest })
+        }));
+        all.extend(counts.then_some(Pattern::Tree(route.end)));
     }
     all.into_iter()
 }
@@ -129,6 +134,7 @@ fn routes(patterns: &[PathBuf]) -> Vec<(Route, bool)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::undo::Scope;
     use std::os::unix::fs::symlink;
 
     #[test]

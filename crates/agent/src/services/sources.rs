@@ -8,14 +8,15 @@ use super::links::{with_future_links, with_links};
 use super::spec::Spec;
 use super::systemd;
 use super::unit::Unit;
+use crate::undo::Pattern;
 use dsau_base::sys::Paths;
 
 const UNIT_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"];
 
 pub struct Sources {
     /// Unit files and drop-in directories, whether they exist or not.
-    pub units: Vec<PathBuf>,
-    pub environment: Vec<PathBuf>,
+    pub units: Vec<Pattern>,
+    pub environment: Vec<Pattern>,
 }
 
 impl Sources {
@@ -52,7 +53,7 @@ impl Sources {
         let environment: Vec<PathBuf> = family.all().flat_map(Unit::environment_files).collect();
         Sources {
             units: with_links(&units)
-                .chain(linked.filter(|path| path.is_absolute()))
+                .chain(linked.filter(|path| path.is_absolute()).map(Pattern::Tree))
                 .collect(),
             environment: with_future_links(&environment).collect(),
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::links::{with_future_links, with_links};
 use super::sources::{Sources, unit_files};
-use crate::undo::Scope;
+use crate::undo::{Pattern, Scope};
 use dsau_base::sys::Paths;
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -68,7 +68,7 @@ pub struct PathRules {
     pub restart: Vec<PathBuf>,
 }
 
-fn has_any(tops: impl IntoIterator<Item = PathBuf>, changed: &BTreeSet<PathBuf>) -> bool {
+fn has_any(tops: impl IntoIterator<Item = Pattern>, changed: &BTreeSet<PathBuf>) -> bool {
     let scope = Scope::below(tops);
     // A directory above them may have been renamed.
     changed
@@ -187,6 +187,15 @@ impl Spec {
     }
 
     pub fn environment_files(&self, paths: &Paths) -> Vec<PathBuf> {
+        self.environment(paths)
+            .iter()
+            .filter_map(Pattern::tree)
+            .map(Into::into)
+            .collect()
+    }
+
+    /// Its environment files, and the links that lead to them.
+    pub fn environment(&self, paths: &Paths) -> Vec<Pattern> {
         Sources::of(self, paths).environment
     }
 

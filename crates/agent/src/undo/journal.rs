@@ -328,7 +328,7 @@ impl Journal {
         Ok(changed)
     }
 
-    /// Whether a change concerns only a [`Scope::future_link`], and has brought no watched path with it.
+    /// Whether a change concerns only a [`super::Pattern::FutureLink`], and has brought no watched path with it.
     fn is_idle(&self, change: &ObjectChange) -> bool {
         let path = path_of(&change.path);
         let Some(awaited) = self.scope().awaited_below(&path) else {

@@ -52,7 +52,7 @@ pub use packaged::PackageOwners;
 pub use record::{After, ExpectedFile, FileState, ObjectChange, ObjectState, OldContent, Perms, RunHeader, RunRecord};
 pub use recording::PendingChange;
 pub use restore::{Restore, Restored, Verdict};
-pub use scope::{Scope, expand, is_wildcard, resolve_parent};
+pub use scope::{Pattern, Scope, expand, is_wildcard, resolve_parent};
 pub use store::{Limits, UndoStore};
 
 /// The undo log of a run. Clones write to the same log.

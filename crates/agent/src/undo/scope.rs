@@ -1,58 +1,92 @@
 //! The paths whose changes a journal records.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use dsau_transfer::fsx;
 
-/// Components that no file can have. They mark the patterns of [`Scope::only`] and [`Scope::future_link`].
-const NOTHING_BELOW: &str = "\0";
-const FUTURE_LINK: &str = "\0link";
-
 #[derive(Clone, Debug)]
 pub enum Scope {
     /// All paths: the journal of a revision. It keeps the files that `tidy:` removes only within the limits of an undo log.
     Everything,
-    /// These paths or wildcard patterns, and everything below them.
-    Below(Vec<PathBuf>),
+    Below(Vec<Pattern>),
+}
+
+/// A part of a scope. Its path may have wildcards.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pattern {
+    /// The path and everything below it.
+    Tree(PathBuf),
+    /// A link, without what is behind it.
+    Link(PathBuf),
+    /// A directory on the way to `rest`. It counts only if it appears together with that, as a link or by a rename.
+    FutureLink { path: PathBuf, rest: PathBuf },
+}
+
+impl From<PathBuf> for Pattern {
+    fn from(path: PathBuf) -> Pattern {
+        Pattern::Tree(path)
+    }
+}
+
+impl Pattern {
+    fn path(&self) -> &Path {
+        let (Pattern::Tree(path) | Pattern::Link(path) | Pattern::FutureLink { path, .. }) = self;
+        path
+    }
+
+    pub fn tree(&self) -> Option<&Path> {
+        matches!(self, Pattern::Tree(_)).then(|| self.path())
+    }
+
+    fn covers(&self, path: &Path) -> bool {
+        let mut names = path.iter();
+        let matches = |wanted: &OsStr| {
+            names
+                .next()
+                .is_some_and(|name| name == wanted || fsx::matches(wanted.as_bytes(), name.as_bytes()))
+        };
+        self.path().iter().all(matches) && (self.tree().is_some() || names.next().is_none())
+    }
 }
 
 impl Scope {
-    /// [`Scope::Below`] these paths, and below what they resolve to.
-    pub fn below(paths: impl IntoIterator<Item = PathBuf>) -> Scope {
+    /// These patterns, and what their trees resolve to.
+    pub fn below(patterns: impl IntoIterator<Item = impl Into<Pattern>>) -> Scope {
         let mut all = BTreeSet::new();
-        for path in paths {
-            if !path.as_os_str().as_bytes().contains(&0) {
-                all.extend(fs::canonicalize(&path).ok().or_else(|| resolve_parent(&path)));
+        for mut pattern in patterns.into_iter().map(Into::into) {
+            if let Pattern::Tree(path) = &mut pattern {
+                all.extend(
+                    fs::canonicalize(&path)
+                        .ok()
+                        .or_else(|| resolve_parent(path))
+                        .map(Pattern::Tree),
+                );
+                *path = path.components().collect();
             }
-            all.insert(path.components().collect());
+            all.insert(pattern);
         }
         Scope::Below(all.into_iter().collect())
     }
 
-    /// The pattern for a link to a directory, without what is behind it.
-    pub fn only(link: &Path) -> PathBuf {
-        link.join(NOTHING_BELOW)
-    }
-
-    /// The pattern for directories on the way to `rest`. One counts only if it appears with that, as a link or by a rename.
-    pub fn future_link(pattern: &Path, rest: &Path) -> PathBuf {
-        pattern.join(FUTURE_LINK).join(rest)
-    }
-
-    /// If a path is in the scope only as a [`Scope::future_link`]: the patterns that it is on the way to.
+    /// If a path is in the scope only as a [`Pattern::FutureLink`]: the patterns that it is on the way to.
     pub fn awaited_below(&self, path: &Path) -> Option<Vec<PathBuf>> {
         let Scope::Below(tops) = self else { return None };
         let paths = [
             Some(path.into()),
             resolve_parent(path).filter(|resolved| resolved != path),
         ];
-        let rests = tops
+        let covering = tops
             .iter()
-            .flat_map(|top| paths.iter().flatten().filter_map(|path| covers(top, path)));
-        let rests: Option<Vec<PathBuf>> = rests.map(|rest| rest.map(|rest| path.join(rest))).collect();
+            .filter(|top| paths.iter().flatten().any(|path| top.covers(path)));
+        let awaited = |top: &Pattern| match top {
+            Pattern::FutureLink { rest, .. } => Some(path.join(rest)),
+            Pattern::Tree(_) | Pattern::Link(_) => None,
+        };
+        let rests: Option<Vec<PathBuf>> = covering.map(awaited).collect();
         rests.filter(|rests| !rests.is_empty())
     }
 
@@ -61,53 +95,37 @@ impl Scope {
         let (Scope::Below(tops), true, Ok(target)) = (self, link.is_symlink(), link.canonicalize()) else {
             return Vec::new();
         };
-        tops.iter().filter(|top| top.starts_with(&target)).cloned().collect()
+        let trees = tops.iter().filter_map(Pattern::tree);
+        trees.filter(|top| top.starts_with(&target)).map(Into::into).collect()
     }
 
     /// Where the paths and patterns that a renamed directory has brought were before.
     pub fn before_move(&self, from: &Path, to: &Path) -> Vec<PathBuf> {
         let Scope::Below(tops) = self else { return Vec::new() };
-        if tops
-            .iter()
-            .any(|top| covers(top, to) == Some(None) && !top.ends_with(NOTHING_BELOW))
-        {
+        if tops.iter().any(|top| top.tree().is_some() && top.covers(to)) {
             return vec![from.into()];
         }
         tops.iter()
-            .filter_map(|top| Some(from.join(top.strip_prefix(to).ok()?)))
+            .filter_map(|top| Some(from.join(top.tree()?.strip_prefix(to).ok()?)))
             .collect()
     }
 
     pub fn contains(&self, path: &Path) -> bool {
         let Scope::Below(tops) = self else { return true };
-        let is_below = |path: &Path| tops.iter().any(|top| covers(top, path).is_some());
+        let is_below = |path: &Path| tops.iter().any(|top| top.covers(path));
         is_below(path) || resolve_parent(path).is_some_and(|path| is_below(&path))
     }
 
     /// Whether a path is a directory above a part of the scope.
     pub fn is_inside(&self, path: &Path) -> bool {
         let Scope::Below(tops) = self else { return false };
-        let is_above = |path: &Path| tops.iter().any(|top| top.starts_with(path));
+        let is_above = |path: &Path| tops.iter().any(|top| top.path().starts_with(path));
         is_above(path) || resolve_parent(path).is_some_and(|path| is_above(&path))
     }
 }
 
 pub fn resolve_parent(path: &Path) -> Option<PathBuf> {
     Some(fs::canonicalize(path.parent()?).ok()?.join(path.file_name()?))
-}
-
-/// `Some` if the pattern has the path; for a future link, with the rest of the pattern.
-fn covers<'p>(pattern: &'p Path, path: &Path) -> Option<Option<&'p Path>> {
-    let (mut wanted, mut names) = (pattern.iter(), path.iter());
-    while let Some(wanted_name) = wanted.next() {
-        match names.next() {
-            None if wanted_name == NOTHING_BELOW => return Some(None),
-            None if wanted_name == FUTURE_LINK => return Some(Some(wanted.as_path())),
-            Some(name) if name == wanted_name || fsx::matches(wanted_name.as_bytes(), name.as_bytes()) => {}
-            _ => return None,
-        }
-    }
-    Some(None)
 }
 
 pub fn is_wildcard(name: &[u8]) -> bool {

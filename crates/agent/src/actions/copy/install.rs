@@ -167,7 +167,7 @@ fn stage(
     let Some(place) = place else { return Ok(()) };
     let (dir, name) = (&place.dir, place.name());
     if copy.last_swept.insert(dir) {
-        run.effects.sweep(dir);
+        run.effects.remove_stale_temporaries(dir);
     }
     // A name that was free when the copy was planned is not looked up again. A file that has it by now is backed up when
     // the batch is installed.
@@ -348,7 +348,7 @@ fn hard_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, first: &Ite
         }
         return Ok(());
     }
-    run.effects.sweep(&to.dir);
+    run.effects.remove_stale_temporaries(&to.dir);
     run.effects.report.inform(format_args!(
         "Hardlinking files {} -> {}",
         to.path.display(),

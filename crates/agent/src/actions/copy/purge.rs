@@ -107,7 +107,7 @@ fn level(run: &mut Run<'_>, copy: &CopyContext<'_>, source: &SourcePaths<'_>, di
     };
     // Temporary files of a killed run may belong to a file that the source no longer has.
     if !copy.dry && names.iter().any(|name| is_temporary(name.as_bstr())) {
-        run.effects.sweep(dir);
+        run.effects.remove_stale_temporaries(dir);
     }
     for name in names {
         if is_temporary(name.as_bstr()) {

@@ -54,7 +54,7 @@ pub(super) fn make_link(run: &mut Run<'_>, copy: &CopyContext<'_>, item: &Item, 
         return Ok(());
     };
     let (dir, name) = (&place.dir, place.name());
-    run.effects.sweep(dir);
+    run.effects.remove_stale_temporaries(dir);
     if old.is_some_and(|old| !old.is_link()) {
         type_change::make_way(run, copy, item, &place)?;
     }

@@ -37,7 +37,7 @@ pub fn define_list(run: &mut Run<'_>, list: &BStr) {
 
 /// For `AutoCreate`.
 pub fn create(run: &mut Run<'_>, place: &Place, mode: u32) -> io::Result<()> {
-    run.effects.sweep(&place.dir);
+    run.effects.remove_stale_temporaries(&place.dir);
     let wanted = Wanted {
         mode,
         carry: false,
@@ -166,7 +166,7 @@ impl OnDisk<'_> {
     }
 
     fn write(&self, run: &mut Run<'_>, options: &EditOptions, content: &[u8]) -> io::Result<()> {
-        run.effects.sweep(&self.place.dir);
+        run.effects.remove_stale_temporaries(&self.place.dir);
         let old = self.place.look()?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {

@@ -81,8 +81,8 @@ pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Pa
     let Subject::Service(name) = &promised.subject else {
         return None;
     };
-    let own = Spec::named(name).environment_files(query.paths);
-    Scope::below(promised.watch.iter().cloned().chain(own))
+    let own = Spec::named(name).environment(query.paths);
+    Scope::below(promised.watch.iter().cloned().map(Into::into).chain(own))
         .contains(path)
         .then_some(name.as_str())
 }

@@ -85,7 +85,7 @@ impl FstabFile {
         run.effects
             .report
             .inform(format_args!("Saving edit changes to file {shown}"));
-        run.effects.sweep(&self.place.dir);
+        run.effects.remove_stale_temporaries(&self.place.dir);
         let meta = self.place.look()?;
         let root = nix::unistd::geteuid().is_root();
         let wanted = Wanted {

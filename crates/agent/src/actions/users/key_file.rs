@@ -203,7 +203,7 @@ impl<'a> KeyFile<'a> {
             ..Wanted::default()
         };
         let name = self.name.as_bstr();
-        run.effects.sweep(&dir);
+        run.effects.remove_stale_temporaries(&dir);
         let written = run.effects.with_undo((&dir, name, &self.path), || {
             fsx::write_whole(&dir, name, content, &wanted, None).map(drop)
         });
