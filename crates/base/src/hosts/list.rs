@@ -32,7 +32,7 @@ use filter::{HostFilter, Operand};
 pub const HOST_LIMIT: usize = 1_000_000;
 
 /// A word for at least this many hosts is kept as a product until its hosts are needed one by one.
-pub(super) const MIN_PRODUCT: u128 = if cfg!(test) { 8 } else { 256 };
+pub(super) const MIN_PRODUCT: u128 = 256;
 
 /// Nesting of files and groups.
 const MAX_DEPTH: usize = 8;

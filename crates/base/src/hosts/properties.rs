@@ -37,13 +37,20 @@ fn order(set: &HostSet) -> Vec<Host> {
     set.iter().cloned().collect()
 }
 
-/// Some of 0 to 29 as one word, `n[3,5]`, and the set that it means. The names have several spellings.
+/// Some of 0 to 29 as one word, `n[3,5]x[1-32]`, and the set that it means. The names have several spellings. A word with eight
+/// numbers or more is kept as a product.
 fn any_word() -> impl Strategy<Value = (String, HostSet)> {
     let spelling = prop_oneof![4 => Just(("n", "")), 1 => Just(("N", "")), 1 => Just(("n", "."))];
     (spelling, proptest::collection::btree_set(0..30u32, 1..20)).prop_map(|((text, dot), numbers)| {
-        let texts: Vec<String> = numbers.iter().map(u32::to_string).collect();
-        let hosts = texts.iter().map(|n| Host::named(&format!("{text}{n}{dot}")).unwrap());
-        (format!("{text}[{}]{dot}", texts.join(",")), hosts.collect())
+        let (texts, last) = (
+            Vec::from_iter(numbers.iter().map(u32::to_string)),
+            list::MIN_PRODUCT / 8,
+        );
+        let names = texts
+            .iter()
+            .flat_map(|n| (1..=last).map(move |x| format!("{text}{n}x{x}{dot}")));
+        let hosts = names.map(|name| Host::named(&name).unwrap());
+        (format!("{text}[{}]x[1-{last}]{dot}", texts.join(",")), hosts.collect())
     })
 }
 

@@ -351,7 +351,7 @@ proptest! {
 
     #[test]
     fn products_agree_with_their_hosts(
-        words in proptest::collection::vec((0..4usize, "[nr]", 0..30u64, 0..120u64, 0..9u64, 0..5u64), 1..7),
+        words in proptest::collection::vec((0..4usize, "[nr]", 0..30u64, 20..120u64, 0..9u64, 2..12u64), 1..7),
         style in any_style(),
     ) {
         let mut text = String::new();
