@@ -3,6 +3,7 @@
 mod checks;
 mod commands;
 mod held;
+mod kills;
 mod methods;
 mod revisions;
 mod validate;

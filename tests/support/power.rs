@@ -91,27 +91,34 @@ impl Drop for Disk {
     }
 }
 
+/// Runs a command, and kills it before one of these system calls is made for the `number`th time. False if it has ended before.
+pub fn kill_at(command: &Command, calls: &str, number: usize) -> bool {
+    let mut strace = Command::new("strace");
+    strace.args([
+        "-f",
+        "-bexecve",
+        "-o/dev/null",
+        "-e",
+        &format!("trace={calls}"),
+        "-e",
+        &format!("inject={calls}:signal=KILL:when={number}"),
+    ]);
+    strace
+        .arg(command.get_program())
+        .args(command.get_args())
+        .env_remove("CFINPUTS");
+    strace.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    let output = strace.output().unwrap();
+    println!("kill before {calls} {number}: {output:?}");
+    output.status.signal().is_some()
+}
+
 /// Cuts the power of `dir` before the first rename of a command, then before every `step`th one, and at last after its end. Each round
 /// begins with the original content. `judge` looks at the result, and is told whether the command has ended.
 pub fn cut_at_renames(dir: &Path, command: &Command, step: usize, mut judge: impl FnMut(bool)) {
     for number in (1..).step_by(step) {
-        let (disk, mut strace) = (Disk::over(dir), Command::new("strace"));
-        strace.args([
-            "-f",
-            "-o/dev/null",
-            "-e",
-            "trace=/^rename",
-            "-e",
-            &format!("inject=/^rename:signal=KILL:when={number}"),
-        ]);
-        strace
-            .arg(command.get_program())
-            .args(command.get_args())
-            .env_remove("CFINPUTS");
-        strace.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let output = strace.output().unwrap();
-        println!("cut before rename {number}: {output:?}");
-        let has_ended = output.status.signal().is_none();
+        let disk = Disk::over(dir);
+        let has_ended = !kill_at(command, "/^rename", number);
         disk.cut_power(Loss::Contents);
         judge(has_ended);
         if has_ended {

@@ -40,6 +40,8 @@ mod script;
 mod sources;
 mod spec;
 mod systemd;
+#[cfg(test)]
+mod tests;
 mod unit;
 mod verify;
 mod watch;
