@@ -5,6 +5,7 @@ mod commands;
 mod held;
 mod kills;
 mod methods;
+mod removal;
 mod revisions;
 mod validate;
 mod withdrawal;

@@ -1,6 +1,7 @@
 //! `users:`, judged by logins through sshd. Each case has an account of its own, to which the key `old` logs in at first.
 
 mod home_removal;
+mod order;
 mod revocations;
 
 use support::lab::{Lab, Ran};

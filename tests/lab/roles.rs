@@ -192,6 +192,19 @@ fn unit_is_stopped_before_its_file_goes() {
 }
 
 #[test]
+fn unit_without_a_rule_is_stopped_before_its_script_goes() {
+    let Some(site) = Site::with_systemd() else { return };
+    site.push(
+        "put master_files/web/etc/systemd/system/own.service $'[Service]\\nExecStart=/bin/sleep 7777\\nExecStop=/bin/sh /srv/stop'
+        put master_files/web/srv/stop 'touch /run/stopped'; put master_files/web/srv/other text",
+    );
+    site.client("systemctl daemon-reload; systemctl start own");
+    site.push("rm master_files/web/etc/systemd/system/own.service master_files/web/srv/stop");
+    site.client("test -e /run/stopped");
+    assert_eq!(site.files(), "other");
+}
+
+#[test]
 fn file_that_was_not_undone_fails_its_host_until_dismissed() {
     let Some(site) = Site::new(STRICT) else { return };
     site.push("");

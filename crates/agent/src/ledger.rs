@@ -182,12 +182,15 @@ impl Ledger {
         Ok(self.loaded()?.set(key(path), entry))
     }
 
-    /// Files come before their directories.
+    /// In the order for their removal: files before their directories, and unit files first of all. A service ends with its unit,
+    /// and may need its other files to stop.
     pub fn select(&self, mut is_wanted: impl FnMut(&Path, &Copied) -> bool) -> io::Result<Vec<(PathBuf, Copied)>> {
         let loaded = self.loaded()?;
         let all = loaded.entries.iter().rev().map(|(key, entry)| (path_of(key), entry));
         let wanted = all.filter(|(path, entry)| is_wanted(path, entry));
-        Ok(wanted.map(|(path, entry)| (path, entry.clone())).collect())
+        let mut selected = Vec::from_iter(wanted.map(|(path, entry)| (path, entry.clone())));
+        selected.sort_by_cached_key(|(path, _)| crate::services::Spec::of_unit_file(path).is_none());
+        Ok(selected)
     }
 
     pub fn progress(&self) -> RefMut<'_, Progress> {

@@ -74,6 +74,12 @@ pub struct RunOptions {
 }
 
 impl RunOptions {
+    /// Whether `-j` or `-o` excludes an action that needs no entry in the action sequence.
+    pub(crate) fn excludes(&self, action: &str) -> bool {
+        let is_named = |list: &[BString]| list.iter().any(|word| word == action);
+        (!self.just.is_empty() && !is_named(&self.just)) || is_named(&self.avoid)
+    }
+
     /// Whether the run takes the usual policy, and leaves none of it out.
     pub(crate) fn is_whole(&self) -> bool {
         self.just.is_empty() && self.avoid.is_empty() && self.off.is_empty() && !self.is_named()

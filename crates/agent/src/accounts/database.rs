@@ -158,6 +158,19 @@ fn answer<T>(name: &str, result: nix::Result<Option<T>>) -> Result<Option<T>, Us
     }
 }
 
+#[cfg(test)]
+impl Database {
+    /// Has the account anna, a member of adm, with these fields of shadow(5).
+    pub fn example(shadow: &str) -> Database {
+        Database {
+            passwd: "anna:x:1000:1000::/home/anna:/bin/sh\n".into(),
+            group: "adm:x:4:anna\nanna:x:1000:\n".into(),
+            shadow: Ok(format!("anna:{shadow}\n").into()),
+            asks_name_service: false,
+        }
+    }
+}
+
 impl Database {
     pub fn read(paths: &Paths) -> Result<Database, UserError> {
         let read = |name: &str| fs::read(paths.at(name)).map_err(UserError::file(&paths.at(name)));

@@ -60,6 +60,14 @@ impl UserError {
         }
     }
 
+    pub fn missing_path(&self) -> Option<&Path> {
+        match self {
+            UserError::File { path, .. } if self.is_missing_object() => Some(path),
+            UserError::UnknownShell(shell) => Some(crate::BytesPath::as_path(shell)),
+            _ => None,
+        }
+    }
+
     /// Whether a later rule of the same run may remove the cause.
     pub fn may_clear(&self) -> bool {
         self.is_missing_object() || matches!(self, UserError::Sshd(_))

@@ -288,3 +288,69 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::accounts::key::tests::sample;
+
+    #[track_caller]
+    fn assert_cause(checked: Checked, cause: &str, case: &str) {
+        let why = checked.err().unwrap_or_default();
+        assert!(
+            why.contains(cause) && why.is_empty() == cause.is_empty(),
+            "{case}: {why}"
+        );
+    }
+
+    #[test]
+    fn refusing_setting_is_named() {
+        let database = Database::example("*:1::::::");
+        let (account, keys) = (
+            database.account(b"anna").unwrap().unwrap(),
+            [Key::parse(sample(1).as_bytes()).unwrap()],
+        );
+        for (keyword, admitting, refusing) in [
+            ("PubkeyAuthentication", "yes", "no"),
+            ("AllowUsers", "root an*@10.*", "root annabel"),
+            ("DenyUsers", "anna@10.*", "ann?@*"),
+            ("AllowGroups", "adm", "staff"),
+            ("DenyGroups", "staff", "anna"),
+            ("AuthenticationMethods", "password publickey", "publickey,publickey"),
+            ("PubkeyAcceptedAlgorithms", "rsa-sha2-512,ssh-ed25519", "rsa-sha2-512"),
+            ("RevokedKeys", "none", "/nonexistent"),
+        ] {
+            for (value, cause) in [(admitting, ""), (refusing, keyword)] {
+                let line = format!("{keyword} {value}");
+                assert_cause(
+                    check_settings(&Settings::example(&line), &database.identity(&account), &account, &keys),
+                    cause,
+                    &line,
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn lock_and_age_of_a_password_count_by_pam() {
+        for (shadow, without_pam, with_pam) in [
+            ("*:90::::::", "", ""),
+            ("!$6$a:90::::::", "password is locked", ""),
+            ("$6$a:90::10::::", "", ""),
+            ("$6$a:90::9::::", "", "password has expired"),
+            ("*:90:::::101:", "", ""),
+            ("*:90:::::100:", "account has expired", "account has expired"),
+            ("*:90:::::1:", "account is locked", "account is locked"),
+        ] {
+            let account = Database::example(shadow).account(b"anna").unwrap().unwrap();
+            let login = account.login().unwrap();
+            for (line, cause) in [("usepam no", without_pam), ("usepam yes", with_pam)] {
+                assert_cause(
+                    check_expiry(login, 100).and(check_password(login, &Settings::example(line), 100)),
+                    cause,
+                    shadow,
+                );
+            }
+        }
+    }
+}

@@ -60,6 +60,20 @@ impl Settings {
     }
 }
 
+#[cfg(test)]
+impl Settings {
+    /// From lines as `sshd -T` prints them.
+    pub fn example(text: &str) -> Settings {
+        Settings {
+            values: text
+                .lines()
+                .filter_map(|line| sshd_config::split(line.as_bytes()))
+                .collect(),
+            ..Settings::default()
+        }
+    }
+}
+
 pub struct Sshd {
     program: Option<&'static str>,
     options: Vec<BString>,

@@ -1,4 +1,5 @@
-//! Keeps promises from repeating a change that a service has rejected; see `services/rejection`.
+//! Keeps promises from repeating a change that a service has rejected (`services/rejection`), and from removing a file that a
+//! service needs to stop.
 
 use std::path::Path;
 
@@ -24,22 +25,28 @@ impl Effects<'_> {
         if self.state.services.by_key.is_empty() {
             return false;
         }
-        let open = self.begun.iter_mut();
-        let (ids, promises): (Vec<_>, Vec<_>) = open
-            .filter(|(_, promise)| !BACKGROUND_ACTIONS.contains(&promise.action))
-            .map(|(id, promise)| (*id, promise))
-            .unzip();
-        if !self.state.services.hold(path, intent, &ids) {
+        let open = self
+            .begun
+            .iter()
+            .filter(|(_, promise)| !BACKGROUND_ACTIONS.contains(&promise.action));
+        let (ids, shown) = (Vec::from_iter(open.map(|(id, _)| *id)), path.display());
+        if self.state.services.hold(path, intent, &ids) {
+            self.report.verbose(format_args!(
+                "{shown} was not changed: a service has rejected this change"
+            ));
+        } else if let Some(Intent::Remove) = intent
+            && let Some(name) = self.stop_users_of(path)
+        {
+            self.report.error(format_args!(
+                "{shown} was not removed: the stop of service {name} has failed"
+            ));
+        } else {
             return false;
         }
-        for promise in promises {
+        for (_, promise) in self.begun.iter_mut().filter(|(id, _)| ids.contains(id)) {
             // Without a lock it is due again after a release, and in the next run.
             (promise.left, promise.key) = (true, None);
         }
-        self.report.verbose(format_args!(
-            "{} was not changed: a service has rejected this change",
-            path.display()
-        ));
         true
     }
 }

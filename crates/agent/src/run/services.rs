@@ -1,7 +1,12 @@
 //! Acts on a service, so that a withdrawal of the revision can restore it and the units around it.
 
+use std::path::Path;
+
 use super::Effects;
-use crate::services::{self, Activated, Change, Files, Spec};
+use crate::check::Failed;
+use crate::services::links::with_links;
+use crate::services::{self, Activated, Change, Failure, Files, Retiring, Spec, Status, Step};
+use crate::undo::Scope;
 use dsau_base::sys::Paths;
 
 impl Effects<'_> {
@@ -12,14 +17,85 @@ impl Effects<'_> {
             return services::forecast(spec, manager.as_mut(), change, files);
         }
         let result = services::activate(spec, manager.as_mut(), change, files, &mut |status| {
-            self.state.services.note_action();
-            if let Err(error) = self.state.trial.note_status(spec, status, paths) {
-                self.report.error(error);
-            }
+            self.before_steps(spec, status, paths)
         });
+        self.after_steps(spec, paths);
+        result
+    }
+
+    fn before_steps(&mut self, spec: &Spec, status: Status, paths: &Paths) {
+        self.state.services.note_action();
+        if let Err(error) = self.state.trial.note_status(spec, status, paths) {
+            self.report.error(error);
+        }
+    }
+
+    fn after_steps(&mut self, spec: &Spec, paths: &Paths) {
         if let Err(error) = self.state.trial.note_neighbours(spec, paths) {
             self.report.error(error);
         }
+    }
+
+    /// Before a path is removed: stops the services that the rules stop and that need it, and those whose rules come earlier.
+    /// Returns a service that still needs the path, because its stop has failed.
+    pub(super) fn stop_users_of(&mut self, path: &Path) -> Option<String> {
+        let mut all = std::mem::take(&mut self.state.services.retiring);
+        let count = all
+            .iter_mut()
+            .rposition(|service| needs(service, path))
+            .map_or(0, |last| last + 1);
+        let mut user = None;
+        for service in &mut all[..count] {
+            let key = service.spec.key().to_string();
+            if !self.state.services.early_stops.contains_key(&key) {
+                let mut result = Activated::default();
+                // The promise repeats a later step that has failed.
+                let failed = self
+                    .stop(service, &mut result.steps)
+                    .err()
+                    .filter(|_| result.steps.is_empty());
+                result.failure = failed.map(|failed| Failure::Step(Step::Stop, failed));
+                self.state.services.early_stops.insert(key.clone(), result);
+            }
+            if self.state.services.early_stops[&key].failure.is_some() && needs(service, path) {
+                user = Some(service.spec.name.clone());
+            }
+        }
+        self.state.services.retiring = all;
+        user
+    }
+
+    /// Unlike an activation it reads no unit files, so the service ends with the stop command that it has had.
+    fn stop(&mut self, Retiring { spec, paths, .. }: &Retiring, done: &mut Vec<Step>) -> Result<(), Failed> {
+        let mut manager = services::manager_of(spec, paths);
+        let status = manager.status()?;
+        let steps = services::plan(spec, status, None);
+        if !steps.contains(&Step::Stop) || manager.obstacle(Step::Stop).is_some() {
+            return Ok(());
+        }
+        self.before_steps(spec, status, paths);
+        let result = steps
+            .into_iter()
+            .try_for_each(|step| manager.perform(step).map(|()| done.push(step)));
+        self.after_steps(spec, paths);
         result
     }
+}
+
+fn needs(Retiring { spec, paths, needs }: &mut Retiring, path: &Path) -> bool {
+    let scope = needs.get_or_insert_with(|| {
+        let mut manager = services::manager_of(spec, paths);
+        if !manager.status().is_ok_and(|status| !status.stopped) {
+            return Scope::Below(Vec::new());
+        }
+        // A directory among the arguments may be large, and is not searched for links.
+        let (directories, files): (Vec<_>, Vec<_>) = manager.stop_files().into_iter().partition(|path| path.is_dir());
+        let named = [files, spec.watch.clone()].concat();
+        Scope::below(
+            with_links(&named)
+                .chain(spec.environment(paths))
+                .chain(directories.into_iter().map(Into::into)),
+        )
+    });
+    scope.contains(path) || scope.is_inside(path)
 }

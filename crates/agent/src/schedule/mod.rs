@@ -176,7 +176,7 @@ impl Schedule {
         if run.query.rules(action.section).is_empty() {
             return;
         }
-        if is_excluded(run, action) {
+        if run.query.options.excludes(action.name) {
             return self.left_out.push(action.name.into());
         }
         self.pass_over_left_out(run);
@@ -239,7 +239,7 @@ impl Schedule {
             run.effects.accounts.is_repeated = false;
             self.done.extend(self.suspended.keys());
             self.follow_up(run);
-            if !is_excluded(run, self.actions.services) && !run.effects.state.services.is_exhausted {
+            if !run.query.options.excludes(self.actions.services.name) && !run.effects.state.services.is_exhausted {
                 self.service_rounds(run);
             }
         }
@@ -443,13 +443,6 @@ fn expand(run: &Run<'_>, action: &Action, number: usize) -> Vec<Job> {
             other,
         })
         .collect()
-}
-
-/// Whether `-j` or `-o` excludes an action that needs no entry in the action sequence.
-fn is_excluded(run: &Run<'_>, action: &Action) -> bool {
-    let options = run.query.options;
-    let is_named = |list: &[BString]| list.iter().any(|word| word == action.name);
-    (!options.just.is_empty() && !is_named(&options.just)) || is_named(&options.avoid)
 }
 
 fn changes_files(section: Section) -> bool {

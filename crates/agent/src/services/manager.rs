@@ -144,6 +144,11 @@ pub trait Manager {
         None
     }
 
+    /// The programs and files that its stop is known to use, by the last [`Manager::status`].
+    fn stop_files(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     /// Stops the other units that end with a new service: those of the same template, and those that it has triggered if their
     /// files are new too.
     fn stop_companions(&self, _is_new: &dyn Fn(&Path) -> bool) -> Result<(), Failed> {

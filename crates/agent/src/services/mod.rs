@@ -54,7 +54,7 @@ pub use checks::AcceptedChecks;
 pub use failure::Failure;
 pub use forecast::forecast;
 pub use history::monotonic_now;
-pub use manager::{Status, Step};
+pub use manager::{Manager, Status, Step};
 pub use neighbours::{Neighbours, Restored, Survey};
 pub use other_rules::OtherRules;
 pub use plan::{Change, Files, plan};
@@ -62,10 +62,10 @@ pub use rejection::{Intent, PromiseId};
 pub use round::{Member, run_round};
 pub use spec::{HEALTH_TIMEOUT, PathRules, Spec, TIMEOUT, key_of_name};
 pub use verify::{check_health, still_holds};
-pub use watch::{Inherited, Observed, Watch, Watches};
+pub use watch::{Inherited, Observed, Retiring, Watch, Watches};
 
 /// systemd where it runs; otherwise the start script.
-pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn manager::Manager> {
+pub fn manager_of(spec: &Spec, paths: &Paths) -> Box<dyn Manager> {
     if systemd::is_booted(paths) {
         Box::new(systemd::Systemd::new(spec, paths))
     } else {

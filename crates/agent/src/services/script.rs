@@ -107,6 +107,13 @@ impl Manager for Script {
         self.history.write(&History::dir(&self.paths), &self.key)
     }
 
+    fn stop_files(&self) -> Vec<PathBuf> {
+        self.script
+            .iter()
+            .flat_map(|(_, script)| with_settings(&self.paths, script))
+            .collect()
+    }
+
     fn forget_if_removed(&mut self) -> Result<(), Failed> {
         match self.tool("update-rc.d").filter(|_| self.script.is_none()) {
             Some(tool) => self.call(&tool, &[&self.name, "remove"]),
@@ -126,6 +133,17 @@ impl Manager for Script {
             result => result,
         }
     }
+}
+
+/// A start script, and the files from which such scripts usually read their settings.
+pub fn with_settings(paths: &Paths, script: &Path) -> Vec<PathBuf> {
+    let settings = |dir| paths.at(dir).join(script.file_name().unwrap_or_default());
+    vec![
+        script.into(),
+        settings("/etc/default"),
+        settings("/etc/sysconfig"),
+        settings("/etc/rc.config.d"),
+    ]
 }
 
 /// `reload` is optional. Many scripts print their usage and exit with 1 or 2 instead of 3.

@@ -49,6 +49,9 @@ pub struct Spec {
     /// The unit file of a later service of this round may be removed too. That one reads the unit files again.
     #[serde(skip)]
     pub leaves_daemon_reload: bool,
+    /// The run is about to remove its files.
+    #[serde(skip)]
+    pub is_being_removed: bool,
     /// Another rule enables its socket, so `enabled` is about the service alone.
     #[serde(skip)]
     pub has_socket_rule: bool,
@@ -133,7 +136,7 @@ impl Spec {
 
     /// Whether the change removes watched files.
     pub fn has_removals(&self) -> bool {
-        self.changed.iter().any(|path| !path.exists())
+        self.is_being_removed || self.changed.iter().any(|path| !path.exists())
     }
 
     /// For a socket: the key of the service with its name.

@@ -334,6 +334,19 @@ impl Manager for Systemd {
             .then(|| self.family.main.text("FragmentPath").into())
     }
 
+    fn stop_files(&self) -> Vec<PathBuf> {
+        let scripts = self
+            .family
+            .stoppable()
+            .filter_map(Unit::script)
+            .flat_map(|script| super::script::with_settings(&self.paths, script));
+        self.family
+            .stoppable()
+            .flat_map(Unit::stop_files)
+            .chain(scripts)
+            .collect()
+    }
+
     fn stop_companions(&self, is_new: &dyn Fn(&Path) -> bool) -> Result<(), Failed> {
         let has_new_file = |unit: &&Unit| is_new(Path::new(unit.text("FragmentPath")));
         self.systemctl("stop", self.family.triggered.iter().filter(has_new_file))?;

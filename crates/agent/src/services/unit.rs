@@ -13,7 +13,7 @@ pub const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState
     ActiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic,\
     StateChangeTimestampMonotonic,\
     Triggers,TriggeredBy,ConsistsOf,PropagatesReloadTo,Wants,Requires,BindsTo,PartOf,WantedBy,RequiredBy,BoundBy,\
-    ExecStop,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom";
+    ExecStop,ExecStopPost,Result,Requisite,Conflicts,Upholds,StopPropagatedFrom";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -239,6 +239,15 @@ impl Unit {
         self.state() == State::Failed
             && !commands.is_empty()
             && (self.text("Result") == "resources" || commands.iter().any(has_error))
+    }
+
+    /// The absolute paths in its stop commands.
+    pub fn stop_files(&self) -> impl Iterator<Item = PathBuf> {
+        let commands = self.values("ExecStop").iter().chain(self.values("ExecStopPost"));
+        let words = commands.flat_map(|command| command.split([' ', '=', ';', '"', '\'']));
+        words
+            .filter(|word| word.starts_with('/') && word.len() > 1)
+            .map(PathBuf::from)
     }
 
     /// Whether systemd keeps descriptors for it across a restart, such as the streams of journald. A stop closes them.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bstr::BString;
 use serde::{Deserialize, Serialize};
 
+use super::activate::Activated;
 use super::failure::Failure;
 use super::history::monotonic_now;
 use super::hold::Hold;
@@ -78,6 +79,15 @@ pub struct Watch {
     pub(super) hold: Hold,
 }
 
+/// A service that the rules stop.
+#[derive(Debug)]
+pub struct Retiring {
+    pub spec: Spec,
+    pub paths: Paths,
+    /// The files that must stay until it is stopped; found when the run first removes anything.
+    pub needs: Option<Scope>,
+}
+
 /// The services that a phase watches, by their keys.
 #[derive(Debug, Default)]
 pub struct Watches {
@@ -92,6 +102,10 @@ pub struct Watches {
     pub calls: BTreeSet<AgentId>,
     /// For the rules of unfinished services, by their numbers: the classes that an earlier run may have defined with its changes.
     pub resumed: BTreeMap<usize, Vec<BString>>,
+    /// In the order of their rules.
+    pub retiring: Vec<Retiring>,
+    /// By key: what was done ahead of a service's promise, which reports it.
+    pub early_stops: BTreeMap<String, Activated>,
     /// By path.
     pub(super) stated: BTreeMap<String, Stated>,
 }

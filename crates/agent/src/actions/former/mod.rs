@@ -17,7 +17,7 @@ use crate::action::Promises;
 use crate::event::ChangeKind;
 use crate::ledger::{Copied, Promised};
 use crate::leftovers::{self, Leftover, Subject};
-use crate::services::{Spec, key_of_name};
+use crate::services::key_of_name;
 use crate::{Action, BytesPath, Job, Level, Run, Work};
 use dsau_policy::{Attrs, Body, ClassExpr, Pos, Rule, Section};
 use outlook::Outlook;
@@ -64,7 +64,7 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
     let ledger = run.effects.ledger.clone();
     let mut outlook = Outlook::read(run, &mut ledger.progress().named);
     add_skipped_copies(run, &mut outlook);
-    let mut files = {
+    let files = {
         let observed = ledger.observed.borrow();
         // A copy that has failed may be the new source of any path below its destination.
         let failed = observed
@@ -80,8 +80,6 @@ fn sweep(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Prom
                 && (observed.unwanted.contains(path) || is_orphan())
         })?
     };
-    // A service that ends with its unit no longer needs its other files.
-    files.sort_by_key(|(path, _)| Spec::of_unit_file(path).is_none());
     let mut earlier = std::mem::take(&mut ledger.progress().promised);
     earlier.retain(|promised| !promised::has(current, &promised.subject));
     let (possible, mut former): (Vec<_>, Vec<_>) = earlier

@@ -82,6 +82,7 @@ pub fn watch(run: &mut Run<'_>) {
             run.effects.report.error(error);
         }
     }
+    run.effects.state.services.retiring = queue::retiring(run);
     publish_rules(run);
 }
 
@@ -286,7 +287,8 @@ fn keep(
         .flatten();
     let mut watch = watch.unwrap_or_else(|| open(run, spec));
     let combined = sharing::combine(run, spec, &watch);
-    let is_due = !warns && (watch.is_pending() || sharing::is_contradicted(run, spec, &watch));
+    let has_stopped = run.effects.state.services.early_stops.contains_key(key);
+    let is_due = !warns && (watch.is_pending() || has_stopped || sharing::is_contradicted(run, spec, &watch));
     if !warns {
         run.effects.state.trial.note_service(spec);
     }

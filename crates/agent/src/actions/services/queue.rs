@@ -1,7 +1,11 @@
 //! What the services of one round have to know about each other before the first step.
 
-use super::{Service, rules};
+use bstr::BStr;
+
+use super::{ACTION, Service, rules};
 use crate::Run;
+use crate::run::possible_and_certain;
+use crate::services::{Retiring, Spec};
 
 /// Sets [`crate::services::Spec::has_socket_rule`].
 pub(super) fn note_socket_rules(run: &Run<'_>, services: &mut [Service]) {
@@ -40,4 +44,35 @@ pub(super) fn order(run: &Run<'_>, services: &mut [Service]) {
             services[first..=at].rotate_right(1);
         }
     }
+}
+
+/// The services that this run is sure to stop, whichever classes it goes on to define. The last rule of a service counts.
+pub(super) fn retiring(run: &Run<'_>) -> Vec<Retiring> {
+    let (query, mut specs) = (&run.query, rules::applying(run));
+    specs.retain(|_, spec| !spec.running);
+    if specs.is_empty() || run.effects.dry || query.options.excludes(ACTION.name) {
+        return Vec::new();
+    }
+    let (installable, mut keys) = (query.current_context().installable(), Vec::new());
+    let may_be_defined = |name: &BStr| installable.iter().any(|class| class == name);
+    for job in rules::all_jobs(query)
+        .iter()
+        .filter(|job| !rules::only_warns(query, job))
+    {
+        let (may_apply, will_apply) = possible_and_certain(&job.rule.class, &|name| query.has(name), &may_be_defined);
+        match rules::spec(query, job) {
+            Ok(spec) if spec.running && may_apply => keys.retain(|key| key != spec.key()),
+            Ok(spec) if will_apply => keys.push(spec.key().to_string()),
+            _ => {}
+        }
+    }
+    let retiring = |spec| Retiring {
+        spec: Spec {
+            is_being_removed: true,
+            ..spec
+        },
+        paths: query.paths.clone(),
+        needs: None,
+    };
+    keys.iter().filter_map(|key| specs.remove(key)).map(retiring).collect()
 }

@@ -81,11 +81,8 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         timeout: seconds("timeout")?.unwrap_or(TIMEOUT),
         health_timeout: seconds("healthtimeout")?.unwrap_or(HEALTH_TIMEOUT),
         settle: seconds("settle")?,
-        changed: Default::default(),
-        stopped_before: None,
-        has_socket_rule: false,
-        leaves_daemon_reload: false,
         optional: query.flag(job, "optional", false),
+        ..Spec::default()
     })
 }
 

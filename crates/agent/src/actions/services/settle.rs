@@ -166,7 +166,17 @@ impl Promise<'_, '_> {
             spec.validate.clear();
         }
         self.watch.observed = None;
-        let result = self.run.effects.activate(&spec, self.run.query.paths, change, files);
+        let early = self
+            .run
+            .effects
+            .state
+            .services
+            .early_stops
+            .remove(spec.key())
+            .unwrap_or_default();
+        let mut result = self.run.effects.activate(&spec, self.run.query.paths, change, files);
+        result.steps.splice(0..0, early.steps);
+        result.failure = result.failure.or(early.failure);
         report::steps(self.run, &spec.name, &result.steps);
         self.activated = Some(spec);
         result

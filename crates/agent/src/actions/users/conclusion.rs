@@ -90,7 +90,10 @@ fn conclude(run: &mut Run<'_>, promises: &mut dyn Promises) {
     for mut applied in all.into_values() {
         promises.resume(run, &applied.job);
         run.effects.report.rule = run.rule_switches(&applied.job);
-        // In a dry run, another rule for the account may remove an obstacle.
+        // In a dry run, later rules would have brought what is missing, or may have removed an obstacle.
+        applied
+            .errors
+            .retain(|error| !error.missing_path().is_some_and(|path| run.effects.is_planned(path)));
         if let Some(access) = &mut applied.expected.access {
             access.is_usable &= !planned.contains(&applied.job.object);
         }

@@ -18,7 +18,7 @@ impl Systemd {
         self.check_path_units()
     }
 
-    /// systemctl succeeds whatever becomes of it. The change may have removed its script or its environment file.
+    /// systemctl succeeds whatever becomes of it. The run may have removed a file that its script uses.
     fn check_stop_command(&self) -> Result<(), Failed> {
         let main = &self.family.main;
         if !self.spec.has_removals() || !main.is_active() {
@@ -32,7 +32,7 @@ impl Systemd {
         }
         Err(Failed {
             exit: Exit::Status(1),
-            output: vec!["its stop command has failed; stop a service before its files are removed".into()],
+            output: vec!["its stop command has failed; name the files that it needs with watch=".into()],
         })
     }
 
