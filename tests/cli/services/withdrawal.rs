@@ -329,3 +329,27 @@ fn changed_module_is_tested_and_listed() {
     assert!(objection(&client).contains("module x ends with status 3"));
     assert_ran(&run(&client), 0, "Not undone: module x");
 }
+
+#[test]
+fn revision_is_withdrawn_after_a_power_cut() {
+    if !power::isolate() {
+        return;
+    }
+    let client = staged("");
+    client.file("edited", "own\n", 0o644);
+    run(&client);
+    set_rules(&client, "editfiles: { W/edited AppendIfNoSuchLine \"pushed\" }");
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    push(&client, None, || ());
+    power::cut_at_renames(client.root(), &client.command(&["-K"]), 1, |has_ended| {
+        assert!(!has_ended || client.read("edited") == "own\npushed\n");
+        withdraw(&client, "");
+        let ran = run(&client);
+        assert_eq!(
+            [client.read("edited"), client.read("etc/a.conf")],
+            ["own\n", "old\n"],
+            "{}",
+            ran.out
+        );
+    });
+}
