@@ -1,7 +1,7 @@
 //! What may happen in the middle of a sync, at random moments: the client killed, the server killed, the link cut, the disk
 //! full, the right to write taken away, the clock set. No file is torn, no wrong digest is remembered, the next run completes.
 //!
-//! `DSAU_FAULTS=MOMENTS` (and `DSAU_FAULTS_FILES`, `DSAU_FAULTS_SEED`) for more of it, see `tests/scenarios/sync-faults`. The clock is set
+//! `DSAU_FAULTS=MOMENTS` (and `DSAU_FAULTS_FILES`, `DSAU_SEED`) for more of it, see `tests/scenarios/sync-faults`. The clock is set
 //! only where `DSAU_FAULTS_CLOCK` says that this machine may be used so.
 
 mod cable;

@@ -473,7 +473,7 @@ fn nodeset_lists_match() {
 fn random_lists_match_nodeset() {
     let Some(both) = Both::of("nodeset") else { return };
     // One call folds many lists, which saves processes.
-    let mut seed = 20_261_122_u64;
+    let mut seed = testkit::seed(20_261_122);
     let mut next = |n: u64| {
         seed = seed
             .wrapping_mul(6_364_136_223_846_793_005)

@@ -62,6 +62,16 @@ macro_rules! needs {
     };
 }
 
+/// How long a test waits for a condition. Only a failing test takes that long.
+pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(300);
+
+/// The seed of a test's random choices: `DSAU_SEED`, or the test's own. It is printed with a failure.
+pub fn seed(default: u64) -> u64 {
+    let seed = env::var("DSAU_SEED").map_or(default, |text| text.parse().expect("DSAU_SEED must be a number"));
+    println!("seed {seed}");
+    seed
+}
+
 /// A path in the optional collection of third-party files, which is `$DSAU_SHARED` or `../shared`; skips if the collection is absent.
 pub fn corpus(relative: &str) -> Option<PathBuf> {
     let base = env::var_os("DSAU_SHARED").map_or_else(|| project().join("../shared"), PathBuf::from);
@@ -73,4 +83,26 @@ pub fn corpus(relative: &str) -> Option<PathBuf> {
     let path = corpus.join(relative);
     assert!(path.exists(), "{} is not in the corpus", path.display());
     Some(path)
+}
+
+/// A shell command that waits for as long as this value lives, up to two minutes. With it a test shows that a program was not
+/// waited for, without measuring a time.
+pub struct Blocker(tempfile::TempDir);
+
+impl Default for Blocker {
+    fn default() -> Blocker {
+        Blocker(tempfile::tempdir().unwrap())
+    }
+}
+
+impl Blocker {
+    pub fn command(&self) -> String {
+        let dir = self.0.path().display();
+        format!("(for i in $(seq 120); do [ -d {dir} ] || exit; sleep 1; done; : >{dir}/expired)")
+    }
+
+    #[track_caller]
+    pub fn assert_not_awaited(self) {
+        assert!(!self.0.path().join("expired").exists(), "the command was waited for");
+    }
 }

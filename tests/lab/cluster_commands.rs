@@ -111,7 +111,7 @@ fn reset(lab: &Lab) {
 #[ignore = "takes minutes; run with --ignored"]
 fn previews_equal_what_then_happens() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let mut seed = number("DSAU_SEED", 1);
+    let mut seed = testkit::seed(1);
     let mut choose = move |count: usize| {
         seed = seed.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         (seed >> 33) as usize % count

@@ -226,7 +226,7 @@ fn viewer_needs_permission(lab: &Lab) {
     assert!(forged.err.contains("Permission denied"), "{}", forged.all());
 }
 
-/// `DSAU_MODEL_SEED` and `DSAU_MODEL_STEPS` choose other sequences.
+/// `DSAU_SEED` and `DSAU_MODEL_STEPS` choose other sequences.
 #[test]
 fn host_is_in_sync_exactly_when_the_definition_holds() {
     let Some(lab) = Lab::trusted(4) else { return };
@@ -244,7 +244,7 @@ fn host_is_in_sync_exactly_when_the_definition_holds() {
         tree: String::new(),
         is_staged: false,
         pushed: Default::default(),
-        random: setting("DSAU_MODEL_SEED", 4),
+        random: testkit::seed(4),
         steps: Vec::new(),
     };
     model.edit(0);

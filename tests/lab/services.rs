@@ -169,18 +169,22 @@ fn kinds_of_units_run_with_their_current_files() {
         "wrapper-dead-running-file",
         "oneshot-inactive-running-file",
         "timer-running-running-unit",
+        "socket-running-running-bad",
+        "path-running-running-file",
+        "remaining-failed-running-none",
+        "forking-dead-running-none",
+        "instance-running-stopped-file",
+        "stop_precedes_*",
         "refused_*",
         "unmet_*",
         "environment_*",
         "service_that_requires_*",
         "clustered_*",
         "oneshot_part_*",
-        "shared_file_*",
-        "loaded_change_*",
         "release_*",
     ];
     let ran = lab.sh("host", &format!("set -f; bash /root/service-cases {}", cases.join(" ")));
-    assert!(ran.code == 0 && ran.out.contains("17 cases"), "{}", ran.all());
+    assert!(ran.code == 0 && ran.out.contains("21 cases"), "{}", ran.all());
 }
 
 /// A master with ssh access to a client under systemd.

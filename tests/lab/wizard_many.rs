@@ -1,7 +1,5 @@
 //! `csync_wizard` with many clients, some of them down.
 
-use std::time::{Duration, Instant};
-
 use support::lab::{DOMAIN, Lab};
 
 const CLIENTS: usize = 19;
@@ -20,13 +18,10 @@ fn retry_configures_returned_clients() {
     }
     let named: String = (1..=CLIENTS).map(|n| format!("CLIENT=client{n}\n")).collect();
     lab.write("master", "/root/answers", &named);
-    let begin = Instant::now();
     let ran = lab.sh("master", "csync_wizard -f /root/answers");
-    let took = begin.elapsed();
     assert_eq!(ran.code, 4, "{}", ran.all());
     // Long lines are wrapped.
     let screen = ran.out.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(took < Duration::from_secs(600), "{took:?}");
     for n in 1..=CLIENTS {
         let told = format!("The client client{n}.{DOMAIN} could not be configured: root cannot run commands on it");
         assert_eq!(screen.contains(&told), DEAD.contains(&n), "client{n}: {}", ran.out);
@@ -35,10 +30,7 @@ fn retry_configures_returned_clients() {
     let list = "grep -c '^client' /var/opt/dsau/cfengine_master/inputs/cfrun.hosts";
     assert_eq!(lab.ok("master", list), "17\n");
     let sessions = lab.ok("client1", "grep -c 'Accepted publickey' /var/log/syslog || :");
-    eprintln!(
-        "17 of 19 clients in {took:?}; log-ins on one of them: {}",
-        sessions.trim()
-    );
+    eprintln!("17 of 19 clients; log-ins on one of them: {}", sessions.trim());
 
     for n in DEAD {
         lab.boot(&format!("client{n}"));

@@ -20,10 +20,7 @@ use std::time::{Duration, Instant};
 pub use dsau::sys::samples::write_program;
 pub use nix::sys::signal::Signal;
 use nix::unistd::{Pid, User, geteuid};
-pub use testkit::project;
-
-/// How long a test waits for something that must happen: far longer than a slow and busy machine takes.
-pub const PATIENCE: Duration = Duration::from_secs(300);
+pub use testkit::{PATIENCE, project};
 
 /// The root directory of a machine. A wholly random name could end in W, which [`agent::Client::policy`] replaces.
 pub fn new_root() -> tempfile::TempDir {

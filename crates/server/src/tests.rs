@@ -235,11 +235,7 @@ fn silent_connections_take_no_slot_or_thread() {
     let silent: Vec<TcpStream> = (0..60).map(|_| TcpStream::connect(running.address).unwrap()).collect();
     let start = Instant::now();
     while running.server.connected() < 60 {
-        assert!(
-            start.elapsed() < Duration::from_secs(5),
-            "{}",
-            running.server.connected()
-        );
+        assert!(start.elapsed() < testkit::PATIENCE, "{}", running.server.connected());
         thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(running.server.served(), 0);

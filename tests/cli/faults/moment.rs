@@ -9,15 +9,11 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 
-/// Numbers that differ from run to run; the seed is printed.
 pub struct Dice(u64);
 
 impl Dice {
     pub fn new() -> Dice {
-        let now = u64::from(std::time::UNIX_EPOCH.elapsed().unwrap().subsec_nanos());
-        let seed = super::asked("DSAU_FAULTS_SEED").unwrap_or(now << 20 | 1);
-        println!("seed {seed}");
-        Dice(seed)
+        Dice(testkit::seed(1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
     pub fn below(&mut self, limit: u64) -> u64 {

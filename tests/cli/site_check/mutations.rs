@@ -139,7 +139,7 @@ fn rules(site: &Example, file: &str) -> Option<Vec<u8>> {
 #[test]
 fn each_mistake_is_found_in_its_file() {
     testkit::needs!("age");
-    let mut typist = Typist(std::env::var("DSAU_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let mut typist = Typist(testkit::seed(1));
     let (site, mut counts, mut missed) = (Example::new(), BTreeMap::<&str, usize>::new(), Vec::new());
     let mut judge = |kind, file: &str, what: &str| {
         let (status, findings) = site.check(&[]);

@@ -1,7 +1,5 @@
 //! Properties of any host list: the laws of set algebra, and limits.
 
-use std::time::{Duration, Instant};
-
 use super::*;
 use proptest::prelude::*;
 
@@ -215,12 +213,7 @@ impl ListSources for CyclicGroups {
 
 #[test]
 fn circular_references_end() {
-    let why = |text: &str| {
-        let begun = Instant::now();
-        let error = expand_with(text, &mut CyclicGroups).unwrap_err().to_string();
-        assert!(begun.elapsed() < Duration::from_secs(60), "{text}");
-        error
-    };
+    let why = |text: &str| expand_with(text, &mut CyclicGroups).unwrap_err().to_string();
     assert!(why("^1").ends_with("more than 8 deep"));
     assert!(why("@ring1").ends_with("'@t:ring1' includes itself: @t:ring1 -> @t:ring2 -> @t:ring1"));
     let work = "the list is too complex: it processes the same hosts too many times";

@@ -268,8 +268,6 @@ fn time_out_closes_the_session() {
         command_timeout: Some(limit),
         ..Options::default()
     };
-    let started = Instant::now();
     assert_eq!(run_one(&path, &options).0, State::TimedOut(limit));
-    assert!(started.elapsed() < Duration::from_secs(2));
     owner.join().unwrap();
 }

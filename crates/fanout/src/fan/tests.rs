@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::*;
 use crate::ssh::{self, EndMarker, Launch};
@@ -98,17 +98,21 @@ fn endless_line_is_split() {
 
 #[test]
 fn background_process_does_not_delay_the_end() {
-    let started = Instant::now();
-    let (reports, record) = run_all(&[job("a", "sleep 20 & echo up; exit 4")], &Options::default());
+    let blocker = testkit::Blocker::default();
+    let (reports, record) = run_all(
+        &[job("a", &format!("{} & echo up; exit 4", blocker.command()))],
+        &Options::default(),
+    );
     assert_eq!(states(&reports), [State::Exited(4)]);
     assert_eq!(record.lines[0].2, b"up");
-    assert!(started.elapsed() < Duration::from_secs(5));
+    blocker.assert_not_awaited();
 }
 
 #[test]
 fn end_marker_ends_a_held_connection() {
+    let blocker = testkit::Blocker::default();
     let mark = EndMarker::new().unwrap();
-    let said = "seq 50000; sleep 20 & echo err >&2; exit 4";
+    let said = format!("seq 50000; {} & echo err >&2; exit 4", blocker.command());
     let tied = ssh::tied(&[said.into()], Some(&mark));
     let line = tied[0].to_str().unwrap();
     // As with ssh, the process ends when nobody holds its outputs any more.
@@ -117,7 +121,6 @@ fn end_marker_ends_a_held_connection() {
         end_marker: Some(mark),
         ..Options::default()
     };
-    let started = Instant::now();
     let mut job = job("a", &text);
     job.input = Input::Held;
     let (reports, record) = run_all(&[job], &options);
@@ -125,23 +128,26 @@ fn end_marker_ends_a_held_connection() {
     assert_eq!(record.lines.iter().filter(|line| line.1 == Stream::Out).count(), 50_000);
     let errors: Vec<_> = record.lines.iter().filter(|line| line.1 == Stream::Err).collect();
     assert_eq!((errors.len(), errors[0].2.as_slice()), (1, &b"err"[..]));
-    assert!(started.elapsed() < Duration::from_secs(8));
+    blocker.assert_not_awaited();
 }
 
 #[test]
 fn time_out_kills_the_process_group() {
+    let blocker = testkit::Blocker::default();
     let options = Options {
         command_timeout: Some(Duration::from_millis(200)),
         ..Options::default()
     };
-    let started = Instant::now();
     let (reports, _) = run_all(
-        &[job("a", "trap '' TERM; sleep 20; sleep 20"), job("b", "echo quick")],
+        &[
+            job("a", &format!("trap '' TERM; {}", blocker.command())),
+            job("b", "echo quick"),
+        ],
         &options,
     );
     assert_eq!(reports[0].state, State::TimedOut(Duration::from_millis(200)));
     assert_eq!(reports[1].state, State::Exited(0));
-    assert!(started.elapsed() < Duration::from_secs(8));
+    blocker.assert_not_awaited();
     assert_eq!(worst(&reports), 124);
 }
 
@@ -343,15 +349,19 @@ fn closed_sink_stops_the_run() {
             self.0 > 0
         }
     }
-    let jobs = [job("a", "echo x; sleep 20"), job("b", "sleep 20"), job("c", "sleep 20")];
+    let blocker = testkit::Blocker::default();
+    let jobs = [
+        job("a", &format!("echo x; {}", blocker.command())),
+        job("b", &blocker.command()),
+        job("c", &blocker.command()),
+    ];
     let options = Options {
         window: 2,
         ..Options::default()
     };
-    let started = Instant::now();
     let reports = run(&jobs, &options, None, &mut ClosedSink(0)).unwrap();
     assert_eq!(states(&reports), [State::Cancelled, State::Cancelled, State::Cancelled]);
-    assert!(started.elapsed() < Duration::from_secs(5));
+    blocker.assert_not_awaited();
 }
 
 #[test]

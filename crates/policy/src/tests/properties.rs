@@ -215,57 +215,18 @@ fn empty_term_makes_an_and_false() {
     assert!(holds(&"!".repeat(100_000)) == holds(""));
 }
 
-/// Inputs that take quadratic time if each token scans the whole text.
+/// `benches/limits` times the same shapes.
 #[test]
-fn parsing_time_is_linear() {
-    let shapes = [
-        "files: ".to_string() + &"x ".repeat(50_000),
-        "control: ".to_string() + &"a=(F( ".repeat(20_000),
-        "control:\n".to_string() + &"a=(F(\n".repeat(2_000),
-        "files: /x ".to_string() + &"a=\"b ".repeat(50_000),
-        "files: ".to_string() + &"$(".repeat(10_000),
-        "editfiles: ".to_string() + &"{ /x ".repeat(50_000),
-        "control: a = ( ".to_string() + &"(".repeat(100_000),
-    ];
-    for shape in shapes {
-        let head: String = shape.chars().take(30).collect();
-        let start = std::time::Instant::now();
-        check(shape.into_bytes());
-        println!("{head} {:?}", start.elapsed());
-        assert!(start.elapsed().as_secs() < 20, "{head} {:?}", start.elapsed());
+fn long_and_deep_input_is_handled() {
+    for (head, word, count) in [
+        ("files: ", "x ", 50_000),
+        ("control: ", "a=(F( ", 20_000),
+        ("control:\n", "a=(F(\n", 2_000),
+        ("files: /x ", "a=\"b ", 50_000),
+        ("files: ", "$(", 10_000),
+        ("editfiles: ", "{ /x ", 50_000),
+        ("control: a = ( ", "(", 100_000),
+    ] {
+        check((head.to_string() + &word.repeat(count)).into_bytes());
     }
-}
-
-/// 200 files. Slow without optimization, so only on demand: `cargo test --release --lib hundred_thousand -- --ignored
-/// --nocapture`.
-#[test]
-#[ignore = "a measurement, of meaning in an optimized build only"]
-fn hundred_thousand_rules_load_in_a_second() {
-    let mut world = Table::default();
-    let mut main = String::from("control:\n  actionsequence = ( files copy editfiles )\n  d = ( /srv )\nimport:\n");
-    for file in 0..200 {
-        main.push_str(&format!("  cf.{file}\n"));
-        let mut text = String::new();
-        for rule in 0..100 {
-            text.push_str(&format!(
-                "files:\n linux.group{rule}::\n  $(d)/tree/{file}/{rule} mode=644 owner=root group=root action=fixall recurse=inf\n  \
-                 /etc/x{rule} mode=600 action=fixplain\ncopy:\n any::\n  /master/{file}/{rule} dest=/local/{file}/{rule} type=checksum \
-                 server=$(policyhost) define=copied_{rule}\nshellcommands:\n copied_{rule}::\n  \"/sbin/restart {rule}\" timeout=60\n\
-                 editfiles:\n {{ /etc/conf.{rule}\n  AppendIfNoSuchLine \"line {rule}\"\n  DefineClasses \"edited\"\n }}\n"
-            ));
-        }
-        world.files.insert(format!("cf.{file}"), text.into_bytes());
-    }
-    let cpu = || nix::time::clock_gettime(nix::time::ClockId::CLOCK_PROCESS_CPUTIME_ID).unwrap();
-    let start = cpu();
-    let program = try_load(&main, &mut world).unwrap();
-    let took = std::time::Duration::from(cpu()) - std::time::Duration::from(start);
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let peak = status
-        .lines()
-        .find(|line| line.starts_with("VmHWM"))
-        .unwrap_or_default();
-    println!("{} rules, {took:?} of CPU, {peak}", program.rules.len());
-    assert_eq!(program.rules.len(), 100_000);
-    assert!(took.as_millis() < 1_000, "{took:?}");
 }

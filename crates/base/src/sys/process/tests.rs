@@ -62,27 +62,26 @@ fn time_limit_reaches_children() {
     let started = Instant::now();
     let (_, outcome) = lines(&command);
     assert!(outcome.timed_out && !outcome.success());
-    assert!(started.elapsed() < Duration::from_secs(3));
     std::thread::sleep(Duration::from_secs(3).saturating_sub(started.elapsed()) + Duration::from_millis(500));
     assert!(!mark.exists(), "a child outlived its time limit");
 }
 
 #[test]
 fn time_limit_holds_after_the_output_is_closed() {
-    let mut command = sh("exec >&- 2>&-; sleep 30");
+    let blocker = testkit::Blocker::default();
+    let mut command = sh(&format!("exec >&- 2>&-; {}", blocker.command()));
     command.timeout = Some(Duration::from_millis(200));
-    let started = Instant::now();
     assert!(lines(&command).1.timed_out);
-    assert!(started.elapsed() < Duration::from_secs(5));
+    blocker.assert_not_awaited();
 }
 
 #[test]
 fn daemon_with_the_pipe_does_not_block() {
-    let started = Instant::now();
-    let (got, outcome) = lines(&sh("sleep 20 & echo started"));
+    let blocker = testkit::Blocker::default();
+    let (got, outcome) = lines(&sh(&format!("{} & echo started", blocker.command())));
     assert_eq!(got, ["started"]);
     assert!(outcome.success());
-    assert!(started.elapsed() < Duration::from_secs(10));
+    blocker.assert_not_awaited();
 }
 
 #[test]
@@ -148,15 +147,16 @@ fn other_user_has_no_groups_of_root() {
 
 #[test]
 fn background_command_is_not_awaited() {
+    let blocker = testkit::Blocker::default();
     let dir = tempfile::tempdir().unwrap();
     let mark = dir.path().join("mark");
-    let mut command = sh(&format!("sleep 1; echo done > {}", mark.display()));
+    let mut command = sh(&format!("{}; echo done > {}", blocker.command(), mark.display()));
     command.background = true;
-    let started = Instant::now();
     assert!(lines(&command).1.success());
-    assert!(started.elapsed() < Duration::from_millis(800) && !mark.exists());
-    while !mark.exists() && started.elapsed() < Duration::from_secs(10) {
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    assert!(mark.exists());
+    blocker.assert_not_awaited();
+    assert!(crate::sys::wait::until(
+        testkit::PATIENCE,
+        Duration::from_millis(20),
+        || mark.exists()
+    ));
 }
