@@ -53,7 +53,7 @@ fn package_waits_until_its_silent_owner_is_off() {
     };
     support::wait_for("three attempts to fence n1", || {
         assert!(!has_moved(), "the package has started while its owner may be running");
-        lab.tool("power").lines().filter(|line| line.contains(" n1 ")).count() >= 3
+        lab.tool("power").lines().filter(|line| line.contains(" n1: ")).count() >= 3
     });
     lab.tool("power n1 works");
     support::wait_for("the failover", has_moved);

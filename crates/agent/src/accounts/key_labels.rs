@@ -23,7 +23,7 @@ pub fn needed(object: &Object) -> io::Result<Option<Label>> {
 }
 
 /// The first label on the way to a key file that stops sshd, with a hint.
-pub fn check_path(file: &Path) -> Result<(), String> {
+pub(super) fn check_path(file: &Path) -> Result<(), String> {
     let Some(Ok(file)) = selinux::is_enabled().then(|| fs::canonicalize(file)) else {
         return Ok(());
     };
