@@ -5,20 +5,22 @@ use support::lab::Lab;
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const UNIT: &str = "[Service]\nExecStart=/bin/sleep 7777\n";
 
+/// The unit has no disk in its package, because a missing mount would also keep it from starting.
 const CLUSTER: &str = "set -e; cd /root
     SSH_ASKPASS=/root/ask SSH_ASKPASS_REQUIRE=force csshsetup --yes-host-keys -r 'n[1-3]'
     cmquerycl -C c.ascii -n n1 -n n2 -n n3 --fence fence_lab
     sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 8000000/' c.ascii
     cmapplyconf -f -C c.ascii; cmruncl
-    cmdeploypkg app --unit app --filesystem /dev/shared0:/srv/app";
+    cmdeploypkg app --unit app
+    cmdeploypkg data --filesystem /dev/shared0:/srv/data";
 
-fn owners(lab: &Lab) -> Vec<&'static str> {
+fn owners(lab: &Lab, nodes: &[&'static str]) -> Vec<&'static str> {
     let owns = |node: &&str| {
         lab.sh(node, "pgrep -fx '/bin/sleep 7777' || grep ' /srv/' /proc/mounts")
             .code
             == 0
     };
-    NODES.into_iter().filter(owns).collect()
+    nodes.iter().copied().filter(owns).collect()
 }
 
 #[test]
@@ -28,29 +30,28 @@ fn package_waits_until_its_silent_owner_is_off() {
     };
     for node in NODES {
         lab.write(node, "/etc/systemd/system/app.service", UNIT);
-        lab.write(node, "/etc/systemd/system/other.service", UNIT);
     }
     lab.install_askpass("n1");
     lab.ok("n1", CLUSTER);
 
-    lab.sh("n2", "systemctl start app");
-    assert_eq!(owners(&lab), ["n1"], "the unit has started outside of its package");
+    lab.ok("n2", "systemctl start app; ! systemctl is-active app");
+    assert_eq!(
+        owners(&lab, &NODES),
+        ["n1"],
+        "the unit has started outside of its package"
+    );
 
     let ran = lab.sh(
         "n2",
-        "ln -s shared0 /dev/alias; cmdeploypkg other -n n2 --unit other --filesystem /dev/alias:/srv/other",
+        "ln -s shared0 /dev/alias; cmdeploypkg other -n n2 --filesystem /dev/alias:/srv/other",
     );
-    assert_eq!(owners(&lab), ["n1"], "a second package has the disk");
+    assert_eq!(owners(&lab, &NODES), ["n1"], "a second package has the disk");
     assert!(ran.code != 0 && ran.err.contains("same storage"), "{}", ran.all());
 
-    // Frozen, the owner neither answers nor lets go of the disk.
+    // Frozen, the owner neither answers nor halts its packages.
     lab.tool("power n1 fails");
     lab.tool("freeze n1");
-    let has_moved = || {
-        ["n2", "n3"]
-            .iter()
-            .any(|node| lab.sh(node, "mountpoint /srv/app").code == 0)
-    };
+    let has_moved = || !owners(&lab, &NODES[1..]).is_empty();
     support::wait_for("three attempts to fence n1", || {
         assert!(!has_moved(), "the package has started while its owner may be running");
         lab.tool("power").lines().filter(|line| line.contains(" n1: ")).count() >= 3
