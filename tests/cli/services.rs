@@ -7,6 +7,7 @@ mod kills;
 mod methods;
 mod removal;
 mod revisions;
+mod shared;
 mod validate;
 mod withdrawal;
 

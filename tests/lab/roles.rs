@@ -205,6 +205,34 @@ fn unit_without_a_rule_is_stopped_before_its_script_goes() {
 }
 
 #[test]
+fn retired_service_and_its_account_come_back() {
+    let Some(site) = Site::with_systemd() else { return };
+    site.push(
+        "put master_files/web/etc/systemd/system/own.service $'[Service]\\nUser=own\\nExecStart=/bin/sleep 7777'
+        put master_files/web/srv/own one; rules 'users: web:: own state=present later services: web:: own state=running'",
+    );
+    site.push("put master_files/web/srv/own two");
+    site.push(
+        "rm master_files/web/etc/systemd/system/own.service master_files/web/srv/own
+        sed -i 's/own state=present/own state=absent/; s/own state=running/own state=stopped/' inputs/cf.*",
+    );
+    site.client("! id own");
+    site.ok("cfrun --rollback --preview --exit-status");
+    site.ok("cfrun --rollback; cfrun --exit-status && cfshow --fleet --exit-status");
+    site.client("pgrep -u own -x sleep && test $(stat -c %U /home/own) = own");
+}
+
+#[test]
+fn group_that_outlasts_a_rollback_is_listed() {
+    let Some(site) = Site::new(STRICT) else { return };
+    site.push("rules 'users: web:: anna groups=users'");
+    site.push("sed -i 's/anna groups=users/&,sudo/' inputs/cf.*");
+    site.ok("cfrun --rollback && cfshow --fleet | grep 'user anna in group sudo'");
+    site.client("gpasswd -d anna sudo");
+    site.ok("cfrun && ! cfshow --fleet | grep 'anna in group'");
+}
+
+#[test]
 fn file_that_was_not_undone_fails_its_host_until_dismissed() {
     let Some(site) = Site::new(STRICT) else { return };
     site.push("");

@@ -1,6 +1,7 @@
 //! What dsau cannot take away from this host: things that no longer apply, and changes that a rollback could not revert. Each run
 //! reports them until they are gone or dismissed.
 
+use std::fmt::Display;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,8 @@ pub enum Subject {
     Service(String),
     Package(String),
     Account(String),
+    /// An account, and a group that it was added to.
+    Member(String, String),
     /// Such as a command. Nothing shows when it is gone.
     Other,
 }
@@ -58,6 +61,7 @@ impl Leftover {
             Subject::Service(name) => format!("service {name}"),
             Subject::Package(name) => format!("package {name}"),
             Subject::Account(name) => format!("account {name}"),
+            Subject::Member(user, group) => membership(user, group),
             Subject::Other => String::new(),
         };
         let text = format!("left behind: {name}: {why}");
@@ -77,6 +81,9 @@ impl Leftover {
             (Some((path, _)), _) => Subject::file(path),
             (None, Some(("packages", name))) if !name.contains(' ') => Subject::Package(name.into()),
             (None, Some(("users", name))) if !name.contains(' ') => Subject::Account(name.into()),
+            (None, Some(("user", rest))) => rest.split_once(" in group ").map_or(Subject::Other, |(user, group)| {
+                Subject::Member(user.into(), group.into())
+            }),
             _ => Subject::Other,
         };
         let is_unreverted = file.is_some_and(|(_, meta)| !meta.is_dir());
@@ -87,6 +94,11 @@ impl Leftover {
             is_new: false,
         }
     }
+}
+
+/// The line of a withdrawal for a group that an existing account has got.
+pub(crate) fn membership(user: impl Display, group: impl Display) -> String {
+    format!("user {user} in group {group}")
 }
 
 /// The oldest first.

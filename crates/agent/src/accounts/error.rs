@@ -7,6 +7,9 @@ use bstr::BString;
 
 use super::key::KeyError;
 
+/// The exit status of userdel(8) and usermod(8) for an account that is in use, perhaps by a service that the run stops.
+const HAS_PROCESSES: i32 = 8;
+
 #[derive(Debug, thiserror::Error)]
 pub enum UserError {
     #[error("invalid user name")]
@@ -70,7 +73,15 @@ impl UserError {
 
     /// Whether a later rule of the same run may remove the cause.
     pub fn may_clear(&self) -> bool {
-        self.is_missing_object() || matches!(self, UserError::Sshd(_))
+        self.is_missing_object()
+            || matches!(
+                self,
+                UserError::Sshd(_)
+                    | UserError::Tool {
+                        status: HAS_PROCESSES,
+                        ..
+                    }
+            )
     }
 
     pub fn file(path: &Path) -> impl Fn(io::Error) -> UserError {

@@ -9,6 +9,7 @@ use super::conflicts::Permissions;
 use super::{Effects, NewObject, Run};
 use crate::event::ChangeKind;
 use crate::report::Level;
+use crate::services::key_of_name;
 use crate::undo::{NetChange, ObjectState};
 use crate::{diff, trial};
 use dsau_transfer::fsx::digest_of;
@@ -62,6 +63,8 @@ impl Run<'_> {
         }
         for (object, kind) in &withdrawal.changes {
             effects.changed(object, *kind, "");
+            let started = key_of_name(object).filter(|_| *kind == ChangeKind::Started);
+            effects.state.services.restored.extend(started.map(String::from));
         }
         for line in &withdrawal.remains {
             effects

@@ -181,8 +181,8 @@ impl Schedule {
         }
         self.pass_over_left_out(run);
         // A released change of a shared file is a new one for the other services that watch it.
-        while !run.effects.dry && run.effects.stop.is_none() {
-            self.released = run.effects.state.services.release();
+        while run.effects.stop.is_none() {
+            self.released = run.effects.state.services.release(run.effects.dry);
             if self.released.is_empty() {
                 break;
             }

@@ -27,6 +27,8 @@ pub enum Failure {
     /// Of a part that was down before the change. The other parts run with the new files.
     Part(Box<Failure>),
     Dependents(Failed),
+    /// The service with this key has reverted a file that both watch.
+    Aborted(String),
 }
 
 impl Failure {
@@ -44,8 +46,8 @@ impl Failure {
     }
 
     /// Whether the files were refused before the service got them.
-    pub fn is_validation(&self) -> bool {
-        matches!(self, Failure::Validate(_))
+    pub fn precedes_load(&self) -> bool {
+        matches!(self, Failure::Validate(_) | Failure::Aborted(_))
     }
 
     /// Whether a reload is still owed after this failure.
@@ -64,6 +66,7 @@ impl Failure {
             Failure::Health(failed) => format!("health check failed ({})", failed.exit),
             Failure::Down(_) => "it has ended while it was checked".into(),
             Failure::Restarts(count, _) => format!("it does not stay running ({})", restarted(*count)),
+            Failure::Aborted(other) => format!("it shares a changed file with {other}, which has rejected the change"),
             Failure::Part(failure) => failure.cause(),
             Failure::Dependents(failed) => format!("units that need it do not start again ({})", failed.exit),
             Failure::Skipped(step, _) => format!("cannot {} it: a condition of the unit is not met", step.verb()),
@@ -85,7 +88,7 @@ impl Failure {
 
     pub fn output(&self) -> &[String] {
         match self {
-            Failure::NotInstalled | Failure::Blocked(..) => &[],
+            Failure::NotInstalled | Failure::Blocked(..) | Failure::Aborted(_) => &[],
             Failure::Died(_, log) | Failure::Down(log) | Failure::Restarts(_, log) | Failure::Skipped(_, log) => log,
             Failure::Part(failure) => failure.output(),
             Failure::Status(failed)

@@ -3,6 +3,9 @@
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
+use bstr::{ByteSlice, ByteVec};
+
+use super::failure::Failure;
 use super::rejection::{Held, Intent, PromiseId, Rejection, baseline, key_of_path};
 use super::spec::Spec;
 use super::watch::{Watch, Watches};
@@ -143,13 +146,41 @@ impl Watches {
             .any(|watch| watch.hold.held.promises.contains(&promise))
     }
 
+    /// Whether a change was reverted only for the sake of another service, which no longer holds a shared file back.
+    fn has_lost_cause(&self, watch: &Watch) -> bool {
+        let Some(Rejection {
+            failure: Failure::Aborted(other),
+            ..
+        }) = &watch.record.rejection
+        else {
+            return false;
+        };
+        let mut held = self
+            .by_key
+            .get(other)
+            .into_iter()
+            .flat_map(|other| other.hold.held.paths.keys());
+        !held.any(|path| {
+            watch
+                .journal
+                .scope()
+                .contains(&Vec::unescape_bytes(path).to_path_lossy())
+        })
+    }
+
     /// The promises that were held although the changes for their service differ from the rejected ones. They must run again,
     /// so that the service is tried with all its new files.
-    pub fn release(&mut self) -> Vec<PromiseId> {
+    pub fn release(&mut self, is_dry: bool) -> Vec<PromiseId> {
         let mut promises = Vec::new();
-        for watch in self.by_key.values_mut().filter(|watch| watch.has_held()) {
-            let changed = watch.journal.changed().unwrap_or_default();
-            if !watch.repeats_rejection(&changed, &self.unchecked) {
+        let freed = self.by_key.iter().filter(|(_, watch)| self.has_lost_cause(watch));
+        let freed = BTreeSet::from_iter(freed.map(|(key, _)| key.clone()));
+        for (key, watch) in self.by_key.iter_mut().filter(|(_, watch)| watch.has_held()) {
+            let changed = if is_dry {
+                watch.journal.touched()
+            } else {
+                watch.journal.changed().unwrap_or_default()
+            };
+            if freed.contains(key) || !watch.repeats_rejection(&changed, &self.unchecked) {
                 watch.hold.is_active = false;
                 let held = std::mem::take(&mut watch.hold.held);
                 if let Some(rejection) = &watch.record.rejection {

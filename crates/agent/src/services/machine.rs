@@ -62,6 +62,8 @@ pub struct Facts {
     pub early_load: Option<EarlyLoad>,
     /// Another service watches one of the paths, and may revert it.
     pub is_shared: bool,
+    /// The service whose revert of a shared file takes these paths along.
+    pub aborted_by: Option<String>,
     /// `optional=true`
     pub is_optional: bool,
 }
@@ -329,7 +331,10 @@ fn inspected(turn: Turn, postponed: Option<(BTreeSet<PathBuf>, Failure)>, facts:
         // If another service has reverted some of the paths meanwhile, the rest gets another try.
         (Turn::GiveUp, Some((paths, failure))) if paths == facts.paths => return failed(facts, failure),
         (Turn::ForCaller { .. }, _) => vec![owe(facts.whole_load()), facts.activation()],
-        _ => vec![Action::SetEarlyLoad(None), facts.activation()],
+        _ => match facts.aborted_by.clone().filter(|_| facts.change.is_some()) {
+            Some(other) => return failed(facts, Failure::Aborted(other)),
+            None => vec![Action::SetEarlyLoad(None), facts.activation()],
+        },
     };
     (State::Loading(turn, facts), actions)
 }
@@ -344,7 +349,7 @@ fn loaded_for_caller(facts: &Facts, result: Activated) -> Next {
         );
     };
     let mut actions = vec![Action::SetEarlyLoad(None)];
-    actions.extend(failure.is_validation().then(|| owe(facts.load(facts.owed))));
+    actions.extend(failure.precedes_load().then(|| owe(facts.load(facts.owed))));
     actions.push(Action::Report(Report::LeftToCaller(Some(failure))));
     (State::Idle, actions)
 }
@@ -353,7 +358,7 @@ fn loaded(turn: Turn, facts: Facts, result: Activated) -> Next {
     let (load, may_wait) = (facts.whole_load(), turn == Turn::Early && facts.change.is_some());
     let (passed, report) = match result.failure {
         // It may have loaded files that another service reverts.
-        Some(failure) if failure.blames_files() && may_wait && !failure.is_validation() => {
+        Some(failure) if failure.blames_files() && may_wait && !failure.precedes_load() => {
             return (State::Postponed(facts.paths, failure), vec![owe(load)]);
         }
         Some(failure) if failure.blames_files() => return failed(facts, failure),
@@ -397,7 +402,7 @@ fn assessed(facts: &Facts, failure: Failure, assessment: Assessment) -> Next {
         return (State::Idle, actions);
     }
     // After a failed validation the service still runs with its previous files, unless something else has loaded the new ones.
-    let is_untouched = failure.is_validation() && !assessment.is_exposed;
+    let is_untouched = failure.precedes_load() && !assessment.is_exposed;
     let recovery = Recovery {
         load: if is_untouched {
             facts.load(backlog)

@@ -74,6 +74,8 @@ pub struct Watch {
     /// The promises of the service, once they have been carried out.
     pub promises: Vec<PromiseId>,
     pub observed: Option<Observed>,
+    /// See `machine::Facts::aborted_by`; until its next turn.
+    pub aborted_by: Option<String>,
     /// When the watching began, on the monotonic clock.
     pub since: Duration,
     pub(super) hold: Hold,
@@ -106,6 +108,8 @@ pub struct Watches {
     pub retiring: Vec<Retiring>,
     /// By key: what was done ahead of a service's promise, which reports it.
     pub early_stops: BTreeMap<String, Activated>,
+    /// In a dry run: the keys of the services that a withdrawal would start, perhaps with a unit file that it restores.
+    pub restored: BTreeSet<String>,
     /// By path.
     pub(super) stated: BTreeMap<String, Stated>,
 }
@@ -139,6 +143,7 @@ impl Watch {
             inherited: Inherited::Journal,
             promises: Vec::new(),
             observed: None,
+            aborted_by: None,
             since: monotonic_now(),
             hold: Hold::default(),
         };

@@ -111,7 +111,11 @@ impl RevertedFiles {
             return;
         }
         let path = change.path().display().to_string();
-        if matches!(change.was(), ObjectState::File(file) if file.is_linked) && !change.is_of_permissions() {
+        // The other name of a backup is in an undo log.
+        if matches!(change.was(), ObjectState::File(file) if file.is_linked)
+            && !change.is_of_permissions()
+            && !change.has_backup_name()
+        {
             self.remains
                 .push(format!("{path}: it is no longer a hard link to its other names"));
         }

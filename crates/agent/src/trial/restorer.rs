@@ -77,7 +77,7 @@ impl<'a> Restorer<'a> {
         }
         out.add_steps(steps);
         for (goal, failure, change) in results.into_iter().flatten() {
-            if failure.blames_files() && !failure.is_validation() {
+            if failure.blames_files() && !failure.precedes_load() {
                 let first = (goal.service.spec.name.clone(), failure.to_string());
                 out.failures.retain(|failure| *failure != first);
                 self.restore(goal, change.filter(|_| failure.leaves_reload()), reverted, out)?;

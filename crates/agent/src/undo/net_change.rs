@@ -57,7 +57,12 @@ impl NetChange {
 
     /// Whether the object is a backup that the agent has made, such as `motd.cfsaved`.
     pub fn is_backup(&self) -> bool {
-        self.change.path.ends_with(BACKUP_SUFFIX) && self.change.after == After::Unknown
+        self.has_backup_name() && self.change.after == After::Unknown
+    }
+
+    /// Also true for a backup that was removed.
+    pub fn has_backup_name(&self) -> bool {
+        self.change.path.ends_with(BACKUP_SUFFIX)
     }
 
     /// Whether the object is a backup, or had no name before.

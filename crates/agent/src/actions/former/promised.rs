@@ -6,7 +6,7 @@ use std::path::Path;
 use bstr::ByteSlice;
 
 use super::outlook::Outlook;
-use crate::actions::packages;
+use crate::actions::{packages, users};
 use crate::ledger::Promised;
 use crate::leftovers::Subject;
 use crate::services::{self, Spec};
@@ -56,7 +56,7 @@ pub(super) fn may_return(outlook: &Outlook, subject: &Subject) -> bool {
         Subject::Service(name) => outlook.may_name(Section::Services, name),
         Subject::Package(name) => outlook.may_name(Section::Packages, name),
         Subject::Account(name) => outlook.may_name(Section::Users, name),
-        Subject::File(_) | Subject::Other => false,
+        Subject::File(_) | Subject::Member(..) | Subject::Other => false,
     }
 }
 
@@ -72,6 +72,7 @@ pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
         }
         Subject::Package(name) => packages::is_installed(query, name) != Some(false),
         Subject::Account(name) => owner::uid(name.as_bytes().as_bstr()).is_ok(),
+        Subject::Member(user, group) => users::has_unnamed_group(query, &user.as_str().into(), &group.as_str().into()),
         Subject::File(_) | Subject::Other => true,
     }
 }

@@ -18,6 +18,9 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
             }
             return Some(if is_repaired { Outcome::Repaired } else { Outcome::Kept });
         }
+        Report::Failure(Failure::NotInstalled) if effects.state.services.restored.contains(spec.key()) => {
+            return Some(Outcome::Kept);
+        }
         Report::Failure(Failure::NotInstalled)
             if effects.dry && !spec.optional && effects.may_follow(name, "start once it is installed") =>
         {

@@ -1,6 +1,7 @@
 //! Changes of accounts and groups, with the tools of the shadow suite.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use bstr::{BString, ByteSlice};
@@ -10,6 +11,7 @@ use super::rule::{self, Attributes, State};
 use super::{CHANGE, CREATE, Edit, LOCK, REMOVE, User, UserError, Verb};
 use crate::BytesPath;
 use crate::accounts::database::{self, Account, Database, LOCKED_EXPIRY, Login};
+use crate::leftovers::{self, Subject};
 use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -121,17 +123,37 @@ impl User<'_, '_> {
         }
     }
 
+    /// For an account that a withdrawn revision has removed: the ID that its home directory still has. Any other account of that
+    /// name may be another person's, who must not get these files.
+    fn former_uid(&self, home: &Path) -> Option<u32> {
+        let subject = Subject::Account(self.job.object.to_string());
+        leftovers::not_undone(&self.run.query.paths.state())
+            .iter()
+            .find(|leftover| leftover.subject == subject)?;
+        let (uid, database) = (home.symlink_metadata().ok()?.uid(), self.database().ok()?);
+        (!database.has_uid(uid) && database.directory_account(uid).ok()?.is_none()).then_some(uid)
+    }
+
     /// Returns the new account, unless nothing is changed.
     pub(super) fn create(&mut self, wanted: &Attributes, state: Option<State>) -> Result<Option<Account>, UserError> {
         let name = &self.job.object;
         let home = wanted.home.clone().unwrap_or_else(|| database::default_home(name));
         let home = database::below(self.run.query.paths, &home);
         let is_described = state.is_some() || wanted.describes_account();
+        let former_uid = wanted.uid.is_none().then(|| self.former_uid(&home)).flatten();
         let directory = &self.shared.directory;
-        directory.confirm_new(&self.database()?, name, (&home, wanted.uid), is_described)?;
+        directory.confirm_new(
+            &self.database()?,
+            name,
+            (&home, wanted.uid.or(former_uid)),
+            is_described,
+        )?;
         self.check_shell(wanted)?;
         let database = self.create_groups(wanted, true)?;
         let mut edit = wanted.edit(&database, name, None)?;
+        if let Some(uid) = former_uid {
+            edit.set("--uid", uid.to_string(), "user ID");
+        }
         if !wanted.has_password {
             // sshd also refuses keys when the password is too old.
             edit.options.extend(["--key".into(), "PASS_MAX_DAYS=-1".into()]);
@@ -206,6 +228,14 @@ impl User<'_, '_> {
         }
         if !self.apply("usermod", CHANGE, &edit)? {
             return Ok(account);
+        }
+        // The earlier rule of the account does not take a group away again, unless it has `purgegroups=`.
+        for group in &self.database()?.groups_of(&account.name) - &database.groups_of(&account.name) {
+            self.run
+                .effects
+                .state
+                .trial
+                .note_irreversible(|| leftovers::membership(&account.name, group));
         }
         if unlocks {
             self.attempt(BeforeLock::default().save(self.run, &account));

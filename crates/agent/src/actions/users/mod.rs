@@ -41,7 +41,7 @@ use crate::action::Promises;
 use crate::event::ChangeKind;
 use crate::report::RuleSwitches;
 use crate::services::key_of_name;
-use crate::{Action, Job, Level, Outcome, Run, Work};
+use crate::{Action, Job, Level, Outcome, Query, Run, Work};
 use directory::Directory;
 use dsau_policy::{Context, Rule, Section};
 
@@ -168,6 +168,23 @@ fn current_sshd(run: &mut Run<'_>) -> Sshd {
 /// The entry of a promise in `Accounts::changed`.
 fn change_of(job: &Job) -> (BString, usize) {
     (job.object.clone(), Rc::as_ptr(&job.rule).addr())
+}
+
+/// Whether an account is in a group that none of its rules names.
+pub fn has_unnamed_group(query: &Query<'_>, user: &BString, group: &BString) -> bool {
+    let names = |rule: Rc<Rule>| {
+        query.holds(&rule.class) && query.iterate(rule.promiser.as_bstr()).contains(user) && {
+            let job = Job {
+                rule,
+                id: (0, 0),
+                object: user.clone(),
+                other: BString::default(),
+            };
+            rule::Attributes::without_password(query, &job).is_ok_and(|wanted| wanted.groups.contains(group))
+        }
+    };
+    Database::read(query.paths).map_or(true, |database| database.groups_of(user).contains(group))
+        && !query.rules(Section::Users).into_iter().any(names)
 }
 
 /// What is wrong on any machine with the name or the keys that values have given to a rule.

@@ -111,7 +111,7 @@ fn validator_does_not_keep_unchanged_files_from_starting() {
         run(&spec(), &mut fake, Some(Change::Files))
             .failure
             .unwrap()
-            .is_validation()
+            .precedes_load()
     );
     assert_eq!(run(&spec(), &mut fake, None).steps, [Step::Start]);
 }

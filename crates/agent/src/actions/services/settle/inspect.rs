@@ -14,6 +14,7 @@ impl Promise<'_, '_> {
     }
 
     pub(super) fn inspect(&mut self) -> io::Result<Facts> {
+        let aborted_by = self.watch.aborted_by.take();
         let (spec, watch, is_dry) = (self.spec, &*self.watch, self.run.effects.dry);
         let paths = if is_dry {
             self.planned_paths()
@@ -27,17 +28,16 @@ impl Promise<'_, '_> {
         if watch.inherited != Inherited::Journal {
             earlier.clear();
         }
-        // A real run has released the held changes by now, unless they stay rejected.
-        let released = (is_dry && watch.has_held()).then_some(Change::Files);
         let mut others = self.run.effects.state.services.by_key.values();
         let facts = Facts {
-            change: self.change_of(&paths).max(released),
+            change: self.change_of(&paths),
             owed: watch.record.owed,
             interrupted: self.change_of(&earlier),
             restart,
             rejected: self.rejected(&paths),
             early_load: watch.journal.early_load(),
             is_shared: others.any(|other| paths.iter().any(|path| other.journal.scope().contains(path))),
+            aborted_by,
             is_optional: spec.optional,
             paths,
         };

@@ -100,6 +100,21 @@ impl Promise<'_, '_> {
         let _ = self.watch.note_intents(&run.effects.state.services, &is_triggered);
     }
 
+    /// Has the services that watch a restored file revert their own changes too. A site that is not strict lets them try those with
+    /// the old version, unless there is none: they may refer to the file, and some daemons notice that only at their next start.
+    fn abort_sharers(&mut self, restored: &BTreeSet<PathBuf>) {
+        let is_strict = self.run.query.is_strict();
+        for other in self.run.effects.state.services.by_key.values_mut() {
+            let (scope, touched) = (other.journal.scope(), other.journal.touched());
+            let mut shared = restored
+                .intersection(&touched)
+                .filter(|path| scope.awaited_below(path).is_none());
+            if shared.any(|path| is_strict || !path.exists()) {
+                other.aborted_by = Some(self.spec.key().into());
+            }
+        }
+    }
+
     pub(super) fn revert(&mut self) -> io::Result<Reverted> {
         let name = &self.spec.name;
         let spared = users::managed_files(self.run, &self.watch.journal);
@@ -124,6 +139,7 @@ impl Promise<'_, '_> {
             ));
             effects.failed(path.display(), format_args!("cannot revert: {error}"), &[] as &[&str]);
         }
+        self.abort_sharers(&reverted.restored);
         let owed = sharing::owe_reverted(self.run, self.watch, &reverted.restored);
         let recorded = self.watch.spare_directories(&self.changed, &spared);
         self.attempt(owed.and(recorded));
