@@ -79,3 +79,12 @@ fn service_that_the_run_may_keep_is_not_stopped() {
         assert_eq!(calls(&client), "reload", "{rules}");
     }
 }
+
+#[test]
+fn aborted_run_reports_the_stop() {
+    let client = with_rules(&format!(
+        "control: AbortClasses = ( gone ) disable: DIR/app define=gone {STOP}"
+    ));
+    assert!(run(&client).out.contains("Stopped service app"));
+    assert_eq!(calls(&client), "stop");
+}

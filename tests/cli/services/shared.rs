@@ -59,3 +59,22 @@ fn change_goes_ahead_once_nothing_is_shared() {
     assert_ran(&run(&client), 1, "validation failed");
     assert_db(&client, "new");
 }
+
+#[test]
+fn later_edit_waits_for_the_shared_file() {
+    for services in [[APP, DB], [DB, APP]] {
+        let client = rejected("off", services, false);
+        client.file("golden/db", "newer", 0o644);
+        assert_ran(&run(&client), 1, "shares a changed file with app");
+        assert_db(&client, "old");
+        client.file("golden/a.conf", "new", 0o644);
+        assert_ran(&run(&client), 0, "");
+        assert_db(&client, "newer");
+    }
+}
+
+#[test]
+fn missing_optional_service_takes_no_part() {
+    let client = rejected("on", [APP, &format!("other_{DB} optional=true")], true);
+    assert!(!run(&client).out.contains("other_db"));
+}

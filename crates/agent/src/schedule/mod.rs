@@ -229,7 +229,8 @@ impl Schedule {
                 run.effects.failed(action.name, cause, &[""; 0]);
                 return run.effects.count(Outcome::Failed);
             }
-            self.done.retain(|id| !self.suspended.contains_key(id));
+            let (rules, done) = (self.ordered(run, action), self.done.clone());
+            self.done.retain(|(rule, _)| !rules.contains(rule));
             run.effects.accounts.is_repeated = true;
             // The suffixes of an entry define classes.
             let is_users = |entry: &&SequenceEntry| entry.is_of(action.name) && entry.stage == Stage::Main;
@@ -237,7 +238,7 @@ impl Schedule {
                 self.entry(run, entry);
             }
             run.effects.accounts.is_repeated = false;
-            self.done.extend(self.suspended.keys());
+            self.done.extend(done);
             self.follow_up(run);
             if !run.query.options.excludes(self.actions.services.name) && !run.effects.state.services.is_exhausted {
                 self.service_rounds(run);

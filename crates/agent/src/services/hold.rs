@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
-use bstr::{ByteSlice, ByteVec};
+use bstr::ByteVec;
 
 use super::failure::Failure;
 use super::rejection::{Held, Intent, PromiseId, Rejection, baseline, key_of_path};
@@ -155,17 +155,26 @@ impl Watches {
         else {
             return false;
         };
-        let mut held = self
-            .by_key
+        self.by_key
             .get(other)
-            .into_iter()
-            .flat_map(|other| other.hold.held.paths.keys());
-        !held.any(|path| {
-            watch
-                .journal
-                .scope()
-                .contains(&Vec::unescape_bytes(path).to_path_lossy())
-        })
+            .is_none_or(|other| self.withheld(other, watch).is_empty())
+    }
+
+    /// The watched paths of `sharer` whose change `holder` has rejected in an earlier run, and still rejects.
+    pub fn withheld(&self, holder: &Watch, sharer: &Watch) -> Vec<PathBuf> {
+        let is_in_force = |_: &&Rejection| {
+            holder.hold.is_active && holder.repeats_rejection(&holder.journal.touched(), &self.unchecked)
+        };
+        let Some(rejection) = holder.record.rejection.as_ref().filter(is_in_force) else {
+            return Vec::new();
+        };
+        let paths = rejection
+            .files
+            .keys()
+            .map(|key| Vec::unescape_bytes(key).into_path_buf_lossy());
+        paths
+            .filter(|path| sharer.journal.scope().contains(path) && !rejection.has_state(path))
+            .collect()
     }
 
     /// The promises that were held although the changes for their service differ from the rejected ones. They must run again,

@@ -119,6 +119,10 @@ pub fn unwatch(run: &mut Run<'_>) {
     let settled = sharing::settle_for_methods(run);
     finish::commit_all(run);
     finish::report_silent_holds(run, &settled);
+    // The run has ended before the promises of these services.
+    for (key, stop) in std::mem::take(&mut run.effects.state.services.early_stops) {
+        report::steps(run, &key, &stop.steps);
+    }
     publish_rules(run);
     if !run.effects.dry
         && run.effects.stop.is_none()

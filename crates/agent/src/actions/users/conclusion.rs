@@ -56,10 +56,13 @@ pub fn is_outdated(run: &mut Run<'_>) -> bool {
     accounts.applied.values().any(|applied| applied.is_outdated)
 }
 
-/// In a repeat. An earlier rule of the same repeat may have changed a file of this one.
+/// In a repeat. An earlier rule of the same repeat may have changed a file of this one. The inputs of a rule that its lock has
+/// skipped are unknown, so it is due too.
 pub(super) fn is_due(run: &mut Run<'_>, job: &Job) -> bool {
     let applied = run.effects.accounts.applied.get_mut(&job.id);
-    applied.is_none_or(|applied| applied.is_outdated || applied.inputs.refresh_files())
+    applied.map_or(!run.effects.dry, |applied| {
+        applied.is_outdated || applied.inputs.refresh_files()
+    })
 }
 
 pub(super) fn diagnose(

@@ -14,7 +14,7 @@ impl Promise<'_, '_> {
     }
 
     pub(super) fn inspect(&mut self) -> io::Result<Facts> {
-        let aborted_by = self.watch.aborted_by.take();
+        let aborted_by = self.aborted_by();
         let (spec, watch, is_dry) = (self.spec, &*self.watch, self.run.effects.dry);
         let paths = if is_dry {
             self.planned_paths()

@@ -8,10 +8,10 @@ use super::Promise;
 use crate::actions::services::{report, sharing};
 use crate::actions::users;
 use crate::event::ChangeKind;
-use crate::owed_commands;
 use crate::services::machine::{Assessment, Reverted};
-use crate::services::{self, Failure, PromiseId, Step};
+use crate::services::{self, Failure, PromiseId, Step, Watch};
 use crate::undo::ObjectState;
+use crate::{Query, owed_commands};
 
 /// Changed paths that a message names.
 const NAMED_PATHS: usize = 3;
@@ -26,6 +26,12 @@ fn list(paths: &BTreeSet<PathBuf>) -> String {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
     }
+}
+
+/// Whether a service gives up its own changes if another one rejects this shared path. On a site that is not strict it tries them
+/// with the old version, unless there is none: they may refer to the file, and some daemons notice that only at their next start.
+fn aborts(query: &Query<'_>, sharer: &Watch, path: &Path) -> bool {
+    (query.is_strict() || !path.exists()) && sharer.journal.scope().awaited_below(path).is_none()
 }
 
 impl Promise<'_, '_> {
@@ -100,19 +106,41 @@ impl Promise<'_, '_> {
         let _ = self.watch.note_intents(&run.effects.state.services, &is_triggered);
     }
 
-    /// Has the services that watch a restored file revert their own changes too. A site that is not strict lets them try those with
-    /// the old version, unless there is none: they may refer to the file, and some daemons notice that only at their next start.
+    /// Has the services that watch a restored file revert their own changes too.
     fn abort_sharers(&mut self, restored: &BTreeSet<PathBuf>) {
-        let is_strict = self.run.query.is_strict();
+        let query = &self.run.query;
         for other in self.run.effects.state.services.by_key.values_mut() {
-            let (scope, touched) = (other.journal.scope(), other.journal.touched());
-            let mut shared = restored
-                .intersection(&touched)
-                .filter(|path| scope.awaited_below(path).is_none());
-            if shared.any(|path| is_strict || !path.exists()) {
+            if restored
+                .intersection(&other.journal.touched())
+                .any(|path| aborts(query, other, path))
+            {
                 other.aborted_by = Some(self.spec.key().into());
             }
         }
+    }
+
+    /// The service that has rejected a shared file, in this run or an earlier one. That does not matter to a service which will
+    /// not load its files.
+    pub(super) fn aborted_by(&mut self) -> Option<String> {
+        let (query, watches) = (&self.run.query, &self.run.effects.state.services);
+        let key = self.watch.aborted_by.take().or_else(|| {
+            let withholds = |other| {
+                watches
+                    .withheld(other, self.watch)
+                    .iter()
+                    .any(|path| aborts(query, self.watch, path))
+            };
+            watches
+                .by_key
+                .iter()
+                .find_map(|(key, other)| withholds(other).then(|| key.clone()))
+        })?;
+        let is_missing = || {
+            services::manager_of(self.spec, query.paths)
+                .status()
+                .is_ok_and(|status| !status.installed)
+        };
+        (self.spec.running && !(self.spec.optional && is_missing())).then_some(key)
     }
 
     pub(super) fn revert(&mut self) -> io::Result<Reverted> {
