@@ -197,7 +197,7 @@ pub fn default_files() -> Vec<BString> {
 }
 
 /// The status of a command and its lines.
-pub fn output(command: &Command) -> Result<(i32, Vec<BString>), String> {
+pub(crate) fn output(command: &Command) -> Result<(i32, Vec<BString>), String> {
     const MAX_LINES: usize = 10_000;
     let mut lines: Vec<BString> = Vec::new();
     let outcome = process::run(command, &mut |line| {
