@@ -53,7 +53,7 @@ def creating(path: str, node: Node) -> str:
     if node.kind == "d":
         return f"install -d -m {node.mode} {path}"
     if node.kind == "l":
-        return f"ln -s {node.text} {path}"
+        return f"mkdir -p $(dirname {path}) && ln -s {node.text} {path}"
     return f"printf %s {shlex.quote(node.text)} | install -D -m {node.mode} /dev/stdin {path}"
 
 
