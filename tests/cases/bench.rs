@@ -89,7 +89,12 @@ pub fn judge(case: &Case) -> Result<(), String> {
     for step in &case.steps {
         match step {
             Step::Input(name, mode, text) => input(&places, name, *mode, text),
-            Step::Change(ops) => objects::make(&places, ops),
+            Step::Change(ops) => {
+                if ops.iter().any(|op| op.word == "await") {
+                    helpers.get_or_insert_with(|| Helpers::start(case, &places));
+                }
+                objects::make(&places, ops);
+            }
             Step::Run(run) => {
                 let helpers = helpers.get_or_insert_with(|| Helpers::start(case, &places));
                 for fault in turn(case, run, &places, helpers) {

@@ -95,6 +95,7 @@ pub fn make(places: &Places, ops: &[Op]) {
                 .write_all(&given())
                 .unwrap(),
             "mode" => mode(0o644),
+            "await" => support::wait_for("the file of a helper", || at.exists()),
             "wait" => std::thread::sleep(Duration::from_secs_f64(op.number.unwrap_or_default())),
             _ => {}
         }

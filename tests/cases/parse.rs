@@ -36,6 +36,7 @@
 //! left exactly:                   likewise, and nothing else is under @T@
 //! alive: p1                       and dead: p1
 //! change:                         lines as in tree:, and remove NAME, append NAME "text", mode NAME 600, age NAME 3
+//!   await NAME                    waits until a helper has created it
 //! run locked:                     without -K; tool NAME ARGS: runs another program of the suite
 //! ```
 //!
@@ -158,7 +159,7 @@ fn words(line: &str) -> Result<Vec<Word>, String> {
 }
 
 const OBJECTS: [&str; 5] = ["file", "dir", "link", "hard", "fifo"];
-const CHANGES: [&str; 6] = ["remove", "append", "mode", "age", "owner", "wait"];
+const CHANGES: [&str; 7] = ["remove", "append", "mode", "age", "owner", "wait", "await"];
 const STATES: [&str; 2] = ["gone", "untouched"];
 const KEYS: [&str; 4] = ["owner", "age", "atime", "size"];
 
