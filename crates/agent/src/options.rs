@@ -37,6 +37,10 @@ pub struct RunOptions {
     pub if_class: Vec<BString>,
     /// `--withdraw`: the generations to revert before anything is fetched.
     pub withdraw: Vec<u64>,
+    /// `--withdraw-to`: the generation that takes their place.
+    pub withdraw_to: Option<u64>,
+    /// `--keep-newer`: although cfrun started this run, it is no push.
+    pub keeps_newer: bool,
     /// `-H`: no hard classes.
     pub no_hard_classes: bool,
     /// `-U`: the hard class begins with an underscore.

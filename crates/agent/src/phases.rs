@@ -81,52 +81,22 @@ struct EarlyExit(u8);
 
 /// Runs the agent with these actions. Also gives the policies that were read, for [`RunOptions::keep_text`].
 pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, Vec<Program>, Trial) {
-    let began = Instant::now();
-    let report = Report::new(setup.sink, format!("cfengine:{}", setup.host.short), setup.levels);
-    let mut whole = AgentRun {
-        parts: Some(RunParts {
-            options: setup.options,
-            paths: setup.paths,
-            report,
-            machine: setup.machine,
-            sources: setup.sources,
-            state: RunState::none(),
-            resources: Resources::default(),
-            files: Default::default(),
-            now: setup.now,
-        }),
-        host: setup.host,
-        actions,
-        status: 0,
-        outdated: false,
-        single: None,
-        slept: false,
-        busy: false,
-        dry: false,
-        version: None,
-        counts: Counts::default(),
-        called: None,
-        looked_at: Vec::new(),
-        not_concerned: false,
-        is_whole: false,
-        is_aborted: false,
-        is_strict: false,
-        must_withdraw: false,
-    };
-    let status = match whole.execute(setup.env) {
+    let (began, options, paths) = (Instant::now(), setup.options, setup.paths);
+    let mut whole = AgentRun::new(setup, actions);
+    let status = match whole.execute() {
         Ok(()) if whole.outdated => 3,
         Ok(()) => whole.status,
         Err(EarlyExit(status)) => status,
     };
     let status = match status {
-        0 if setup.options.exit_status && whole.counts.failed > 0 => 1,
+        0 if options.exit_status && whole.counts.failed > 0 => 1,
         status => status,
     };
-    if !setup.options.keep_text {
+    if !options.keep_text {
         whole.conclude(status, began);
     }
     let kept = whole.parts.map(|parts| (parts.state.trial, parts.state.leftovers));
-    let ((mut trial, leftovers), options) = (kept.unwrap_or_default(), setup.options);
+    let (mut trial, leftovers) = kept.unwrap_or_default();
     let ending = Ending {
         status,
         counts: whole.counts,
@@ -134,9 +104,9 @@ pub(super) fn run(setup: Setup<'_>, actions: &'static ActionTable) -> (Ending, V
         is_aborted: whole.is_aborted,
         revision: trial.revision().map(|revision| revision.number),
         outcome: (!options.dry_run)
-            .then(|| trial.outcome(&setup.paths.state(), &options.withdraw, options.pushed))
+            .then(|| trial.outcome(&paths.state(), &options.withdraw, options.pushed))
             .flatten(),
-        leftovers: leftovers.unwrap_or_else(|| ledger::read_leftovers(&setup.paths.state())),
+        leftovers: leftovers.unwrap_or_else(|| ledger::read_leftovers(&paths.state())),
         is_strict: whole.is_strict,
     };
     (ending, whole.looked_at, trial)
@@ -146,6 +116,7 @@ struct AgentRun<'a> {
     /// None while a phase has it.
     parts: Option<RunParts<'a>>,
     host: &'a HostFacts,
+    env: std::collections::HashMap<BString, BString>,
     actions: &'static ActionTable,
     status: u8,
     /// The new policy is broken, and the last good one runs.
@@ -170,9 +141,45 @@ struct AgentRun<'a> {
     is_strict: bool,
     /// A phase has ended with [`StopReason::Withdrawal`].
     must_withdraw: bool,
+    /// Given for the dry run that precedes a shortcut.
+    promised: Option<trial::Promised>,
 }
 
 impl<'a> AgentRun<'a> {
+    fn new(setup: Setup<'a>, actions: &'static ActionTable) -> Self {
+        AgentRun {
+            parts: Some(RunParts {
+                options: setup.options,
+                paths: setup.paths,
+                report: Report::new(setup.sink, format!("cfengine:{}", setup.host.short), setup.levels),
+                machine: setup.machine,
+                sources: setup.sources,
+                state: RunState::none(),
+                resources: Resources::default(),
+                files: Default::default(),
+                now: setup.now,
+            }),
+            host: setup.host,
+            env: setup.env,
+            actions,
+            status: 0,
+            outdated: false,
+            single: None,
+            slept: false,
+            busy: false,
+            dry: false,
+            version: None,
+            counts: Counts::default(),
+            called: None,
+            looked_at: Vec::new(),
+            not_concerned: false,
+            is_whole: false,
+            is_aborted: false,
+            is_strict: false,
+            must_withdraw: false,
+            promised: None,
+        }
+    }
     fn parts(&mut self) -> Result<&mut RunParts<'a>, EarlyExit> {
         self.parts.as_mut().ok_or(EarlyExit(5))
     }
@@ -217,8 +224,8 @@ impl<'a> AgentRun<'a> {
         messages::conclude(parts, run, keeps);
     }
 
-    fn execute(&mut self, env: std::collections::HashMap<BString, BString>) -> Result<(), EarlyExit> {
-        let options = self.parts()?.options;
+    fn execute(&mut self) -> Result<(), EarlyExit> {
+        let (options, env) = (self.parts()?.options, self.env.clone());
         if let Some(digest) = &options.method {
             return self.method(digest, env);
         }
@@ -227,8 +234,9 @@ impl<'a> AgentRun<'a> {
         if !looks_only {
             self.open_state()?;
         }
-        let hard_class = self.host.hard_class();
+        let (hard_class, promised) = (self.host.hard_class(), self.promised.take());
         let parts = self.parts()?;
+        parts.state.trial.promised = promised;
         let skip = options.no_preconf || options.parse_only;
         if !skip && !preconf::run(parts.paths, &hard_class, &mut parts.report) {
             return Err(EarlyExit(2));
@@ -236,9 +244,12 @@ impl<'a> AgentRun<'a> {
         if !looks_only {
             parts.resources = Resources::load(parts.paths, &hard_class, &mut parts.report);
         }
-        let may_withdraw = !looks_only && !options.dry_run && options.applies_revision();
-        if may_withdraw && trial::is_due(&parts.paths.state(), &options.withdraw) {
-            self.withdraw(&context)?;
+        if !looks_only && options.applies_revision() && trial::is_due(&parts.paths.state(), &options.withdraw) {
+            if options.dry_run {
+                self.plan_shortcut()?;
+            } else {
+                self.withdraw(&context)?;
+            }
         }
         let result = self.phases(context.clone(), looks_only);
         if !std::mem::take(&mut self.must_withdraw) {
@@ -523,6 +534,11 @@ impl<'a> AgentRun<'a> {
             checksums::purge(&mut run);
         }
         self.called = run.effects.called.take();
+        if let Some(promised) = &mut run.effects.state.trial.promised {
+            promised
+                .copies
+                .clone_from(&run.effects.ledger.observed.borrow().provided);
+        }
         history::note_phase(&mut run);
         let (stop, broken) = (run.effects.stop.clone(), run.effects.broken);
         self.counts.add(run.effects.counts);

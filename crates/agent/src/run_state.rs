@@ -9,7 +9,7 @@ use super::job::Job;
 use super::report::Report;
 use super::run_record::RunRecord;
 use super::services::Watches;
-use super::trial::Trial;
+use super::trial::{Shortcut, Trial};
 use super::triggers::Triggers;
 use super::undo::Undo;
 use dsau_policy::Phase;
@@ -44,6 +44,8 @@ pub struct RunState {
     pub(crate) has_current_policy: bool,
     /// This dry run has shown a revert, which a real one would have carried out first.
     pub(crate) has_planned_withdrawal: bool,
+    /// The one that this dry run shows in the place of a revert.
+    pub(crate) shortcut: Option<Shortcut>,
     /// `None` unless the run has examined them.
     pub(crate) leftovers: Option<Vec<crate::leftovers::Leftover>>,
     written: Instant,
@@ -72,6 +74,7 @@ impl RunState {
             trial: Trial::default(),
             has_current_policy: false,
             has_planned_withdrawal: false,
+            shortcut: None,
             leftovers: None,
             written: Instant::now(),
             digests: None,

@@ -65,3 +65,11 @@ pub fn dismiss_commands(state: &Path) -> io::Result<Vec<String>> {
     })?;
     Ok(commands)
 }
+
+/// The class that is defined when a file has changed: `etc_motd_changed`.
+pub(crate) fn changed_class(path: &Path) -> BString {
+    let path = path.as_os_str().as_encoded_bytes();
+    let mut class = dsau_policy::canonify(path.strip_prefix(b"/").unwrap_or(path));
+    class.extend_from_slice(b"_changed");
+    class
+}

@@ -301,9 +301,9 @@ impl Session {
         let (run, args) = exec::RunName::take(args);
         let (withdrawals, args): (Vec<_>, Vec<_>) = exec::strip_forbidden(args)
             .into_iter()
-            .partition(|arg| arg.starts_with(b"--withdraw"));
+            .partition(|arg| arg.starts_with(b"--withdraw") || arg == "--keep-newer");
         let mut argv = exec::command_line(&config.command, &args);
-        // The administrator has not typed `--withdraw`, so it is not announced.
+        // The administrator has not typed these, so they are not announced.
         let announce = (!args.is_empty()).then(|| {
             let mut line = BString::from("cfservd Executing ");
             line.extend_from_slice(&bstr::join(" ", &argv));

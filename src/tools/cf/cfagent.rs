@@ -177,6 +177,12 @@ struct Options {
     /// First revert these generations, which the master has withdrawn; cfrun passes it
     #[arg(long, value_name = "GENERATIONS", value_delimiter = ',', require_equals = true)]
     withdraw: Vec<u64>,
+    /// With --withdraw: the generation that takes their place; cfrun passes it
+    #[arg(long, value_name = "GENERATION", require_equals = true, requires = "withdraw")]
+    withdraw_to: Option<u64>,
+    /// Keep a revision that is newer than the master's, as a scheduled run does; cfrun passes it unless it pushes
+    #[arg(long)]
+    keep_newer: bool,
     #[command(flatten)]
     pending: PendingOptions,
     #[command(flatten)]
@@ -383,6 +389,8 @@ fn run_options(given: &Options) -> RunOptions {
         negate: values(&given.negate),
         if_class: words(&given.if_class),
         withdraw: given.withdraw.clone(),
+        withdraw_to: given.withdraw_to,
+        keeps_newer: given.keep_newer,
         no_hard_classes: given.no_hard_classes,
         underscore_classes: given.underscore_classes,
         no_preconf: given.no_preconf,

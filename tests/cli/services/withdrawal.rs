@@ -353,3 +353,132 @@ fn revision_is_withdrawn_after_a_power_cut() {
         );
     });
 }
+
+/// Pushes two revisions, of which the host runs only the second, and withdraws that.
+fn skip_one(client: &Client, rules: [&str; 2], edit: impl FnOnce()) {
+    golden(client, "master_files/all/b.conf", Some("b\n"));
+    golden(client, "inputs/rules", Some(rules[0]));
+    push(client, None, || ());
+    edit();
+    assert_ran(&push_rules(client, rules[1]), 0, "");
+    calls(client);
+    withdraw(client, rules[0]);
+}
+
+fn inode(client: &Client, name: &str) -> u64 {
+    std::os::unix::fs::MetadataExt::ino(&client.w().join(name).metadata().unwrap())
+}
+
+#[test]
+fn host_without_the_earlier_revision_changes_only_the_difference() {
+    const SERVICE: &str = "services: any:: app watch=W/etc settle=0\n";
+    let edit = |line: &str| format!("{SERVICE}editfiles: {{ W/edited AppendIfNoSuchLine \"{line}\" }}\n");
+    for has_run in [false, true] {
+        let client = staged("");
+        client.file("edited", "own\n", 0o644);
+        if has_run {
+            assert_ran(&run(&client), 0, "");
+        }
+        let rules = [edit("one"), edit("two") + "links: W/link -> W/edited"];
+        skip_one(&client, [&rules[0], &rules[1]], || ());
+        let before = inode(&client, "etc/b.conf");
+        let ran = run(&client);
+        assert!(ran.status == 0 && !ran.out.contains("Not undone"), "{}", ran.out);
+        assert_eq!(
+            (client.read("edited"), calls(&client)),
+            ("own\none\n".into(), String::new())
+        );
+        assert!(!client.w().join("link").is_symlink() && inode(&client, "etc/b.conf") == before);
+        // The journal still leads back to the beginning.
+        withdraw(&client, "");
+        assert_ran(&run(&client), 0, "");
+        assert!(client.read("edited") == "own\n" && !client.w().join("etc/b.conf").exists());
+    }
+}
+
+#[test]
+fn service_loads_a_reverted_and_a_replaced_file_together() {
+    let client = staged("");
+    let rules = "services: any:: app watch=W/etc settle=0";
+    skip_one(&client, [rules; 2], || {
+        golden(&client, "master_files/all/b.conf", Some("new\n"));
+        golden(&client, "master_files/all/c.conf", Some("c\n"));
+    });
+    assert_ran(&run(&client), 0, "");
+    assert_eq!(
+        (client.read("loaded").as_str(), calls(&client).as_str()),
+        ("old\nb\n", "reload")
+    );
+}
+
+#[test]
+fn host_that_cannot_fetch_the_earlier_revision_keeps_its_own() {
+    let client = staged("");
+    assert_ran(&run(&client), 0, "");
+    skip_one(&client, [""; 2], || {
+        golden(&client, "master_files/all/b.conf", Some("new\n"))
+    });
+    let target = dsau::master::staging::Targets::read(&master(&client))
+        .unwrap()
+        .unwrap()
+        .revision_of("");
+    let options = [
+        format!("--withdraw={}", target.withdrawn[0]),
+        format!("--withdraw-to={}", target.generation),
+    ];
+    let (records, aside) = (master(&client).records().join("pushes"), client.root().join("aside"));
+    fs::rename(&records, &aside).unwrap();
+    assert_ran(
+        &client.run(&["-K", &options[0], &options[1]]),
+        1,
+        "so it keeps revision 3",
+    );
+    assert_eq!(client.read("etc/b.conf"), "new\n");
+    fs::rename(&aside, &records).unwrap();
+    let preview = client.run(&["-n", &options[0], &options[1]]);
+    assert!(
+        preview.out.contains("b.conf") && !preview.out.contains("Need to revert W/etc/b.conf"),
+        "{}",
+        preview.out
+    );
+    assert_ran(&client.run(&["-K", &options[0], &options[1]]), 0, "");
+    assert_eq!(client.read("etc/b.conf"), "b\n");
+}
+
+#[test]
+fn repaired_drift_is_not_brought_back() {
+    let rules = "services: any:: app watch=W/etc/a.conf settle=0";
+    let client = staged(rules);
+    assert_ran(&run(&client), 0, "");
+    client.file("etc/a.conf", "drift\n", 0o644);
+    golden(&client, "master_files/all/motd", Some("x\n"));
+    assert_ran(&push_rules(&client, rules), 0, "Reloaded");
+    calls(&client);
+    withdraw(&client, rules);
+    assert_ran(&run(&client), 0, "");
+    assert!(calls(&client).is_empty() && !client.w().join("etc/motd").exists());
+}
+
+#[test]
+fn host_ahead_of_a_restored_master_waits_for_a_push() {
+    let client = staged("");
+    let targets = master(&client).records().join("targets");
+    let backup = fs::read(&targets).unwrap();
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    assert_ran(&push_rules(&client, ""), 0, "");
+    fs::write(&targets, backup).unwrap();
+    assert_ran(&run(&client), 0, "nothing is copied until a push");
+    let pushed = |args: &[&str]| {
+        client
+            .command(args)
+            .env(dsau::sys::process::PUSHED, "1")
+            .output()
+            .unwrap()
+    };
+    pushed(&["--keep-newer"]);
+    assert_eq!(client.read("etc/a.conf"), "new\n");
+    // A push reaches it also if it is off at that time.
+    golden(&client, "master_files/all/a.conf", Some("chosen\n"));
+    assert_ran(&push_rules(&client, ""), 0, "");
+    assert_eq!(client.read("etc/a.conf"), "chosen\n");
+}

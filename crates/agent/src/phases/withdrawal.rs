@@ -1,10 +1,31 @@
 //! Reverts withdrawn revisions, outside of both phases, and reports it.
 
-use super::{AgentRun, EarlyExit};
+use std::io;
+
+use super::{AgentRun, EarlyExit, Setup};
 use crate::event::{Change, Finding, What};
-use crate::report::{Level, Report};
-use crate::trial;
+use crate::ledger::Ledger;
+use crate::options::RunOptions;
+use crate::report::{Level, Levels, Report, Sink};
+use crate::trial::{self, Promised, Shortcut, Way};
 use dsau_policy::Context;
+
+enum Forecast {
+    Shortcut(Box<Shortcut>),
+    CannotFetch,
+    /// The policy of the revision cannot be run to its end.
+    Incomplete,
+}
+
+struct Discard;
+
+impl Sink for Discard {
+    fn out(&mut self, _line: &[u8]) {}
+
+    fn err(&mut self, _line: &[u8]) {}
+
+    fn syslog(&mut self, _priority: &str, _line: &str) {}
+}
 
 fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
     let finding = Finding {
@@ -18,17 +39,96 @@ fn found(report: &mut Report<'_>, object: &str, what: What, is_shown: bool) {
 }
 
 impl AgentRun<'_> {
+    /// Makes a silent dry run of the withdrawal and of the revision that follows it.
+    fn forecast(&mut self) -> Result<Forecast, EarlyExit> {
+        let (host, actions, env) = (self.host, self.actions, self.env.clone());
+        let parts = self.parts()?;
+        let own = parts.options;
+        let options = RunOptions {
+            dry_run: true,
+            no_locks: true,
+            no_preconf: true,
+            withdraw: own.withdraw.clone(),
+            define: own.define.clone(),
+            force_net_copy: own.force_net_copy,
+            program: own.program.clone(),
+            ..RunOptions::default()
+        };
+        let mut sink = Discard;
+        let setup = Setup {
+            options: &options,
+            paths: parts.paths,
+            host,
+            machine: &mut *parts.machine,
+            sources: &mut *parts.sources,
+            sink: &mut sink,
+            levels: Levels::default(),
+            now: parts.now.clone(),
+            env,
+        };
+        let mut dry = AgentRun {
+            promised: Some(Promised::default()),
+            ..AgentRun::new(setup, actions)
+        };
+        let is_whole = dry.execute().is_ok() && dry.is_whole && !dry.outdated;
+        let parts = dry.parts()?;
+        Ok(
+            match (parts.state.trial.revision().cloned(), parts.state.trial.promised.take()) {
+                (None, _) => Forecast::CannotFetch,
+                (Some(revision), Some(promised)) if is_whole => Forecast::Shortcut(Box::new(Shortcut {
+                    revision,
+                    promised,
+                    outcome: parts.files.clone(),
+                    ledger: Ledger::of(&parts.paths.state()),
+                })),
+                _ => Forecast::Incomplete,
+            },
+        )
+    }
+
+    /// Has the preview of a rollback show the shortcut that the host would take.
+    pub(super) fn plan_shortcut(&mut self) -> Result<(), EarlyExit> {
+        let parts = self.parts()?;
+        let options = parts.options;
+        if options.withdraw_to.is_some()
+            && trial::way(&parts.paths.state(), &options.withdraw, None, options.withdraw_to) != Way::Revert
+            && let Forecast::Shortcut(shortcut) = self.forecast()?
+        {
+            self.parts()?.state.shortcut = Some(*shortcut);
+        }
+        Ok(())
+    }
+
     /// Reverts what the command line or the server of this run has withdrawn, and what an interrupted revert has left.
     pub(super) fn withdraw(&mut self, context: &Context) -> Result<(), EarlyExit> {
         self.only_one(context)?;
         let parts = self.parts()?;
-        let served = std::mem::take(&mut parts.state.trial);
-        let (report, options) = (&mut parts.report, parts.options);
+        let (served, options) = (std::mem::take(&mut parts.state.trial), parts.options);
+        let (paths, undo, served) = (parts.paths, parts.state.undo(), served.revision());
+        let revert = || trial::withdraw(paths, &undo, &options.withdraw, served);
+        let withdrawal = match trial::way(&paths.state(), &options.withdraw, served, options.withdraw_to) {
+            Way::Revert => revert(),
+            Way::Shortcut { number, is_on_trial } => {
+                let mut forecast = self.forecast()?;
+                if matches!(forecast, Forecast::CannotFetch) {
+                    trial::revert_update_conf(paths, &undo, &options.withdraw);
+                    forecast = self.forecast()?;
+                }
+                match forecast {
+                    Forecast::Shortcut(shortcut) => shortcut.take(paths, &undo, &options.withdraw),
+                    Forecast::CannotFetch if !is_on_trial => Err(io::Error::other(format!(
+                        "this host has never had the revision to return to and cannot fetch it, so it keeps revision {number}"
+                    ))),
+                    Forecast::CannotFetch | Forecast::Incomplete => revert(),
+                }
+            }
+        };
+        let report = &mut self.parts()?.report;
         let failure = |cause: &dyn std::fmt::Display| What::Failure {
             cause: cause.to_string(),
             output: Vec::new(),
         };
-        let withdrawal = match trial::withdraw(parts.paths, &parts.state.undo(), &options.withdraw, served.revision()) {
+        let withdrawal = match withdrawal {
             Ok(withdrawal) => withdrawal,
             Err(error) => {
                 report.error(format_args!(

@@ -45,7 +45,12 @@ impl Run<'_> {
     fn plan_withdrawal(&mut self) {
         let effects = &mut self.effects;
         let served = effects.state.trial.revision();
-        let (withdrawal, files) = trial::preview(self.query.paths, &self.query.options.withdraw, served);
+        let (withdrawal, files) = trial::preview(
+            self.query.paths,
+            &self.query.options.withdraw,
+            served,
+            effects.state.shortcut.as_ref(),
+        );
         effects.state.has_planned_withdrawal |= !withdrawal.revisions.is_empty();
         for number in &withdrawal.revisions {
             effects

@@ -319,7 +319,8 @@ fn is_routine(job: &Job) -> bool {
 }
 
 fn tell_trial(run: &mut Run<'_>, job: &Job, begun: &OpenPromise, outcome: PromiseOutcome) {
-    if !run.effects.state.trial.is_open() && begun.objects.failed == 0 {
+    let trial = &run.effects.state.trial;
+    if !trial.is_open() && trial.promised.is_none() && begun.objects.failed == 0 {
         return;
     }
     let is_command = job.rule.section == Section::ShellCommands;

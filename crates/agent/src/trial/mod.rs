@@ -11,6 +11,7 @@
 //! | `session` | what a run records in its generation: [`Trial`] |
 //! | `open`, `promises` | the beginning and the end of that; what each promise adds |
 //! | `withdraw` | reverting generations |
+//! | `shortcut` | leaving them for a revision that this host has never had |
 //! | `files`, `goals`, `restorer` | their files; the earlier state of their services; the steps to it |
 //! | `confirm` | the proofs of a trial, and the watchdog that ends it without them |
 
@@ -23,6 +24,7 @@ mod promises;
 mod record;
 mod restorer;
 mod session;
+mod shortcut;
 mod stack;
 mod state;
 mod withdraw;
@@ -32,6 +34,7 @@ pub(crate) use open::resume;
 pub(crate) use promises::PromiseEnd;
 pub use session::RevisionOutcome;
 pub(crate) use session::{Entered, Trial};
+pub(crate) use shortcut::{Promised, Shortcut, Way, revert_update_conf, way};
 pub(crate) use stack::has_revision;
 pub use stack::{Leftovers, is_pending};
 pub use withdraw::Withdrawal;

@@ -10,6 +10,7 @@ use super::Trial;
 use super::open::Open;
 use crate::outcome::PromiseOutcome;
 use crate::undo::Scope;
+use dsau_base::text::stable_words;
 use dsau_transfer::state::key_of;
 
 /// Promises whose digests a record keeps.
@@ -97,10 +98,20 @@ impl Open {
 
     /// Records a failure; returns why it is not excused.
     fn note_failure(&mut self, promise: u64, end: &PromiseEnd<'_>) -> Option<&'static str> {
-        let errors: BTreeSet<u64> = end.errors.iter().map(|text| digest(text.as_bytes())).collect();
+        let errors: BTreeSet<u64> = end
+            .errors
+            .iter()
+            .map(|text| digest(stable_words(text).as_bytes()))
+            .collect();
+        // Version 0.4 has recorded the digests of whole texts.
+        let is_new = |text: &String| {
+            [&stable_words(text), text]
+                .iter()
+                .all(|text| self.record.is_new_failure(digest(text.as_bytes())))
+        };
         let why = if self.record.is_new_failure(promise) {
             Some("fails, and did not before")
-        } else if errors.iter().any(|error| self.record.is_new_failure(*error)) {
+        } else if end.errors.iter().any(is_new) {
             Some("has a new error")
         } else {
             (!end.triggers.is_empty() || self.has_changed_input(end)).then_some("fails after a change")
@@ -149,6 +160,10 @@ impl Trial {
         let has_failed = end.outcome == PromiseOutcome::Failed;
         if has_failed {
             self.failures.push((promise, title()));
+        }
+        if let Some(promised) = &mut self.promised {
+            promised.titles.insert(title());
+            promised.has_failed_copy |= has_failed && end.action == "copy";
         }
         let Some(open) = &mut self.open else { return };
         let (is_new, is_triggered) = (!open.record.inherited.contains(&promise), !end.triggers.is_empty());

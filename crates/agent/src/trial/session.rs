@@ -9,6 +9,7 @@ use bstr::{BString, ByteVec};
 
 use super::open::Open;
 use super::record::{SavedCommand, Service};
+use super::shortcut::Promised;
 use super::stack::{FollowUp, Generations, Leftovers};
 use crate::check::Failed;
 use crate::options::RunOptions;
@@ -27,6 +28,8 @@ pub enum Entered {
     ApplyUnrecorded(io::Error),
     /// Nothing, until an earlier generation is reverted.
     WithdrawFirst,
+    /// Nothing until a push: the host has this later revision, which the master does not know. It was probably restored from a backup.
+    Ahead(u64),
 }
 
 /// What the master learns about the generations of a host.
@@ -39,6 +42,8 @@ pub struct RevisionOutcome {
     /// A confirmation is refused for any failure that the revision before did not have.
     pub knows_earlier_failures: bool,
     pub leftovers: Vec<Leftovers>,
+    /// See [`Entered::Ahead`].
+    pub ahead_with: Option<u64>,
 }
 
 /// A run and its generation.
@@ -55,6 +60,9 @@ pub struct Trial {
     fetched: BTreeSet<PathBuf>,
     /// The units before the steps on the present service.
     survey: Option<Survey>,
+    ahead_with: Option<u64>,
+    /// Filled in by the dry run that precedes a shortcut.
+    pub(crate) promised: Option<Promised>,
 }
 
 fn unlisted(failed: Failed) -> io::Error {
@@ -83,6 +91,15 @@ impl Trial {
     ) -> io::Result<Entered> {
         if self.revision.is_some() {
             return Ok(Entered::Apply);
+        }
+        let is_push = options.pushed && !options.keeps_newer;
+        if let Some(number) = Generations::of(&paths.state())
+            .peek()
+            .later_than(revision)
+            .filter(|_| !is_push)
+        {
+            self.ahead_with = Some(number);
+            return Ok(Entered::Ahead(number));
         }
         // The server may name another generation than the one that the run has continued. An error has marked that as incomplete.
         let _ = self.finish(paths, undo, false);
@@ -126,6 +143,10 @@ impl Trial {
             self.attach(open, undo);
         }
         Ok(())
+    }
+
+    pub fn is_ahead(&self) -> bool {
+        self.ahead_with.is_some()
     }
 
     /// Whether the run has a generation.
@@ -178,6 +199,9 @@ impl Trial {
 
     /// The rules of a service hold on this host.
     pub fn note_service(&mut self, spec: &Spec) {
+        if let Some(promised) = &mut self.promised {
+            promised.services.insert(spec.key().into());
+        }
         if let Some(open) = &mut self.open {
             open.watch(spec.clone()).applies = true;
         }
@@ -277,7 +301,7 @@ impl Trial {
     /// Releases the generation, and gives what the master should know. Leftovers of the generations `asked` are always included.
     pub fn outcome(&mut self, state: &Path, asked: &[u64], is_reported: bool) -> Option<RevisionOutcome> {
         let record = self.open.take().map(|open| open.record);
-        if record.is_none() && asked.is_empty() {
+        if record.is_none() && asked.is_empty() && !self.is_ahead() {
             return None;
         }
         let (generations, record) = (Generations::of(state), record.unwrap_or_default());
@@ -296,6 +320,7 @@ impl Trial {
             has_services: record.services.values().any(Service::is_loaded),
             knows_earlier_failures: record.failed_before.is_some(),
             leftovers,
+            ahead_with: self.ahead_with,
         })
     }
 }

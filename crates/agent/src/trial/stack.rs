@@ -115,6 +115,13 @@ impl Stack {
         let marked = self.generations.iter().filter(|one| one.state == State::Reverting);
         marked.count()
     }
+
+    /// The number of the top revision, if it was pushed after the served one and is not withdrawn.
+    pub fn later_than(mut self, served: &Revision) -> Option<u64> {
+        let is_withdrawn = self.mark(&[], Some(served)) > 0;
+        let top = self.generations.last().filter(|top| !is_withdrawn && !top.is(served))?;
+        served.precedes(top.name).then_some(top.number)
+    }
 }
 
 /// The directory of the generations.

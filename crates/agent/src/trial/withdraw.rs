@@ -10,10 +10,11 @@ use super::files::{RevertedFiles, is_shown, obstacle};
 use super::goals::{Goal, changes_for, goals, neighbours};
 use super::record::{Record, Reverted, SavedCommand};
 use super::restorer::Restorer;
+use super::shortcut::Shortcut;
 use super::stack::{Generation, Generations, Leftovers, Stack};
 use super::state::State;
 use crate::event::ChangeKind;
-use crate::ledger::DIR as LEDGERS;
+use crate::ledger::{DIR as LEDGERS, Ledger};
 use crate::services::{self, Change, Failure, Files, Neighbours, Step};
 use crate::undo::{NetChange, Undo, Verdict};
 use crate::{check, leftovers};
@@ -74,13 +75,17 @@ pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&R
 }
 
 /// The marked generations, the latest first, and their services.
-struct Marked {
-    generations: Vec<(Generation, Record)>,
-    goals: BTreeMap<String, Goal>,
+pub(super) struct Marked {
+    pub generations: Vec<(Generation, Record)>,
+    pub goals: BTreeMap<String, Goal>,
+    /// That of the generation below them.
+    pub earlier: Option<Record>,
+    /// The units around their services stay as they are.
+    pub spares_neighbours: bool,
 }
 
 impl Marked {
-    fn of(generations: &Generations, stack: &Stack) -> Marked {
+    pub fn of(generations: &Generations, stack: &Stack) -> Marked {
         let (marked, kept): (Vec<_>, Vec<_>) = stack.generations.iter().partition(|one| one.state == State::Reverting);
         let with_record = |generation: &Generation| (generation.clone(), generations.record(generation));
         let marked: Vec<_> = marked.into_iter().rev().map(with_record).collect();
@@ -89,16 +94,55 @@ impl Marked {
             .filter(|_| !marked.is_empty())
             .map(|top| generations.record(top));
         Marked {
-            goals: goals(marked.iter().map(|(_, record)| record), &earlier.unwrap_or_default()),
+            goals: goals(
+                marked.iter().map(|(_, record)| record),
+                earlier.as_ref().unwrap_or(&Record::default()),
+            ),
             generations: marked,
+            earlier,
+            spares_neighbours: false,
         }
     }
 
-    fn neighbours(&self) -> Neighbours {
-        neighbours(self.generations.iter().map(|(_, record)| record))
+    /// Takes out the files whose drift the first run of a generation has repaired. They are as the generation below installs them, so a
+    /// revert would only bring the drift back.
+    fn spare_repairs(&self, generations: &Generations) -> impl Fn(&mut Vec<NetChange>) + use<> {
+        let is_sound = self
+            .earlier
+            .as_ref()
+            .is_some_and(|earlier| earlier.is_applied && earlier.failing.is_empty());
+        let first = self.generations.last().filter(|_| is_sound);
+        let saved = first.map(|(first, _)| Ledger::of(&generations.dir_of(first)));
+        move |changes| {
+            let Some(saved) = &saved else { return };
+            let listed = BTreeSet::from_iter(saved.progress().leftovers.iter().filter_map(|left| left.subject.path()));
+            let is_repair = |change: &&NetChange| {
+                let path = change.path();
+                !change.is_of_permissions()
+                    && !listed.contains(&path)
+                    && saved
+                        .get(&path)
+                        .ok()
+                        .flatten()
+                        .is_some_and(|entry| entry.is_newest(&path))
+                    && matches!(change.verdict(), Ok(Verdict::Can))
+            };
+            let repairs = BTreeSet::from_iter(changes.iter().filter(is_repair).map(NetChange::path));
+            changes.retain(|change| !repairs.contains(&change.main_path()));
+        }
     }
 
-    fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
+    /// That of the earliest generation.
+    pub fn first_slot(&self) -> u64 {
+        self.generations.last().map_or(0, |(first, _)| first.slot)
+    }
+
+    pub fn neighbours(&self) -> Neighbours {
+        let records = self.generations.iter().map(|(_, record)| record);
+        neighbours(records.filter(|_| !self.spares_neighbours))
+    }
+
+    pub fn reverted(&self) -> impl Iterator<Item = (&Record, &Reverted)> {
         let records = self.generations.iter().map(|(_, record)| record);
         records.filter_map(|record| Some((record, record.reverted.as_ref()?)))
     }
@@ -121,7 +165,7 @@ impl Marked {
     }
 
     /// The services that need a step or a reload.
-    fn services(&self) -> impl Iterator<Item = (&Goal, Option<Change>)> {
+    pub fn services(&self) -> impl Iterator<Item = (&Goal, Option<Change>)> {
         self.goals.iter().filter_map(|(key, goal)| {
             let change = self
                 .reverted()
@@ -134,7 +178,12 @@ impl Marked {
 
 impl Reverted {
     /// `staying` are the paths that are not restored, and `remains` the lines about them.
-    fn of(record: &Record, incomplete: Option<u64>, staying: &BTreeSet<PathBuf>, remains: Vec<String>) -> Reverted {
+    pub(super) fn of(
+        record: &Record,
+        incomplete: Option<u64>,
+        staying: &BTreeSet<PathBuf>,
+        remains: Vec<String>,
+    ) -> Reverted {
         let classes = record.classes_restored(staying);
         let gap = |number| format!("what revision {number} added may remain: its journal is missing or incomplete");
         let killed = record
@@ -156,6 +205,14 @@ impl Reverted {
             classes,
         }
     }
+}
+
+/// A journal that cannot be read counts as an empty one of an incomplete generation.
+pub(super) fn net_changes(generations: &Generations, generation: &Generation, undo: &Undo) -> Vec<NetChange> {
+    let changes = generations.journal(generation).net_changes(undo);
+    changes
+        .inspect_err(|_| generations.set_incomplete(Some(generation)))
+        .unwrap_or_default()
 }
 
 /// Cuts leftovers to their limits. The unreported lines of a generation that is dropped go to the next one.
@@ -187,16 +244,17 @@ impl Withdrawal {
         generations: &Generations,
         marked: &mut Marked,
     ) -> io::Result<()> {
+        let (first, spare_repairs) = (marked.first_slot(), marked.spare_repairs(generations));
         for (generation, record) in marked
             .generations
             .iter_mut()
             .filter(|(_, record)| record.reverted.is_none())
         {
             undo.set_secrets(record.secrets.clone());
-            let changes = generations.journal(generation).net_changes(undo).unwrap_or_else(|_| {
-                generations.set_incomplete(Some(generation));
-                Vec::new()
-            });
+            let mut changes = net_changes(generations, generation, undo);
+            if generation.slot == first {
+                spare_repairs(&mut changes);
+            }
             let services = changes_for(paths, &marked.goals, &changes);
             let scopes = Vec::from_iter(marked.goals.values().map(|goal| goal.service.spec.scope(paths)));
             let watched = changes.iter().map(NetChange::path);
@@ -222,14 +280,25 @@ impl Withdrawal {
 
     /// Takes the generations off the stack, and keeps what is left of each.
     fn conclude(&mut self, generations: &Generations, marked: Marked, mut stack: Stack) -> io::Result<()> {
+        self.add_leftovers(&marked, &mut stack);
+        // What is left of an older revision cannot be told from the host's own files.
+        let first = stack.generations.first();
+        if first.is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first)) {
+            generations.set_incomplete(None);
+        }
+        stack.generations.retain(|one| one.state != State::Reverting);
+        generations.save(&stack)
+    }
+
+    pub(super) fn add_leftovers(&mut self, marked: &Marked, stack: &mut Stack) {
         let failures = self
             .failures
             .iter()
             .map(|(object, cause)| format!("{object}, with the previous files: {cause}"));
         let failures = failures.chain(self.remains.iter().cloned());
         let (mut failures, at): (Vec<String>, _) = (failures.collect(), stack.leftovers.len());
-        for (generation, record) in marked.generations {
-            let mut remains = record.reverted.unwrap_or_default().remains;
+        for (generation, record) in &marked.generations {
+            let mut remains = record.reverted.clone().unwrap_or_default().remains;
             self.revisions.push(generation.number);
             self.remains.extend(remains.iter().cloned());
             self.needs_run |= record.has_triggered_processes;
@@ -243,13 +312,31 @@ impl Withdrawal {
             stack.leftovers.insert(at, leftovers);
         }
         limit(&mut stack.leftovers);
-        // What is left of an older revision cannot be told from the host's own files.
-        let first = stack.generations.first();
-        if first.is_some_and(|first| first.state == State::Reverting && generations.is_incomplete(first)) {
-            generations.set_incomplete(None);
+    }
+
+    /// Runs the commands that the reverted files trigger, and notes their classes for the next run of the policy.
+    pub(super) fn repeat_commands(
+        &mut self,
+        marked: &Marked,
+        stack: &mut Stack,
+        is_repeated: impl Fn(&SavedCommand) -> bool,
+    ) {
+        let follow_up = stack.follow_up.get_or_insert_default();
+        follow_up.commands.clear();
+        follow_up.classes.extend(
+            marked
+                .reverted()
+                .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
+        );
+        for saved in marked.commands().into_iter().filter(|saved| is_repeated(saved)) {
+            match check::run(&saved.command()) {
+                Ok(_) => {
+                    follow_up.commands.insert(saved.line.clone());
+                    self.changes.push((saved.program(), ChangeKind::Executed));
+                }
+                Err(failed) => self.failures.push((saved.program(), format!("failed {failed}"))),
+            }
         }
-        stack.generations.retain(|one| one.state != State::Reverting);
-        generations.save(&stack)
     }
 }
 
@@ -268,22 +355,7 @@ pub(super) fn revert_marked(
     let mut restorer = Restorer::new(paths, marked.neighbours(), marked.goals.values());
     restorer.stop_first(marked.goals.values(), &mut withdrawal)?;
     withdrawal.revert_files(paths, undo, generations, &mut marked)?;
-    let follow_up = stack.follow_up.get_or_insert_default();
-    follow_up.commands.clear();
-    follow_up.classes.extend(
-        marked
-            .reverted()
-            .flat_map(|(_, reverted)| reverted.classes.iter().cloned()),
-    );
-    for saved in marked.commands() {
-        match check::run(&saved.command()) {
-            Ok(_) => {
-                follow_up.commands.insert(saved.line.clone());
-                withdrawal.changes.push((saved.program(), ChangeKind::Executed));
-            }
-            Err(failed) => withdrawal.failures.push((saved.program(), format!("failed {failed}"))),
-        }
-    }
+    withdrawal.repeat_commands(&marked, &mut stack, |_| true);
     let reverted = marked.reverted().flat_map(|(_, reverted)| &reverted.watched);
     restorer.restore_all(marked.services(), &reverted.cloned().collect(), &mut withdrawal)?;
     withdrawal.conclude(generations, marked, stack)?;
@@ -292,18 +364,30 @@ pub(super) fn revert_marked(
     Ok(withdrawal)
 }
 
-/// What [`withdraw`] would do, and the files that it would restore, in their order. Changes nothing.
-pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (Withdrawal, Vec<NetChange>) {
+/// What [`withdraw`] would do, and the files that it would restore, in their order. With a shortcut, what that would. Changes nothing.
+pub fn preview(
+    paths: &Paths,
+    withdrawn: &[u64],
+    served: Option<&Revision>,
+    shortcut: Option<&Shortcut>,
+) -> (Withdrawal, Vec<NetChange>) {
     let generations = Generations::of(&paths.state());
     let mut stack = generations.peek();
     stack.mark(withdrawn, served);
     let (mut marked, mut withdrawal) = (Marked::of(&generations, &stack), Withdrawal::default());
     let (mut files, mut restored) = (Vec::new(), BTreeSet::new());
+    let (first, spare_repairs) = (marked.first_slot(), marked.spare_repairs(&generations));
+    shortcut.inspect(|shortcut| drop(shortcut.take_services(&mut marked)));
     for (generation, record) in &mut marked.generations {
-        let changes = generations
+        let mut changes = generations
             .journal(generation)
             .net_changes(&Undo::default())
             .unwrap_or_default();
+        match shortcut {
+            Some(shortcut) => shortcut.spare(paths, &mut changes),
+            None if generation.slot == first => spare_repairs(&mut changes),
+            None => {}
+        }
         let services = changes_for(paths, &marked.goals, &changes);
         let (mut staying, mut remains) = (BTreeSet::new(), Vec::new());
         for change in changes.into_iter().filter(|change| is_shown(paths, change)) {
@@ -318,12 +402,17 @@ pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>) -> (
             }
         }
         let incomplete = generations.is_incomplete(generation).then_some(generation.number);
-        let reverted = Reverted::of(record, incomplete, &staying, remains);
+        let reverted = match shortcut {
+            Some(shortcut) => shortcut.reverted(record, incomplete, &restored, remains),
+            None => Reverted::of(record, incomplete, &staying, remains),
+        };
         withdrawal.revisions.push(generation.number);
         withdrawal.remains.extend(reverted.remains.iter().cloned());
         record.reverted = Some(Reverted { services, ..reverted });
     }
-    let programs = marked.commands().into_iter().map(SavedCommand::program);
+    let commands = marked.commands().into_iter();
+    let commands = commands.filter(|saved| shortcut.is_none_or(|shortcut| shortcut.must_repeat(&marked, saved)));
+    let programs = commands.map(SavedCommand::program);
     withdrawal
         .changes
         .extend(programs.map(|program| (program, ChangeKind::Executed)));

@@ -65,6 +65,12 @@ impl NetChange {
         self.change.path.ends_with(BACKUP_SUFFIX)
     }
 
+    /// For a backup, the path of its original.
+    pub fn main_path(&self) -> PathBuf {
+        let path = &self.change.path;
+        path_of(&path.strip_suffix(BACKUP_SUFFIX).unwrap_or(path).into())
+    }
+
     /// Whether the object is a backup, or had no name before.
     pub fn is_new_name(&self) -> bool {
         self.is_backup() || self.change.was == ObjectState::Nothing

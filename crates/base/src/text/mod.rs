@@ -46,6 +46,12 @@ pub fn counted(number: impl ToString, noun: &str) -> String {
     format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
+/// The words of a message that stay the same from run to run, without the blanks: paths, and words without digits.
+pub fn stable_words(message: &str) -> String {
+    let is_stable = |word: &&str| word.contains('/') || !word.contains(|c: char| c.is_ascii_digit());
+    message.split_whitespace().filter(is_stable).collect()
+}
+
 /// Splits a list at commas, semicolons and blanks.
 pub fn words(list: &str) -> impl Iterator<Item = &str> {
     list.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace())

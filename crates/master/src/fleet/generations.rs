@@ -20,6 +20,9 @@ pub struct GenerationsReport {
     /// The oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub withdrawn: Vec<Withdrawn>,
+    /// The host has this revision, which is later than the one that it was served, and has copied nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ahead_with: Option<u64>,
 }
 
 /// A generation that the host has reverted.

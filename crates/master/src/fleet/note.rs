@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use dsau_base::text::stable_words;
+
 /// Characters of one text.
 const MAX_CHARS: usize = 400;
 /// Lines of a program's output.
@@ -110,10 +112,12 @@ impl PromiseNote {
     /// A digest of the words of a cause that stay the same from run to run: those without digits, and paths other than the rule's.
     pub(super) fn digest_of(&self, cause: &str) -> u32 {
         let is_place = |word: &str| !self.rule.is_empty() && word.trim_end_matches(':').ends_with(&self.rule);
-        let is_stable =
-            |word: &&str| word.contains('/') && !is_place(word) || !word.contains(|c: char| c.is_ascii_digit());
         let kept: String = cause.chars().take(MAX_CHARS).collect();
-        let words: String = kept.split_whitespace().filter(is_stable).collect();
+        let words: String = kept
+            .split_whitespace()
+            .filter(|word| !is_place(word))
+            .map(stable_words)
+            .collect();
         let [a, b, c, d, ..] = *blake3::hash(words.as_bytes()).as_bytes();
         u32::from_be_bytes([a, b, c, d])
     }

@@ -145,6 +145,11 @@ impl Evidence<'_> {
     /// With staging: why the run did not apply the revision.
     fn lacks_revision(&self, wanted: &ReportedRevision, report: &RunReport) -> io::Result<Option<String>> {
         let number = wanted.number;
+        if let Some(own) = report.generations.as_ref().and_then(|said| said.ahead_with) {
+            return Ok(Some(format!(
+                "has revision {own}, which this master does not know; it waits for a push"
+            )));
+        }
         if report.revision.is_none() {
             return Ok(Some(format!("has not run revision {number} yet")));
         }

@@ -261,6 +261,19 @@ pub struct Revision {
     pub withdrawn: Vec<u64>,
 }
 
+impl Revision {
+    /// The generations that tell the order of pushes. They are microseconds since the epoch; those of version 0.4 are random, and
+    /// larger. All are exact as numbers of JSON.
+    pub const ORDERED: std::ops::Range<u64> = 1 << 50..1 << 52;
+
+    /// Whether this revision was pushed before the one of that generation. False if that is not known.
+    pub fn precedes(&self, generation: u64) -> bool {
+        Self::ORDERED.contains(&generation)
+            && self.generation != 0
+            && !(generation..Self::ORDERED.end).contains(&self.generation)
+    }
+}
+
 /// Where trees come from: this machine or a server. One manifest and one stream of content; no round trip for each file.
 pub trait Source {
     /// `localhost`, or the name of the server, for messages.

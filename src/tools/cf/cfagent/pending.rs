@@ -146,6 +146,7 @@ pub fn report_of(ending: &Ending) -> GenerationsReport {
         has_services: outcome.has_services,
         knows_earlier_failures: outcome.knows_earlier_failures,
         withdrawn: withdrawn.collect(),
+        ahead_with: outcome.ahead_with,
     };
     report.shorten();
     report

@@ -348,11 +348,3 @@ pub(super) fn join(root: &Path, rel: &BStr) -> PathBuf {
         root.join(rel.as_path())
     }
 }
-
-/// The class that is defined when a file has changed: `etc_motd_changed`.
-pub(super) fn changed_class(path: &Path) -> BString {
-    let path = path.as_os_str().as_encoded_bytes();
-    let mut class = dsau_policy::canonify(path.strip_prefix(b"/").unwrap_or(path));
-    class.extend_from_slice(b"_changed");
-    class
-}

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::context::changed_class;
 use super::context::{CopyContext, Item};
 use super::options::Compare;
 use super::{held, preview, special, type_change};
 use crate::Run;
 use crate::perms::Enforcement;
+use crate::triggers::changed_class;
 use dsau_transfer::fsx::{Dir, Meta, any_matches};
 
 /// A file that is to be fetched or linked.

@@ -270,7 +270,7 @@ fn stage(
         source: from,
         old: is_update.then(|| run.effects.object_at(dir, name)).flatten(),
         messages,
-        class: copy.options.class_dirs.then(|| super::context::changed_class(&shown)),
+        class: copy.options.class_dirs.then(|| crate::triggers::changed_class(&shown)),
         restores: matches!(copy.compare, Compare::Content | Compare::Any),
         digests,
         digest: new_digest,

@@ -60,7 +60,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::run::{PlannedSource, StopReason};
 use crate::trial::Entered;
-use crate::{Action, BadAttr, BytesPath, Job, OpenOptions, Outcome, Query, Run, Work};
+use crate::{Action, BadAttr, BytesPath, Job, Level, OpenOptions, Outcome, Query, Run, Work};
 use dsau_policy::{Phase, Rule, Section};
 use dsau_transfer::fsx::{Local, Revision, Source, SourceError};
 use options::CopyOptions;
@@ -244,7 +244,7 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
     if effects.stop == Some(StopReason::Withdrawal) {
         return false;
     }
-    let undo = effects.state.undo();
+    let (undo, was_ahead) = (effects.state.undo(), effects.state.trial.is_ahead());
     match effects.state.trial.enter(run.query.paths, revision, &undo, options) {
         Ok(Entered::Apply) => {
             if is_first_in_main {
@@ -258,7 +258,12 @@ fn may_copy(run: &mut Run<'_>, job: &Job, revision: &Revision) -> bool {
             ));
             return true;
         }
-        Ok(Entered::WithdrawFirst) => effects.stop = Some(StopReason::Withdrawal),
+        Ok(Entered::Ahead(_)) if was_ahead => {}
+Ok(Entered::Ahead(own)) => effects.report.say(
+Level::Silent,
+format_args!("The master serves revision {number}, which is older than revision {own} of this host; nothing is copied until a push"),
+),
+Ok(Entered::WithdrawFirst) => effects.stop = Some(StopReason::Withdrawal),
         Err(error) => {
             effects
                 .report

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::User;
 
-use super::context::changed_class;
 use crate::ledger::Copied;
 use crate::leftovers::Subject;
 use crate::services::{self, Intent, Spec, Step};
+use crate::triggers::changed_class;
 use crate::undo::PackageOwners;
 use crate::{BytesPath, Job, Level, Outcome, Run};
 use dsau_policy::{Rule, Section};
